@@ -10,7 +10,7 @@ import contextlib
 import math
 from typing import ClassVar, Iterator, Optional
 
-from opensvc_hb.agent.resource import ActionError, PersonNeededError, Resource, Status
+from opensvc_hb.agent.resource import ActionError, Cause, PersonNeededError, Resource, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
@@ -64,6 +64,8 @@ class ExternallyManagedResource(Resource):
             self.say(reply.reason)
         if reply.is_stopping and self.was_just_started:
             return Status.DOWN
+        if reply.is_restarting:
+            self.cause = Cause.RESTARTING
         may_have_leftovers = reply.state is ReportedState.DOWN and not self.managed.has_parts
         orphans = self.managed.processes() if may_have_leftovers else ()
         if orphans:
@@ -103,7 +105,10 @@ class ExternallyManagedResource(Resource):
                 self.context.info(f"{name} is already started")
                 return
             started_at = boottime()
-            external_manager.start(self.managed, self._timeout_s("start"), warn)
+            if status is Status.WARN and self.managed.is_coming_up() and self.idle_since is None:
+                self.managed.order_start(self._timeout_s("start"))  # its processes are no leftovers
+            else:
+                external_manager.start(self.managed, self._timeout_s("start"), warn)
             self.activated = True
             self.context.info(f"{name} started in {boottime() - started_at:.1f} s")
 
@@ -112,6 +117,7 @@ class ExternallyManagedResource(Resource):
         deadline = self._stop_deadline()
         with _as_action_errors():
             may_run = bool(self.managed.processes()) or self.managed.query().state is not ReportedState.DOWN
+            may_run = may_run or self.managed.is_coming_up()
             self.before_stop()
             if may_run:
                 external_manager.stop(self.managed, deadline, self.context.warning)

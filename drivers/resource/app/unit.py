@@ -23,7 +23,7 @@ from opensvc_hb.agent.resource import (
     Severity,
     Status,
 )
-from opensvc_hb.linux.managers import systemd_unit, unit_groups
+from opensvc_hb.linux.managers import slow_start, systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
@@ -81,7 +81,10 @@ class UnitApp(ExternallyManagedResource):
         ),
         CHECK,
         *POSITION_KEYWORDS,
-        TIMEOUT_KEYWORD._replace(text=f"{TIMEOUT_KEYWORD.text} The unit's own limits also apply."),
+        TIMEOUT_KEYWORD._replace(
+            text=f"{TIMEOUT_KEYWORD.text} The unit's own limits also apply, and only they end a start if the "
+            "file states none."
+        ),
         *KEYWORDS,
     )
 
@@ -89,7 +92,13 @@ class UnitApp(ExternallyManagedResource):
 
     @functools.cached_property
     def managed(self) -> Unit:
-        return Unit(str(self.options["unit"]), self.context.run)
+        unit = Unit(str(self.options["unit"]), self.context.run)
+        if self.has_stated_start_limit or self._option_timeout_s("start_timeout"):
+            unit.starting_limit_s = self._timeout_s("start")
+        else:
+            context = self.context
+            unit.on_slow_start = functools.partial(slow_start.note_wait, context.runtime, context.svcname)
+        return unit
 
     @property
     def sort_key(self) -> tuple[Union[int, str], ...]:
@@ -102,6 +111,10 @@ class UnitApp(ExternallyManagedResource):
     def status(self) -> Status:
         """Return the unit's status; a unit that was stopped on purpose is not reported as failed."""
         status = super().status()
+        self.manager_restarts = self.managed.restart_count
+        may_get_ready = not self.was_just_started and self.managed.was_restarted_within(self.ready_limit_s)
+        if status is Status.DOWN and may_get_ready:
+            return self.report(Status.WARN, "systemd has just restarted it, and it is not ready yet")
         may_run_here = unit_groups.is_permitted(self.context.runtime, self.managed.name)
         if status is Status.DOWN and self.managed.was_stopped and may_run_here:
             self.say_stopped(busy_packager())
@@ -131,6 +144,7 @@ class UnitApp(ExternallyManagedResource):
         return is_permitted and super().can_resume() and self.managed.query().state is ReportedState.UP
 
     def start(self) -> None:
+        self.belongings.keeps_permits = self.stays_here
         resume_containers(self, self.belongings)
         try:
             super().start()
@@ -143,7 +157,11 @@ class UnitApp(ExternallyManagedResource):
         keep_containers_up(self, self.belongings)
 
     def held(self) -> tuple[str, ...]:
-        return (*super().held(), *active_of(self, self.belongings))
+        held = super().held()
+        name = self.managed.name
+        if not held and self.managed.is_coming_up() and unit_groups.is_permitted(self.context.runtime, name):
+            held = (f"{name}, which systemd is about to start",)
+        return (*held, *active_of(self, self.belongings))
 
     def _advance_timer_stamp(self) -> None:
         """Advance the timer's stamp, so that systemd does not repeat another node's runs here."""
@@ -156,6 +174,7 @@ class UnitApp(ExternallyManagedResource):
 
     def before_stop(self) -> None:
         """Forbid any further start of the unit; do the lookups of `after_stop` before the outage."""
+        self.belongings.keeps_permits = self.stays_here
         is_up = self.managed.is_active or bool(self.managed.processes())
         self.belongings.begin_stop(is_up)
         if is_up and self.stop_by is not None:

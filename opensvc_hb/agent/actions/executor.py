@@ -17,6 +17,7 @@ from opensvc_hb.agent.actions import sequences
 from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceStep
 from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
@@ -172,6 +173,8 @@ class ActionExecutor:
         root = self.loader.root
         svcname = self.service.name
         is_repair = self._was_started()
+        if is_repair:
+            self._mark_staying_units()
         if is_whole and not self._stray_apps:
             rids = [member.rid for member in self.service.members]
             process_tags.forget(str(root.run), svcname, rids, unless=self._was_started)
@@ -229,6 +232,16 @@ class ActionExecutor:
             self.log.error(f"'{action}' action stopped on execution error")
             return False
         return True
+
+    def _mark_staying_units(self) -> None:
+        """Before a repair: if an address or a file system is up, only a stop takes the service from here."""
+        members = [member for member in self.service.enabled if not member.standby]
+        units = [member.resource for member in members if "unit" in member.resource.options]
+        bases = (member.resource for member in members if member.group in ("ip", "fs"))
+        with contextlib.suppress(*DRIVER_ERRORS):  # the start reports the error
+            if units and any(base.status() is Status.UP for base in bases):
+                for unit in units:
+                    unit.stays_here = True
 
     def _was_started(self) -> bool:
         """Tell whether an earlier start may have left something here."""

@@ -40,6 +40,7 @@ class Declaration(Service):
     """A heartbeat service and the objects it holds while running; none are listed if its file is invalid."""
 
     holds: tuple[Holding, ...] = ()
+    self_restarting: tuple[str, ...] = ()  # the units of its sections that keep their own `Restart=`
 
 
 @dataclass(frozen=True)

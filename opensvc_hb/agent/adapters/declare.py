@@ -24,6 +24,7 @@ from opensvc_hb.agent.adapters.declaration import (
 from opensvc_hb.agent.config.data_copies import copy_limit_s
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
+from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
@@ -234,9 +235,9 @@ def _query_managers(
         merged_service = service if started_service is None else with_removed(service, started_service)
         from_file = declaration.holds if merged_service is checked_service else file_holdings(merged_service)
         holds = all_holdings(from_file, belongings_of(merged_service).values())
-        full_decl = replace(
-            declaration, holds=holds, monitoring=valid_monitoring(service, query_managers=True)
-        )
+        monitoring = valid_monitoring(service, query_managers=True)
+        units_of_systemd = tuple(self_restarting_units(service, monitoring, holds))
+        full_decl = replace(declaration, holds=holds, monitoring=monitoring, self_restarting=units_of_systemd)
         claims = tuple(container_claims(config.file, service))
         if service is not checked_service:
             claims += make_claimant(config.file, svcname, service, None).claims

@@ -165,7 +165,9 @@ class NodeAdapter:
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
         owners = {}
+        self_restarting: set[str] = set()
         for service in declarations.services:
+            self_restarting.update(service.self_restarting)
             for held in service.holds:
                 if held.kind in UNIT_KINDS:
                     owners[held] = service.svcname
@@ -177,7 +179,8 @@ class NodeAdapter:
         }
 
         try:
-            DropIns(str(self._root.run), run_tool).sync(owners, partial(self.are_units_known, declarations))
+            are_units_known = partial(self.are_units_known, declarations)
+            DropIns(str(self._root.run), run_tool).sync(owners, are_units_known, self_restarting)
         except (HbError, OSError) as error:
             subject = f"others than the cluster may start {', '.join(sorted(units_of(owners)))}"
             return (Finding.of("configuration-error/service", ERROR, subject=subject, reason=error),)

@@ -196,7 +196,10 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         kind=Kind.PATHS,
         names=Names.NOTHING,
     ),
-    _seconds_keyword("start_timeout", "Seconds after which a start is killed."),
+    _seconds_keyword(
+        "start_timeout",
+        "Seconds after which a start is killed. Without this line, a systemd unit has its own limit.",
+    ),
     _seconds_keyword(
         "stop_timeout",
         "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end. "

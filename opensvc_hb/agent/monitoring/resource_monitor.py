@@ -117,6 +117,7 @@ def restart_resource(
         log.error(f"no resource {rid} in this service")
         return 1
 
+    member.resource.stays_here = True
     member.resource.ends_hangs = RESTART_TAG in member.tags
 
     def run_verb(verb: str) -> int:

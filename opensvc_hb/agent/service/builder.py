@@ -230,6 +230,8 @@ class ServiceBuilder:
         options = {name: key_values[name] for name in keywords.options}
         resource = drivers.call_site_driver(driver.__module__, lambda: driver(section, options, context))
         resource.has_stated_ready_limit = "ready_timeout" in self.file.keywords
+        resource.has_stated_start_limit = sections.is_stated(self.config, DEFAULT, "start_timeout")
+        resource.ready_limit_s = float(key_values.get("ready_timeout", sections.READY_LIMIT_S))
         return ServiceResource(
             resource=resource,
             set_name=f"{driver.type_name}:{subset_name}" if subset_name else driver.type_name,
@@ -239,7 +241,7 @@ class ServiceBuilder:
             monitor=bool(key_values.get("monitor")) or self._lists_node(key_values.get("monitor_on", ())),
             standby=self._lists_node(key_values.get("always_on", ())) and not driver.replicates,
             restart_count_max=int(key_values.get("restart") or 0),
-            ready_limit_s=float(key_values.get("ready_timeout", sections.READY_LIMIT_S)),
+            ready_limit_s=resource.ready_limit_s,
             tags=tuple(key_values.get("tags") or ()),
             triggers={name: key_values[name] for name in filter(key_values.get, _TRIGGER_NAMES)},
         )

@@ -105,6 +105,7 @@ class ResourceStatus(NamedTuple):
     # True if the resource stays up on this node wherever the service runs; `status` does not always show this
     standby: bool = False
     cause: Optional[Cause] = None  # why the resource is down, if that is known
+    manager_restarts: Optional[int] = None  # how often its own manager has restarted it
 
 
 class StatusTotals(NamedTuple):

@@ -70,6 +70,8 @@ def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
     }
     if resource.cause is not None:
         document["cause"] = resource.cause.value
+    if resource.manager_restarts is not None:
+        document["manager_restarts"] = resource.manager_restarts
     return document
 
 

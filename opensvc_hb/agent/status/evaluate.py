@@ -188,10 +188,10 @@ def _probe_resources(
             if task_result.problem:
                 status_by_rid[resource.rid] = _unknown_status(resource, task_result.problem)
             else:
-                status, messages, label, cause = task_result.value[index]
+                status, messages, label, cause, restarts = task_result.value[index]
                 probed = _status(resource, Status(status), tuple(messages))
                 status_by_rid[resource.rid] = probed._replace(
-                    label=label, cause=Cause(cause) if cause else None
+                    label=label, cause=Cause(cause) if cause else None, manager_restarts=restarts
                 )
     return status_by_rid
 
@@ -205,13 +205,16 @@ def _probe_batches(resources: Sequence[ServiceResource]) -> list[list[ServiceRes
     return list(batches.values())
 
 
-def _probe_batch(resources: Sequence[ServiceResource]) -> list[tuple[int, list[str], str, Optional[str]]]:
-    """Return the status, messages, label and cause of each resource, in a form that suits JSON."""
+def _probe_batch(
+    resources: Sequence[ServiceResource],
+) -> list[tuple[int, list[str], str, Optional[str], Optional[int]]]:
+    """Return the status, messages, label, cause and restarts of each resource, in a form that suits JSON."""
     answers = []
     for member in resources:
         status = _probe_status(member)
-        cause = member.resource.cause.value if member.resource.cause else None
-        answers.append((int(status), member.resource.messages, member.resource.label, cause))
+        resource = member.resource
+        cause = resource.cause.value if resource.cause else None
+        answers.append((int(status), resource.messages, resource.label, cause, resource.manager_restarts))
     return answers
 
 
@@ -226,7 +229,8 @@ def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatu
 
         log.trace(traceback.format_exc())
         return _unknown_status(member, plain_text(error))
-    return _status(member, status, tuple(member.resource.messages))._replace(cause=member.resource.cause)
+    probed = _status(member, status, tuple(member.resource.messages))
+    return probed._replace(cause=member.resource.cause, manager_restarts=member.resource.manager_restarts)
 
 
 def _probe_status(member: ServiceResource) -> Status:

@@ -37,6 +37,7 @@ class ResourceProbe:
     standby: bool = False  # the resource is up on this node even while the service is not
     detail: str = ""  # the resource's own message, one line, or ""
     cause: Optional[Cause] = None  # why the resource is down, if that is known
+    manager_restarts: Optional[int] = None  # how often its own manager has restarted it
 
 
 @dataclass(frozen=True)

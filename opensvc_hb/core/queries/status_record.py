@@ -88,6 +88,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
             standby=bool(resource.get("standby")) or resource["status"] in _STANDBY_TEXTS,
             detail=messages[0] if messages else "",
             cause=Cause(resource["cause"]) if "cause" in resource else None,
+            manager_restarts=resource.get("manager_restarts"),
         )
         if not rid.startswith(_IGNORED_GROUPS):
             probes.append(probe)

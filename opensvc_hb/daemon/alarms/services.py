@@ -369,6 +369,6 @@ def slow_action_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             service=name,
             subject=action.verb.value,
             running_s=round(running_s),
-            left_s=round(max(0.0, limit_s - running_s)),
+            left_s=round(limit_s - running_s) if running_s < limit_s else "",  # a slow unit has its own limit
             program=inputs.problems.awaited_programs.get(name, ""),
         )

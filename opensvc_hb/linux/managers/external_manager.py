@@ -56,6 +56,7 @@ class ManagerReply(NamedTuple):
     state: ReportedState
     reason: str = ""
     is_stopping: bool = False
+    is_restarting: bool = False  # it is down, and the daemon is about to start it again
 
 
 class ExternallyManaged:
@@ -74,6 +75,10 @@ class ExternallyManaged:
     def processes(self) -> tuple[Process, ...]:
         """Return the living processes, without asking the managing daemon."""
         raise NotImplementedError
+
+    def is_coming_up(self) -> bool:
+        """Tell whether the last query has found the daemon starting it, or about to."""
+        return False
 
     def order_start(self, limit_s: float) -> None:
         """Order the start and wait until it is done; raises HbError."""
@@ -126,12 +131,13 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
         processes = item.processes()
         now = boottime()
         # If the state is unknown, a socket or a timer may be active without a process, and needs its order.
-        needs_order = reply.state is ReportedState.UNKNOWN and not next_stop_at and now < deadline
+        may_start = reply.state is ReportedState.UNKNOWN or reply.is_restarting
+        needs_order = may_start and not next_stop_at and now < deadline
         if not processes and reply.state is not ReportedState.UP and not needs_order:
             return
         if now >= deadline:
             break
-        if reply.state is ReportedState.DOWN and not item.has_parts:
+        if reply.state is ReportedState.DOWN and not item.has_parts and not needs_order:
             log(f"{item.name} is down, and has left {pid_list(processes)}")
             end_after(item.processes, 0.0, deadline - now, log)
             continue

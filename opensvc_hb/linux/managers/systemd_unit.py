@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, TimedOutError
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
@@ -31,8 +31,7 @@ OUR_UNIT = "opensvc-hb.service"
 HANDOVER_UNIT = "opensvc-handover.service"
 QUERY_LIMIT_S = 3.0
 ORDER_LIMIT_S = 10.0  # the limit for a systemctl call that does not wait for its job; a reload may delay it
-# A unit that has been starting for longer counts as down: the unit may have no limit of its own.
-STARTING_LIMIT_S = 120.0
+PATIENT_POLL_S = 60.0  # a start without a limit of ours asks this often whether systemd still works on it
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
 SETTLE_S = 0.1
 _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
@@ -53,6 +52,7 @@ _UNIT_PROPERTIES = (
     *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload"),
     *("TriggeredBy", "PartOf", "RequiredBy"),
     *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
+    "NRestarts",
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
     *_START_TIMESTAMPS,
     "StartLimitIntervalUSec",
@@ -152,6 +152,9 @@ class Unit(external_manager.ExternallyManaged):
 
     def __init__(self, name: str, run: Run) -> None:
         self.name = name
+        self.starting_limit_s = math.inf  # a unit that has been starting for longer counts as down
+        # If set, only the unit's own time limit ends a start; this is called now and then during the wait.
+        self.on_slow_start: Optional[Callable[[], None]] = None
         self._run_tool = run
         self._last_properties: Mapping[str, str] = {}  # empty if the last query has failed
         self.is_active = False  # True if the last query found the unit active, starting or stopping
@@ -160,7 +163,8 @@ class Unit(external_manager.ExternallyManaged):
 
     def query(self) -> ManagerReply:
         try:
-            return reply_from(self._query_properties(), time.clock_gettime(time.CLOCK_MONOTONIC))
+            properties = self._query_properties()
+            return reply_from(properties, time.clock_gettime(time.CLOCK_MONOTONIC), self.starting_limit_s)
         except HbError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
 
@@ -169,6 +173,21 @@ class Unit(external_manager.ExternallyManaged):
         for unit in self.names:
             processes += unit_groups.processes_of(unit)
         return tuple(processes)
+
+    def is_coming_up(self) -> bool:
+        return self._last_properties.get("ActiveState") == "activating"
+
+    @property
+    def restart_count(self) -> Optional[int]:
+        """How often systemd has restarted the unit since it was last started; None if systemd never does."""
+        count = self._last_properties.get("NRestarts", "")
+        return int(count) if count.isdigit() and self._last_properties.get("Restart") != "no" else None
+
+    def was_restarted_within(self, seconds: float) -> bool:
+        """Tell whether the unit is active, after a restart by systemd in the last `seconds`."""
+        properties = self._last_properties
+        is_recent = _state_age_s(properties, time.clock_gettime(time.CLOCK_MONOTONIC)) < seconds
+        return bool(self.restart_count) and properties["ActiveState"] == "active" and is_recent
 
     def has_ended(self) -> bool:
         """Tell whether the unit is down, and systemd is neither starting it nor about to."""
@@ -207,11 +226,24 @@ class Unit(external_manager.ExternallyManaged):
         """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
         if needs_reset(self._last_properties, time.clock_gettime(time.CLOCK_MONOTONIC)):
             self._run_tool(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
-        result = self._run_tool(["systemctl", "start", "--", self.name], limit_s)
+        result = self._await_start(limit_s)
         if result.status != 0:
             raise ManagerError(f"systemctl start {self.name}: {self.failure_reason(result)}")
         if self._last_properties.get("Type") == "simple":
             time.sleep(SETTLE_S)
+
+    def _await_start(self, limit_s: float) -> CommandResult:
+        argv = ["systemctl", "start", "--", self.name]
+        if self.on_slow_start is None:
+            return self._run_tool(argv, limit_s)
+        while True:
+            try:
+                return self._run_tool(argv, PATIENT_POLL_S)  # a repeated order joins the running job
+            except TimedOutError:
+                properties = self.properties()
+                if not properties.get("Job") and properties["ActiveState"] != "active":
+                    raise
+                self.on_slow_start()
 
     def order_stop(self) -> None:
         """Stop the unit, and the units that would start it again."""
@@ -257,7 +289,13 @@ def show_argv(name: str) -> Sequence[str]:
     return ["systemctl", "show", f"--property={','.join(_UNIT_PROPERTIES)}", "--", name]
 
 
-def reply_from(properties: Mapping[str, str], now_s: float) -> ManagerReply:
+def _state_age_s(properties: Mapping[str, str], now_s: float) -> float:
+    return now_s - int(properties.get("StateChangeTimestampMonotonic") or 0) / 1e6
+
+
+def reply_from(
+    properties: Mapping[str, str], now_s: float, starting_limit_s: float = math.inf
+) -> ManagerReply:
     """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
     state = properties.get("ActiveState", "")
     phase = properties.get("SubState", "")
@@ -266,10 +304,10 @@ def reply_from(properties: Mapping[str, str], now_s: float) -> ManagerReply:
     if state == "deactivating":
         return ManagerReply(ReportedState.UP, f"it is stopping ({phase})", is_stopping=True)
     if state == "activating":
-        if phase.startswith("auto-restart"):
-            return ManagerReply(ReportedState.DOWN, "systemd is about to start it again")
-        elapsed_s = now_s - int(properties.get("StateChangeTimestampMonotonic") or 0) / 1e6
-        if elapsed_s > STARTING_LIMIT_S:
+        if phase == "auto-restart":
+            return ManagerReply(ReportedState.DOWN, "systemd is about to start it again", is_restarting=True)
+        elapsed_s = _state_age_s(properties, now_s)
+        if elapsed_s > starting_limit_s:
             return ManagerReply(ReportedState.DOWN, f"it has been starting for {elapsed_s:.0f} s ({phase})")
         return ManagerReply(ReportedState.UNKNOWN, f"it is starting ({phase})")
     if state in ("inactive", "failed"):

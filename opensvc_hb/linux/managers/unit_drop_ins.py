@@ -1,9 +1,9 @@
 """How is a service's unit kept from being started outside the cluster? By a drop-in file.
 
 The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
-service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us. systemd does not
-restart a unit that a section names, because the cluster counts restarts; a unit that is only pulled in keeps
-its own `Restart=`.
+service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us.
+A unit keeps its own `Restart=`, behind the same permit. The exceptions are units of a section whose restarts
+only the cluster may make (`agent/monitoring/manager_restarts`).
 A blocked start reports success: otherwise the upgrade of the unit's package would fail and stay half done.
 Drop-ins take effect after a daemon-reload, during which systemd does not answer. So that is done once for all
 units when the services' files are read, and by a start only if it was missed. Runs in: the runner's worker
@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Mapping, Optional, Sequence
+from typing import Callable, Collection, Mapping, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.managers import unit_groups
@@ -38,10 +38,12 @@ Before={behind}
 ConditionPathExists={permit}
 """
 # systemd 254 and later do not test the conditions of [Unit] at an automatic restart.
+_GUARDED_RESTART = "ExecCondition=+test -e {permit}"
+_NO_RESTART = "Restart=no"
 # The timer slack tags a unit's descendants (`linux/tracking/escaped`).
 _SERVICE_SECTIONS = {
-    HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\nTimerSlackNSec={slack}\n",
-    HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\nTimerSlackNSec={slack}\n",
+    HoldingKind.UNIT: "\n[Service]\n{restart}\nManagedOOMPreference=omit\nTimerSlackNSec={slack}\n",
+    HoldingKind.PULLED_UNIT: "\n[Service]\n{restart}\nTimerSlackNSec={slack}\n",
 }
 # `hbmgr remove` installs this drop-in; it stays until a service uses the unit again.
 _MOUNTS_DROP_IN = """\
@@ -93,14 +95,24 @@ class DropIns:
                 service_of[unit] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
         return service_of
 
-    def sync(self, svc_by_holding: Mapping[Holding, str], are_units_known: Callable[[str], bool]) -> None:
+    def sync(
+        self,
+        svc_by_holding: Mapping[Holding, str],
+        are_units_known: Callable[[str], bool],
+        self_restarting: Collection[str] = (),  # the named units that keep their `Restart=`
+    ) -> None:
         """Write drop-ins for the units in `svc_by_holding`, and remove all others; raises HbError, OSError.
 
         `svc_by_holding` has the service of each unit. `are_units_known` tells whether it has all units of a
         service; if not, that service's drop-ins stay. So does the drop-in of a named unit that a start has
         permitted to run.
         """
-        was_changed = [self._write_drop_in(unit, svcname) for unit, svcname in svc_by_holding.items()]
+        was_changed = []
+        for holding, svcname in svc_by_holding.items():
+            keeps_restart = holding.name in self_restarting
+            if not keeps_restart and not are_units_known(svcname):  # a slow manager must cause no reloads
+                keeps_restart = "ExecCondition=" in text_of(self.path_of(holding.name))
+            was_changed.append(self._write_drop_in(holding, svcname, keeps_restart))
         unit_names = {unit.name for unit in svc_by_holding}
         for unit, svcname in self.installed().items():
             is_declared_unit = kind_of_drop_in(unit, self._unit_dir) is HoldingKind.UNIT
@@ -121,19 +133,22 @@ class DropIns:
         if [self._write_drop_in(unit, svcname) for unit in stale_units] or not is_drop_in_loaded:
             self.reload()
 
-    def _write_drop_in(self, holding: Holding, svcname: str) -> bool:
+    def _write_drop_in(self, holding: Holding, svcname: str, keeps_restart: bool = False) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
         unit = holding.name
         is_declared_unit = holding.kind is HoldingKind.UNIT
         template = _DROP_IN_TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
+        permit = unit_groups.permit_path(self._runtime_dir, unit).replace("%", "%%")
+        restart_line = _NO_RESTART if is_declared_unit and not keeps_restart else _GUARDED_RESTART
         drop_in_bytes = template.format(
+            restart=restart_line.format(permit=permit),
             head=_HEADER,
             svcname=svcname,
             role=_ROLE_TEXTS[holding.kind],
             unless="" if is_declared_unit else ", or lists it in node_units",
             slack=timer_slack_of(unit),
             behind=HANDOVER_UNIT,
-            permit=unit_groups.permit_path(self._runtime_dir, unit).replace("%", "%%"),
+            permit=permit,
         ).encode()
         path = self.path_of(unit)
         if bytes_of(path) == drop_in_bytes:

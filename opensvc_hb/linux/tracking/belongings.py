@@ -59,6 +59,7 @@ class Belongings(DeclaredHoldings):
         super().__init__(application, runtime, run)
         self.undeclared = UndeclaredWork(self, runtime, run)
         self._var_dir = var_dir  # where the removed restart policies are kept
+        self.keeps_permits = False  # whether people may start the units after a stop or a failed start
         self._was_up = False  # whether the unit was up when this stop began, or an unfinished stop before it
 
     def _forget_answers(self) -> None:
@@ -231,10 +232,14 @@ class Belongings(DeclaredHoldings):
 
     def withdraw(self) -> list[str]:
         """Forbid any further start of the units; return those of them that were pulled in."""
-        unit_groups.withdraw(self._runtime_dir, self.units)
+        self._withdraw(self.units)
         units = self._exclusive_units()
-        unit_groups.withdraw(self._runtime_dir, units)
+        self._withdraw(units)
         return units
+
+    def _withdraw(self, units: Sequence[str]) -> None:
+        if not self.keeps_permits:
+            unit_groups.withdraw(self._runtime_dir, units)
 
     @property
     def stop_record(self) -> StopRecord:
@@ -244,7 +249,7 @@ class Belongings(DeclaredHoldings):
         """Forbid any further start of the application's unit, and note what `check_stop` needs."""
         self._was_permitted = any(map(self.is_permitted, self.units))
         self._was_up = is_up or self.stop_record.exists
-        unit_groups.withdraw(self._runtime_dir, self.units)
+        self._withdraw(self.units)
         if is_up:
             self.stop_record.write(self.stop_record.failure)
 

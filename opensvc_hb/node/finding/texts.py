@@ -259,8 +259,8 @@ _NODE = {
 
 _SERVICES = {
     "action-slow": (
-        "its {subject} has run for {running_s} s<, and waits for {program}>; it is ended in {left_s} s "
-        "({subject}_timeout); to end it now:"
+        "its {subject} has run for {running_s} s<, and waits for {program}><; it is ended in {left_s} s "
+        "({subject}_timeout)>; to end it now:"
     ),
     "cannot-start/status": "it could not start here: {reason}",
     "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",

@@ -8,6 +8,7 @@ worker, the runner thread and the statuses thread.
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any, Mapping
 
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
@@ -55,7 +56,14 @@ def service_report(service: str, status: StatusRecord) -> ResourcesReported:
 
 def resource_reports(status: StatusRecord) -> tuple[ResourceReport, ...]:
     """Return the status of each monitored resource; UNKNOWN where the record is inconclusive."""
-    return tuple(_resource_report(probe, status) for probe in status.monitored)
+    return tuple(_with_restarts(_resource_report(probe, status), probe, status) for probe in status.monitored)
+
+
+def _with_restarts(report: ResourceReport, probe: ResourceProbe, status: StatusRecord) -> ResourceReport:
+    """A manager's count may move a service, so it has the same conditions as the answer "down"."""
+    if probe.manager_restarts is None or status.is_frozen or status.is_in_action:
+        return report
+    return replace(report, manager_restarts=probe.manager_restarts)
 
 
 def _resource_report(probe: ResourceProbe, status: StatusRecord) -> ResourceReport:

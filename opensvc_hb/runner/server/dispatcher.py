@@ -29,6 +29,7 @@ from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb
+from opensvc_hb.linux.managers.slow_start import last_wait_at
 from opensvc_hb.linux.process.table import Processes, list_processes, ticks_now
 from opensvc_hb.runner.protocol.messages import Channel, Evaluated, Request, encode
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator
@@ -66,6 +67,7 @@ class Dispatcher:
         self._action_ids: set[int] = set()  # request IDs of the unfinished actions
         self._changing_services: set[str] = set()  # services with a queued or running action
         self._clock = clock
+        self._runtime_dir = settings.runtime_dir
         self._jobs: dict[int, Job] = {}
         self._job_by_pid: dict[int, Job] = {}  # each worker's current job
         self._queue = RequestQueue(clock)
@@ -282,6 +284,8 @@ class Dispatcher:
             if job.terminator is None and now >= job.deadline and job.hangs:
                 self._on_job_done(job)
                 continue
+            if job.terminator is None and now >= job.deadline:
+                job.allow_for_slow_unit(last_wait_at(self._runtime_dir, job.request.svcname))
             if job.terminator is None and now >= job.deadline:
                 self._kill(job, ActionResult.TIMED_OUT, f"its time limit of {job.request.limit_s:g} s passed")
             if job.terminator is None or now < job.terminator.poll_at:

@@ -65,6 +65,11 @@ class Job:
         """Whether the worker has finished the order, but has a hung thread and may never exit."""
         return bool(self.report.complete and self.report.hangs)
 
+    def allow_for_slow_unit(self, waited_at: float) -> None:
+        """Count the time limit of a start from when it last waited for a unit that was still starting."""
+        if self.order.verb in (ActionVerb.START, ActionVerb.RESTART):
+            self.limit_at = self.deadline = max(self.deadline, waited_at + self.request.limit_s)
+
     def scan_output(self, raw_line: str) -> None:
         """Scan a line of the action's output for the cause of a failure, normally the first error.
 

@@ -31,6 +31,10 @@ class WorkerSettings:
     changed_signals: tuple[int, ...] = ()  # signals whose handler in the runner is not the default
     is_oom_protected: bool = True  # the runner is shielded from the out-of-memory killer
 
+    @property
+    def runtime_dir(self) -> str:
+        return str(self.lock_directories[0].parent)
+
 
 def settings_of_this_process(
     lock_directories: tuple[Path, ...], files_max: int, log_fd: int, permit_fd: int

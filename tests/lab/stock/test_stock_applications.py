@@ -211,7 +211,6 @@ class Story:
         self.expect_data_on(self.n2, DISKS)
         self.expect_unprotected(self.n2)
         self.n1.set_disks(DISKS, are_connected=True)
-        self.n1.run(f"hbmgr unfreeze {','.join(DISKS)}", LIMIT_S)  # as the alarms say
         self.move_all(self.n2)
         self.expect_protected()
 

@@ -59,7 +59,7 @@ from tests.waiting import LIMIT_S
         ("deactivating", "stop-sigterm", ReportedState.UP),
         ("activating", "start-pre", ReportedState.UNKNOWN),
         ("activating", "auto-restart", ReportedState.DOWN),
-        ("activating", "auto-restart-queued", ReportedState.DOWN),
+        ("activating", "auto-restart-queued", ReportedState.UNKNOWN),
         ("inactive", "dead", ReportedState.DOWN),
         ("failed", "failed", ReportedState.DOWN),
         ("maintenance", "", ReportedState.UNKNOWN),
@@ -72,9 +72,10 @@ def test_status_follows_systemd_unit_state(active, sub, says):
     assert (answer.state, answer.is_stopping) == (says, active == "deactivating")
 
 
-def test_unit_stuck_in_activating_state_is_down():
+def test_starting_unit_is_down_only_after_a_stated_limit():
     found = {"ActiveState": "activating", "SubState": "start", "StateChangeTimestampMonotonic": "1000000000"}
-    assert reply_from(found, 2000.0).state is ReportedState.DOWN
+    assert reply_from(found, 9000.0).state is ReportedState.UNKNOWN
+    assert reply_from(found, 2000.0, 600.0).state is ReportedState.DOWN
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,33 @@
+"""Which units of a service does systemd restart itself? The daemon counts those restarts like its own.
+
+systemd does not restart a unit if the file forbids restarts. Nor does it if the application has containers or
+untracked work: only our restart ends what is left of those, and a stop's proof needs the unit's last result.
+An installed agent's units are restarted by us too, because that agent's status has no count.
+Runs in: the runner's worker that reads the services' files.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Sequence
+
+from opensvc_hb.agent.config.sections import is_stated
+from opensvc_hb.agent.service.holdings import belongings_of
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.core.model.config import Monitoring
+from opensvc_hb.node.ownership import CONTAINER_KINDS, UNKNOWN_HOLDING, Holding
+
+
+def self_restarting_units(
+    service: Service, monitoring: Monitoring, holds: Sequence[Holding]
+) -> Iterator[str]:
+    """Yield the units that keep their `Restart=`; `holds` is all that the service holds."""
+    if UNKNOWN_HOLDING in holds:
+        return
+    is_retried = {resource.rid: resource.is_retried for resource in monitoring.resources}
+    for rid, app in belongings_of(service).items():
+        if not app.units or not app.application.has_section:
+            continue
+        has_containers = app.restarts_container or any(held.kind in CONTAINER_KINDS for held in app.holdings)
+        is_allowed = is_retried[rid] if rid in is_retried else not is_stated(service.config, rid, "restart")
+        if is_allowed and not has_containers and not app.unseen(lambda: holds):
+            yield from app.units
