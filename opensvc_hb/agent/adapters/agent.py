@@ -269,6 +269,7 @@ def _with_awaited(result: ProbeResult, service: Service, health: Health) -> Prob
         awaits.append((report.rid, limit_s))
         if member is not None and limit_s < member.ready_limit_s:
             because += f"; the program of {report.rid} has ended"
+            result = replace(result, has_ended=True)
     # A down resource counts as down, even if it is unknown whether parts of it are still active.
     avail = Avail.MIXED if result.avail is Avail.UNKNOWN else result.avail
     return replace(result, avail=avail, because=because, awaits=tuple(awaits))

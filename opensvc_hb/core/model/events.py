@@ -117,6 +117,7 @@ class StartWaits(Event):
     action_id: int  # the id of the start action
     unready: str  # the resources that are not up yet, as text for the operator
     until: float  # when the first of these resources reaches its `ready_timeout`
+    has_ended: bool = False  # whether no process is left of one of them
 
 
 @dataclass(frozen=True)

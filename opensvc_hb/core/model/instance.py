@@ -104,6 +104,7 @@ class RunningAction:
     # the resources that are not up yet after a successful start, as text; they have until `ready_by`
     unready: str = ""
     ready_by: Optional[float] = None
+    has_program_ended: bool = False  # whether no process is left of one of them
     # for a parent's queued stop: the child service that must stop first; "" until that child is known
     awaited_child: Optional[str] = None
     checks_first: bool = False  # whether the queued stop is skipped if a resource would stay busy

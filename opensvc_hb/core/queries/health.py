@@ -135,3 +135,4 @@ class ProbeResult:
     # resource that is not up yet
     awaits: tuple[tuple[str, float], ...] = ()
     document: Optional[Mapping[str, Any]] = None  # after a start: the service's status document
+    has_ended: bool = False  # whether no process is left of a resource in `awaits`

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.instance import Instance, Purpose, RunningAction
+from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, order_for
@@ -38,6 +39,8 @@ def on_start_failed(
     may_be_slow = action.ready_by is not None and turn.now >= action.ready_by
     if may_be_slow and event.avail is Avail.MIXED and not _has_other_node(turn.current(), instance.service):
         limit_s = turn.config.services[instance.service].start_limit_s
+        if action.has_program_ended:  # only a manager that we do not know could still bring it up
+            limit_s = min(limit_s, SLOW_RETRY_S)
         patience_s = min(limit_s, PATIENCE_FACTOR * (turn.now - action.started_at))
         instance = next_start.postpone_undo(instance, action.started_at + patience_s)
         change_state(turn, instance, State.START_FAILED, problem, kind="alarm")

@@ -134,7 +134,10 @@ class Runner:
         self._inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result_fields))
 
     def _on_start_waiting(self, action: RunAction, wait_notice: Awaits) -> None:
-        self._inbox.put(StartWaits(action.service, action.action_id, wait_notice.what, wait_notice.until))
+        event = StartWaits(
+            action.service, action.action_id, wait_notice.what, wait_notice.until, wait_notice.has_ended
+        )
+        self._inbox.put(event)
 
     def cancel(self, action: CancelAction) -> None:
         """Cancel an action, if it still runs."""

@@ -118,6 +118,7 @@ class Awaits:
     request_id: int
     what: str
     until: float
+    has_ended: bool = False  # whether no process is left of one of them
 
 
 @dataclass(frozen=True)

@@ -26,6 +26,7 @@ class WorkerReport(NamedTuple):
     because: Optional[str] = None  # the reason for `avail`
     # the resources that are not up yet after a start, each as [rid, seconds allowed since the start ended]
     awaits: Sequence[Sequence[Any]] = ()
+    has_ended: Optional[bool] = None  # no process is left of one of them
     complete: Optional[bool] = None  # the worker has finished the whole request
     # the worker is back in its initial state and can take another request; implies `complete`
     free: Optional[bool] = None

@@ -119,7 +119,8 @@ class Job:
         self.recheck_at = min(now + self.pause_s, deadline)
         self.limit_at = max(self.limit_at, self.recheck_at + READY_PROBE_LIMIT_S)
         self._detach_worker(report)
-        return Awaits(self.request.request_id, ", ".join(rid for rid, _limit_s in report.awaits), deadline)
+        rids_text = ", ".join(rid for rid, _limit_s in report.awaits)
+        return Awaits(self.request.request_id, rids_text, deadline, bool(report.has_ended))
 
     def _successful_report(self) -> Optional[WorkerReport]:
         has_full_report = self.is_complete and not self.unreadable

@@ -219,6 +219,7 @@ def _result_from_probe(previous_report: WorkerReport, probe: ProbeResult) -> Run
         avail=probe.avail.value,
         because=probe.because or None,
         awaits=[list(rid_and_limit) for rid_and_limit in probe.awaits],
+        has_ended=probe.has_ended or None,
         document=status_doc,
     )
     return RunResult(report, probe.avail is not Avail.UNKNOWN)

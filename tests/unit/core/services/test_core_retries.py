@@ -13,8 +13,10 @@ from opensvc_hb.core.model.events import (
     ActionResult,
     ResourceReport,
     ResourcesReported,
+    StartWaits,
     Ticked,
 )
+from opensvc_hb.core.model.instance import Purpose, RunningAction
 from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S, STABLE_S, MonitoredResources
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State
 from opensvc_hb.core.step import step
@@ -171,6 +173,17 @@ def test_lost_disk_moves_its_service_in_spite_of_earlier_moves_and_is_not_counte
         node.report(ResourceReport("fs#1", DOWN, "", Cause.DISK_LOST))
     assert node.verbs == [ActionVerb.STOP]
     assert node.state.instances["svc1"].monitored.moves == (NOW, NOW)
+
+
+@pytest.mark.parametrize(("has_ended", "patience_s"), [(False, 80.0), (True, SLOW_RETRY_S)])
+def test_start_on_the_last_node_is_repeated_sooner_if_its_program_has_ended(has_ended, patience_s):
+    node = Node(APP)
+    action = RunningAction(1, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
+    starting = replace(node.state.instances["svc1"], state=State.STARTING, action=action)
+    node.state = replace(node.state, instances={"svc1": starting})
+    node.give(StartWaits("svc1", 1, "app#1", NOW + 4.0, has_ended), 1.0)
+    node.give(ActionFinished("svc1", 1, ActionVerb.START, ActionResult.DONE, Avail.MIXED), 3.0)
+    assert node.state.instances["svc1"].next_start.failure.undo_at == NOW + patience_s
 
 
 # -- a manager that restarts its program ------------------------------------------------------------
