@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Iterator
+from typing import Iterator, Optional
 
 from opensvc_hb.core.model.config import Monitored, Service
 from opensvc_hb.core.model.instance import Instance
@@ -113,11 +113,13 @@ def _placement_alarms(instance: Instance) -> Iterator[Finding]:
 
 def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float) -> Iterator[Finding]:
     name = instance.service
+    history = command("hbmgr", "events", name)
     for record in instance.monitored.resources:
         if record.status is None and record.downs_count:  # no rule matches until the probe after a restart
             yield Finding.of(
                 "resource-failed/restarting",
                 ERROR,
+                history,
                 service=name,
                 subject=f"{record.rid} {record.rule_id}",
                 rid=record.rid,
@@ -129,15 +131,18 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
             if record.series.is_loop:
                 subject = f"{resource.rid} {record.rule_id}"
                 yield Finding.of(
-                    "resource-failed/loop", WARNING, service=name, subject=subject, rid=resource.rid
+                    "resource-failed/loop", WARNING, history, service=name, subject=subject, rid=resource.rid
                 )
             continue
         obstacles = []
         if rule.taker is not None:
             obstacles = [candidate.why for candidate in candidates(state, name) if candidate.why]
+        stays = rule.verdict is MonitorVerdict.STAY
+        outlook, fix = _outlook(state, instance, resource) if stays else ("", None)
         yield Finding.of(
             "resource-failed",
             ERROR,
+            fix,
             service=name,
             subject=f"{resource.rid} {rule.id}",
             rid=resource.rid,
@@ -145,17 +150,19 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
             detail=record.detail,
             decision=rule.sentence,
             obstacles="; ".join(obstacles),
-            outlook=_outlook(state, instance, resource) if rule.verdict is MonitorVerdict.STAY else "",
+            outlook=outlook,
         )
 
 
-def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> str:
-    """Return what happens next to a resource whose service stays."""
+def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> tuple[str, Optional[Fix]]:
+    """Return what happens next to a resource whose service stays, and the command that follows that text."""
+    name = instance.service
     if is_retried(state, instance, resource):
-        return f"it is tried again, every {SLOW_RETRY_S:g} s if it keeps failing at once"
+        text = f"it is tried again, every {SLOW_RETRY_S:g} s if it keeps failing at once; see:"
+        return text, command("hbmgr", "events", name)
     if resource.is_retried or instance.monitored.resource(resource.rid).cause in NODE_FAULTS:
-        return "no restart helps until the cause is repaired"
-    return f"its file allows no further restart: repair it, then  hbmgr retry {instance.service}"
+        return "no restart helps until the cause is repaired", None
+    return "its file allows no further restart; after the repair:", command("hbmgr", "retry", name)
 
 
 def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:

@@ -288,8 +288,8 @@ _SERVICES = {
     ),
     "resource-danger": "{subject}: {reason}",
     "resource-failed": "{rid} is {status}< ({detail})>: {decision}< ({obstacles})><; {outlook}>",
-    "resource-failed/loop": "{rid} has failed again and again, and has been up for less than a minute",
-    "resource-failed/restarting": "{rid} is down< ({detail})>: it is being restarted here",
+    "resource-failed/loop": "{rid} has failed again and again, and has been up for less than a minute; see:",
+    "resource-failed/restarting": "{rid} is down< ({detail})>: it is being restarted here; see:",
     "service-file-unreadable": (
         "it ran here when this daemon started, and its file cannot be read: the guardian stops it when the "
         "lease expires. Fix the file, then check the service"

@@ -43,6 +43,7 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
         "ALARM svc1: app#1 is down (it does not answer): the monitored resource is down"
     )
     assert page.count("the monitored resource is down, and the service is frozen where it could go") == 1
+    assert "after the repair: hbmgr retry svc1" in page
 
 
 def test_status_page_omits_monitored_resource_that_is_up():
@@ -56,4 +57,5 @@ def test_status_shows_reason_when_resource_monitor_froze_service():
     frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(FROZEN_BY_MONITOR, "app#1 was down here", ""))
     page = page_of(node(frozen, State.STARTED))
     assert "ALARM svc1: app#1 was down here, so the resource monitor stopped it" in page
+    assert "monitor_action = switch" in page
     assert "frozen by resource monitor: app#1 was down here" in page
