@@ -76,8 +76,8 @@ _PEERS = {
         "two machines use the name {subject}: rename the one that runs nothing; first run there:"
     ),
     "lease-on-one-device": (
-        "while {subject} is away, the services here are stopped if {device} hangs or fails; once {subject} "
-        "is powered off, this prevents it:"
+        "while {subject} is away, the services here are stopped if {device} hangs or fails; to prevent "
+        "that, make sure that {subject} is powered off, and run:"
     ),
     "link-down": (
         "{peer} is not heard on {subject}<, and never was: a firewall or a switch may stop UDP {ports} on "
@@ -86,11 +86,11 @@ _PEERS = {
     "peer-dead": "{subject} is known to be dead: find out why it fell silent (hbmgr events), then boot it",
     "peer-key-differs": (
         "heartbeats of {subject} arrive, but the key here cannot read them ({reason}): copy "
-        "/etc/opensvc/hb/key from one node to the other, then there:"
+        "/etc/opensvc/hb/key from one node to the other, then run on the node that got it:"
     ),
     "peer-lacks-key": (
         "{subject} cannot read this node's heartbeats, because it lacks the newest key: copy "
-        "/etc/opensvc/hb/key there, then there:"
+        "/etc/opensvc/hb/key to that node, then run there:"
     ),
     "peer-left": "{subject} left cleanly, and takes nothing over until its daemon runs again; run there:",
     "peer-left/off": "{subject} left cleanly, and is known to be off; after the work, run there:",
@@ -98,8 +98,8 @@ _PEERS = {
         "{subject} was not heard since this daemon started; if its daemon is down, run there:"
     ),
     "peer-never-heard/fence": (
-        "{subject} was not heard since this daemon started: its fence device is asked for its power; if its "
-        "daemon is down, run there:"
+        "{subject} was not heard since this daemon started: its fence device is asked whether it is on; if "
+        "its daemon is down, run there:"
     ),
     "peer-never-heard/slot": (
         "{subject} was not heard since this daemon started: its lease decides which services start here; if "
@@ -118,18 +118,18 @@ _PEERS = {
     ),
     "peer-silent": (
         "{subject} is silent on every link: check its power and networks; if only its daemon has ended, "
-        "there:"
+        "run there:"
     ),
     "peer-silent/fence-waits": (
         "{subject} is silent on every link: check its power and networks; it is powered off in {left_s} s, "
         "not earlier ({reason}); there:"
     ),
     "peer-unreadable": (
-        "messages of {subject} cannot be read ({reason}), so its state is unknown; install the same release "
-        "on all nodes, then there:"
+        "messages of {subject} cannot be read ({reason}), so its state is unknown; install the same "
+        "release on all nodes, then run on that node:"
     ),
     "removed-node-runs": (
-        "{subject} was removed, but its daemon runs, and starts services if its networks fail; there:"
+        "{subject} was removed, but its daemon runs, and starts services if its networks fail; run there:"
     ),
     "states-not-sent": "the other nodes do not learn the states of this node's services: {reason}; look:",
     "takeover-unnoticed/here": (
@@ -158,7 +158,7 @@ _GUARDS = {
         "then:"
     ),
     "fence-device-fails/lease": (
-        "{subject} could not be powered off, so a takeover would rest on its lease ({answer}): fix that, "
+        "{subject} could not be powered off, so only its lease would prove it dead ({answer}): fix that, "
         "then:"
     ),
     "fence-device-fails/some": (
@@ -170,12 +170,12 @@ _GUARDS = {
     ),
     "replica-unusable": "it could not start here: {reason}",
     "replica-writes-wait": (
-        "its writes wait: the copy on {peer} is not connected, and that node not known to be off; repair "
+        "its writes wait: the copy on {peer} is not connected, and that node is not known to be off; repair "
         "the networks: hbmgr links; only if you know that {peer} is powered off:"
     ),
     "reservation-contested": (
-        "it is frozen here, because a host outside this cluster keeps taking its disks ({reason}): keep "
-        "that host from them, then run here:"
+        "it is frozen here, because a host outside this cluster keeps taking its disks ({reason}): remove "
+        "that host's access to them, then run here:"
     ),
     "reservation-lost": (
         "it was stopped here, and stays stopped until {peers} and this node hear each other, or its disks "
@@ -209,7 +209,8 @@ _NODE = {
     "configuration-error/retained": _RETAINED + "to apply the file as it is:",
     "configuration-error/retained-running": _RETAINED + "to remove it, first:",
     "configuration-error/retained-by-agent": (
-        _RETAINED + "the agent needs that even for a stop; to remove it, do that, then:"
+        _RETAINED
+        + "the agent needs the file even for a stop; to remove the service, first restore the file, then:"
     ),
     "configuration-error/service": "{subject}: {reason}",
     "daemon-crashed": (
@@ -269,7 +270,7 @@ _SERVICES = {
         "{reason}, so the resource monitor stopped it (to move without a freeze, write  "
         "monitor_action = switch  into [DEFAULT]): repair that, then run here:"
     ),
-    "frozen-everywhere": "its target is on, but it is frozen on all its nodes; to start it here:",
+    "frozen-everywhere": "it should run, but it is frozen on all its nodes; to start it here:",
     "peer-start-failed-earlier": (
         "its last start on {subject} failed (see hbmgr status there), so a takeover may fail; after the "
         "repair, test a start with:"
@@ -303,7 +304,7 @@ _SERVICES = {
         "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; to copy them:"
     ),
     "standby-down": (
-        "{subject}: down, but must stay up on this node without the service (always_on); to start it:"
+        "{subject}: down, but must be up even where the service does not run (always_on); to start it:"
     ),
     "start-failed-earlier": (
         "its last start here failed< ({detail})>, so a takeover may fail; after the repair, test a start "
@@ -381,7 +382,8 @@ _CHECKS = {
     **{f"{finding_id}/check": _CHECK for finding_id in _CHECK_IDS},
     **{f"{finding_id}/check-with-fix": _CHECK + ":" for finding_id in _CHECK_IDS},
     **{
-        f"{finding_id}/check-with-sync": _CHECK + "; to take the running node's:" for finding_id in _CHECK_IDS
+        f"{finding_id}/check-with-sync": _CHECK + "; to copy it from the running node:"
+        for finding_id in _CHECK_IDS
     },
 }
 
@@ -421,7 +423,8 @@ _ETCD = {
         "etcd: {subject}: its database is full, and takes no more writes: see docs/witness.md"
     ),
     "cannot-start/etcd-independent": (
-        "etcd: {urls} are independent, so each node could win at one of them: name members of one etcd"
+        "etcd: {urls} are independent, so each node could get the lease from a different one: name members "
+        "of one etcd"
     ),
     "cannot-start/etcd-lacks-peer": (
         "etcd: {url} has nothing of {subject} ({key}): start its daemon; if that runs, hbmgr check there "
@@ -478,7 +481,7 @@ _FENCES = {
     ),
     "advice/fence-untried": _DEVICE
     + (
-        "never tried with --off: nobody knows whether it is {peer} that it powers off, nor how long that "
+        "never tried with --off: it is not known whether it really powers {peer} off, or how long that "
         "takes (docs/fencing.md)"
     ),
     "cannot-start/fence-slow": _TOOK + ", so within = {within_s} is too short: {advice}",

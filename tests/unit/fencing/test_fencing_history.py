@@ -123,7 +123,7 @@ def test_fence_device_is_distrusted_if_node_it_reported_off_keeps_running(monkey
 def test_measured_power_off_names_the_within_to_write(tmp_path):
     config = replace(make_config(), fenced=frozenset({"deb2"}))
     never = FenceLog(tmp_path).warning(CARD, config)
-    assert never.line.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
+    assert never.line.startswith("never tried with --off: it is not known whether it really powers n2 off")
     FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 8.24)
     hint = FenceLog(tmp_path).warning(CARD, config)
     assert (hint.prevents, hint.id) == (False, "hint")

@@ -34,7 +34,7 @@ SAYS_ON = PowerState(
 )
 SAYS_OFF = PowerState(True, "fence#1 (fence_card) says that it is off", says={"fence#1 (fence_card)": True})
 NEVER = (
-    "never tried with --off: nobody knows whether it is n2 that it powers off, nor how long that takes "
+    "never tried with --off: it is not known whether it really powers n2 off, or how long that takes "
     "(docs/fencing.md)"
 )
 

@@ -187,7 +187,7 @@ def frozen(name, verb="unfreeze", node="n1"):
 def test_alarm_shared_by_many_services_is_shown_once():
     """The name `it` is also a word of the text."""
     assert lines_of(map(frozen, ("db", "it"))) == [
-        "ALARM db, it: its target is on, but it is frozen on all its nodes; to start it",
+        "ALARM db, it: it should run, but it is frozen on all its nodes; to start it",
         "      here:",
         "          hbmgr unfreeze db,it  # on n1",
     ]

@@ -299,7 +299,7 @@ def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
 @pytest.mark.parametrize(
     ("keys", "message"),
     [
-        ({2: b"new.", 1: b"old."}, "lacks the newest key: copy /etc/opensvc/hb/key there"),
+        ({2: b"new.", 1: b"old."}, "lacks the newest key: copy /etc/opensvc/hb/key to that node"),
         ({1: b"old.", 2: b"new."}, "check this node's links and its firewall"),
         ({}, "check this node's links and its firewall"),
     ],
