@@ -1,37 +1,76 @@
-"""What does `check = COMMAND` say of an application? It means the same for units, scripts and containers."""
+"""What does `check = COMMAND` say of an application? It means the same for units, scripts and containers.
+
+This only reports. `agent/monitoring/failing_checks` judges whether the program deserves more time.
+"""
 
 from __future__ import annotations
 
 import os
+from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Resource, Status
+from opensvc_hb.agent.config.named import named_in
+from opensvc_hb.agent.resource import ActionError, CommandResult, Names, Resource, Status, TimedOutError
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
 from opensvc_hb.linux.process.secret_words import without_quotations
 
-CHECK_LIMIT_S = 10.0
-_CANNOT_RUN_CODES = (126, 127)  # a shell reports so that a program cannot be run
+from ._keywords import CHECK
+
+CHECK_LIMIT_S = 30.0
+MANAGED_LIMIT_S = 10.0  # for a unit or a container without `patient_check`
+CANNOT_RUN_CODES = (126, 127)  # a shell reports so that a program cannot be run
+_UNAVAILABLE_TEXT = "returned error: 503"  # curl's words for the answer of a server that is not ready
+_REJECTING_CODE = 1  # of pg_isready: the database is starting
 
 
-def status_of_exit(exit_code: int) -> Status:
-    if exit_code in _CANNOT_RUN_CODES:
-        return Status.WARN
-    return Status.UP if exit_code == 0 else Status.DOWN
+def managed_limit_s(resource: Resource) -> float:
+    return CHECK_LIMIT_S if resource.has_patient_check else MANAGED_LIMIT_S
 
 
 def checked_status(resource: Resource, status: Status) -> Status:
     """Return the status; a resource that is up but fails its check counts as down."""
-    check_argv = resource.options.get("check")
-    if check_argv is None or status is not Status.UP or resource.is_elsewhere:
+    if resource.options.get("check") is None or status is not Status.UP or resource.is_elsewhere:
         return status
-    if not os.access(check_argv[0], os.X_OK):
-        return resource.report(Status.WARN, f"check: {check_argv[0]} cannot be run")
+    return run_check(resource, managed_limit_s(resource), "it runs, and ")
+
+
+def run_check(
+    resource: Resource, limit_s: float, preface: str, environment: Optional[Mapping[str, str]] = None
+) -> Status:
+    """Ask the application; after a failure, set `check_failure`, and add a message after `preface`."""
+    argv = resource.options["check"]
+    context = resource.context
+    limit_s = min(limit_s, resource.probe_limit_s)
+    began_at = boottime()
+    if not os.access(argv[0], os.X_OK):
+        return resource.report(Status.WARN, f"check: {argv[0]} cannot be run")
     try:
-        result = resource.context.run(check_argv, CHECK_LIMIT_S)
+        result = context.run(argv, limit_s, environment) if environment else context.run(argv, limit_s)
+    except TimedOutError:
+        resource.check_failure = CheckFailure(limit_s)
+        return resource.report(Status.DOWN, f"{preface}its check has no answer within {limit_s:g} s")
     except ActionError as error:
-        return resource.report(Status.DOWN, f"it runs, and does not answer: {error}")
-    if result.status != 0:
-        out_tail = " ".join(without_quotations(result.stderr or result.stdout).split())[-160:]
-        resource.say(f"it runs, and its check ends with {result.status}{f': {out_tail}' if out_tail else ''}")
-    return status_of_exit(result.status)
+        return resource.report(Status.WARN, f"check: {error}")
+    if result.status == 0:
+        CheckRecord(context.runtime, context.svcname, resource.rid).note_pass()
+        return Status.UP
+    output = " ".join(without_quotations(result.stderr or result.stdout).split())[-160:]
+    resource.say(f"{preface}its check ends with {result.status}{f': {output}' if output else ''}")
+    if result.status in CANNOT_RUN_CODES or _lacks_program(argv):
+        return Status.WARN
+    resource.check_failure = CheckFailure(boottime() - began_at, _reports_start(argv, result))
+    return Status.DOWN
+
+
+def _lacks_program(argv: Sequence[str]) -> bool:
+    """A pipeline ends with the status of its last command, so 127 does not show a missing first one."""
+    paths = (named.name for named in named_in(CHECK, tuple(argv)) if named.kind is Names.PROGRAM)
+    return any(path.startswith("/") and not os.access(path, os.X_OK) for path in paths)
+
+
+def _reports_start(argv: Sequence[str], result: CommandResult) -> bool:
+    is_rejecting = argv[0].endswith("/pg_isready") and result.status == _REJECTING_CODE
+    return is_rejecting or _UNAVAILABLE_TEXT in result.stderr
 
 
 def check_programs(resource: Resource) -> tuple[tuple[str, str], ...]:

@@ -33,7 +33,7 @@ from .._commands import os_errors_as
 from .._findings import findings_of
 from .._keywords import required_word
 from ._start_order import LAST_SEQ, POSITION_KEYWORDS, start_sort_key, stop_sort_key
-from .simple import CHECK_TIMEOUT_S, SimpleApp
+from .simple import SimpleApp
 
 METADATA_LIMIT_S = 20.0
 DEFAULT_TIMEOUT_S = 600.0
@@ -169,10 +169,6 @@ class OcfApp(SimpleApp):
         required_params = {name for name, is_required in parameters.items() if is_required}
         for name in sorted(required_params - given_params):
             yield f"{self.label} needs the parameter {name}"
-
-    @property
-    def status_limit_s(self) -> float:
-        return self._call_limit_s("status") or CHECK_TIMEOUT_S
 
     def _call_limit_s(self, verb: str) -> Optional[float]:
         """Return a call's time limit: the section's, else the service's, else the agent's own."""

@@ -309,7 +309,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     ),
     scoped(
         "ready_timeout",
-        "Seconds after the end of a start in which the resource must be up; otherwise the start has failed.",
+        "Seconds after the end of a start in which the resource must be up; otherwise the start has failed. "
+        "If a check command fails while its program is still starting, it gets longer: docs/hangs.md.",
         seconds_or_zero,
         default=READY_LIMIT_S,
         kind=Kind.NUMBER,
@@ -321,6 +322,7 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
         "tags",
         "Words for the option --tags. With the word noaction, no action starts or stops the resource. "
         "With restart_on_hang, a monitored application that hangs is down: docs/hangs.md. "
+        "With patient_check, a program that runs is not down at the first failure of its check. "
         "With independent, a failed start of an application without monitor leaves the others running: "
         "docs/stacks.md.",
         words,

@@ -11,6 +11,7 @@ from typing import Any, Optional
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
+from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
 from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources, mark_unhealthy_containers
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
@@ -54,6 +55,8 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     is_idle = not is_locked and service_status.totals.avail not in running_statuses
     if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
+    if runs_here and not is_locked:
+        excuse_failed_checks(document, service)
     complete_status(document, loader, service, is_idle, shared)
     return document
 

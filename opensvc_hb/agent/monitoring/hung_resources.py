@@ -8,7 +8,7 @@ Runs in: a worker of the daemon's runner.
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Mapping, Sequence
+from typing import Any, Mapping
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
@@ -81,19 +81,17 @@ def _container_holdings(resource: Resource) -> list[Holding]:
 
 def _rids_to_restart(service: Service, server: Process) -> list[str]:
     members = [member for member in service.enabled if RESTART_TAG in member.tags]
-    return [member.rid for member in members if _is_run_by(server, member.resource)]
+    return [member.rid for member in members if server in resource_processes(member.resource)]
 
 
-def _is_run_by(server: Process, resource: Resource) -> bool:
+def resource_processes(resource: Resource) -> list[Process]:
+    """Return the processes of a resource's script, units and containers; raises ActionError."""
     context = resource.context
-    if resource.group == "app" and server in started_by(context.runtime, context.svcname, resource.rid):
-        return True
-    return _is_part_of(server, _holdings(resource)) or server in resource.private_processes()
-
-
-def _is_part_of(server: Process, holdings: Sequence[Holding]) -> bool:
-    """Tell whether one of these units or containers has a process; raises ActionError."""
-    if any(server in processes_of(unit) for unit in units_of(holdings)):
-        return True
+    processes = list(resource.private_processes())
+    if resource.group == "app":
+        processes += started_by(context.runtime, context.svcname, resource.rid)
+    holdings = _holdings(resource)
+    for unit in units_of(holdings):
+        processes += processes_of(unit)
     containers = [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
-    return server in Containers(containers, run).processes()
+    return [*processes, *Containers(containers, run).processes()]

@@ -17,6 +17,7 @@ from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.agent.drivers import group_of
+from opensvc_hb.agent.monitoring.failing_checks import start_limit_s
 from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
@@ -128,6 +129,7 @@ def restart_resource(
 
     def is_up() -> bool:
         member.resource.messages.clear()
+        member.resource.check_failure = None
         return member.resource.status() is Status.UP
 
     exit_code = restart_until_up(rid, run_verb, is_up, lambda: ready_within_s(member), log, sleep)
@@ -177,7 +179,8 @@ def _wait_until(
 
 def ready_within_s(member: ServiceResource) -> float:
     """Return how long after its start a resource that is down now is awaited."""
-    return min(member.ready_limit_s, member.resource.wait_limit_s())
+    wait_limit_s = member.resource.wait_limit_s()
+    return wait_limit_s if wait_limit_s < member.ready_limit_s else min(wait_limit_s, start_limit_s(member))
 
 
 def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:

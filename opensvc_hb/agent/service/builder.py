@@ -29,6 +29,7 @@ from opensvc_hb.agent.service.model import (
     subset_names,
 )
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
+from opensvc_hb.linux.hangs.record import PATIENT_TAG
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.text_file import find_lookalike_char
@@ -232,6 +233,7 @@ class ServiceBuilder:
         resource.has_stated_ready_limit = "ready_timeout" in self.file.keywords
         resource.has_stated_start_limit = sections.is_stated(self.config, DEFAULT, "start_timeout")
         resource.ready_limit_s = float(key_values.get("ready_timeout", sections.READY_LIMIT_S))
+        resource.has_patient_check = PATIENT_TAG in (key_values.get("tags") or ())
         return ServiceResource(
             resource=resource,
             set_name=f"{driver.type_name}:{subset_name}" if subset_name else driver.type_name,

@@ -24,6 +24,7 @@ from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.tracking.started_flag import is_started
 
 STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
+CHECK_MARGIN_S = 3.0  # a probe with a check command gets more, so that it can report the command's silence
 
 _NO_STANDBY_GROUPS = ("app", "container", "hb", "sync")  # these, and disk.loop, never show "stdby"
 
@@ -172,6 +173,12 @@ def _probe_resources(
     resources: Sequence[ServiceResource], log: ServiceLog, limit_s: float, run_probes: ProbeRunner
 ) -> Mapping[str, ResourceStatus]:
     """Probe slow resources, and those that may hang, in child processes; probe the rest in this one."""
+    checked = [
+        member.resource for member in resources if isinstance(member.resource.options.get("check"), tuple)
+    ]
+    for checked_resource in checked:
+        checked_resource.probe_limit_s = limit_s
+    limit_s += CHECK_MARGIN_S if checked else 0.0
     inline_resources = [resource for resource in resources if resource.disable or resource.group == "hb"]
     to_fork = [resource for resource in resources if not resource.disable and resource.group != "hb"]
     driver_limit_s = to_fork[0].resource.status_limit_s if len(to_fork) == 1 else None
@@ -237,6 +244,7 @@ def _probe_status(member: ServiceResource) -> Status:
     resource = member.resource
     resource.messages.clear()  # drop the messages of an earlier action
     resource.cause = None
+    resource.check_failure = None
     status = resource.status()
     if not member.with_alarms or member.standby:
         return status

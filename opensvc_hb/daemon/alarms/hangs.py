@@ -6,7 +6,8 @@ from typing import Iterator
 
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS, Reason
+from opensvc_hb.linux.hangs.judgement import Reason
+from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.parsing.printable import printable
 

@@ -10,10 +10,11 @@ from dataclasses import dataclass, replace
 from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import PERMISSIVE, TRANSITIONAL, UP, State
+from opensvc_hb.core.model.states import FAILED, PERMISSIVE, TRANSITIONAL, UP, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.relations import states_by_node
 from opensvc_hb.core.queries.remedy import command_for_peer
+from opensvc_hb.core.queries.summarise import resources_up
 from opensvc_hb.core.queries.takeover_candidates import may_report
 from opensvc_hb.core.takeover_forecast import READY, Answer, Readiness, chosen, not_ready, unknown
 from opensvc_hb.daemon.verdict.records import (
@@ -70,6 +71,10 @@ class ServiceJudge:
             return _concluded(Protection.CHOSEN, "held-unseen", nodes=" and ".join(unknown_nodes))
         if service.target is TargetState.HELD:
             return _concluded(Protection.CHOSEN, "held-stopped", command("hbmgr", "on", name))
+        for node, state in states.items():
+            if state in FAILED and self._has_parts_up(name, node):
+                fix = command("hbmgr", "status", name)
+                return _concluded(Protection.DOWN, "in-part", fix, state=state.name, active=node)
         if unknown_nodes:
             if any(self._is_about_to_report(name, node) for node in service.nodes):
                 return _concluded(Protection.UNKNOWN, "unseen")
@@ -81,6 +86,11 @@ class ServiceJudge:
         if self._is_between_nodes(name, states):
             return _concluded(Protection.UNKNOWN, "waiting")
         return _concluded(Protection.DOWN, "", command("hbmgr", "status", name))
+
+    def _has_parts_up(self, name: str, node: str) -> bool:
+        """Tell whether a failed start or stop may have left something that serves clients."""
+        peer = self.state.peers.get(node)
+        return resources_up(self.state.instances[name]) if peer is None else peer.table[name].resources_up
 
     def _is_between_nodes(self, name: str, states: Mapping[str, State]) -> bool:
         """Tell whether a stopped service only waits for its turn; a wait that lasts raises an alarm."""

@@ -1,1 +1,1 @@
-"""Finds servers that accept no client, by what the kernel shows. Nothing here sends a packet."""
+"""Finds servers that hang, by what the kernel shows. Nothing here sends a packet."""

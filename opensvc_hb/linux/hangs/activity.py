@@ -9,7 +9,7 @@ import os
 from typing import Mapping, Sequence
 
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.hangs.port_history import Activity
+from opensvc_hb.linux.hangs.judgement import Activity
 from opensvc_hb.linux.kernel_files import names_in, open_files, text_of
 from opensvc_hb.linux.process.table import Process
 
@@ -21,6 +21,15 @@ _SOCKET_PREFIX = "socket:["
 def socket_inodes(process: Process) -> set[int]:
     names = (name for _link, name in open_files(process.pid) if name.startswith(_SOCKET_PREFIX))
     return {int(name.removeprefix(_SOCKET_PREFIX).removesuffix("]")) for name in names}
+
+
+def started_at(process: Process) -> float:
+    """Return the time of a process's start, in seconds since boot."""
+    return process.started_ticks / _TICKS_PER_S
+
+
+def is_stopped(process: Process) -> bool:
+    return _stat_fields(f"/proc/{process.pid}")[0] == "T"
 
 
 def read_activity(
@@ -39,7 +48,7 @@ def read_activity(
     return Activity(
         server=server,
         is_stopped=all(state_by_thread.get(holder.pid) == "T" for holder in holders),
-        is_young=boottime() < server.started_ticks / _TICKS_PER_S + start_limit_s,
+        is_young=boottime() < started_at(server) + start_limit_s,
         processor_s=processor_s,
         runnable_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "R"),
         blocked_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "D"),

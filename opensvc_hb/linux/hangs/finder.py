@@ -12,17 +12,12 @@ from dataclasses import dataclass
 from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.hangs.activity import read_activity, socket_inodes
-from opensvc_hb.linux.hangs.port_history import PortHistory, Queue, Reason, traffic_of
+from opensvc_hb.linux.hangs.judgement import Reason
+from opensvc_hb.linux.hangs.port_history import CONNECTION_STATES, PortHistory, Queue, traffic_of
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, tcp_sockets
 from opensvc_hb.linux.process.table import Process, list_processes
 
 REST_POLLS = 12  # a stalled port that concerns no service's client is left alone for so long
-_CONNECTION_STATES = frozenset(TcpState) - {
-    TcpState.LISTEN,
-    TcpState.SYN_SENT,
-    TcpState.SYN_RECEIVED,
-    TcpState.CLOSED,
-}
 
 
 class RunningService(NamedTuple):
@@ -103,7 +98,7 @@ class StallFinder:
         is_wildcard = not any(endpoint.address)
         return [
             found
-            for found in tcp_sockets(_CONNECTION_STATES, endpoint.port, self._namespace, with_counters=True)
+            for found in tcp_sockets(CONNECTION_STATES, endpoint.port, self._namespace, with_counters=True)
             if found.family == endpoint.family and (is_wildcard or found.address == endpoint.address)
         ]
 

@@ -6,8 +6,10 @@ No namespace is kept open, because that would keep its interfaces alive.
 from __future__ import annotations
 
 import os
+from typing import Iterable
 
 from opensvc_hb.linux.kernel_files import all_pids
+from opensvc_hb.linux.process.table import Process
 
 _CALLS_PER_FULL_SCAN = 60  # an old process seldom changes its namespace
 
@@ -36,6 +38,13 @@ class OtherNamespaces:
             if name not in skipped and name not in paths and _namespace_of(pid) == name:
                 paths[name] = _path_of(pid)
         return paths
+
+
+def paths_of(processes: Iterable[Process]) -> list[str]:
+    """Return a path to each namespace of these processes; "" for our own."""
+    paths = {_namespace_of(process.pid): _path_of(process.pid) for process in processes}
+    own_name = _namespace_of(os.getpid())
+    return ["" if name == own_name else path for name, path in paths.items() if name]
 
 
 def _path_of(pid: int) -> str:

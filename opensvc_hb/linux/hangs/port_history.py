@@ -6,30 +6,21 @@ Pure. Called by `finder`.
 
 from __future__ import annotations
 
-import enum
-from typing import Mapping, NamedTuple, Optional, Sequence
+from typing import NamedTuple, Optional, Sequence
 
+from opensvc_hb.linux.hangs.judgement import Activity, Reason, judge
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState
 from opensvc_hb.linux.process.table import Process
 
 POLL_INTERVAL_S = 5.0
 STALL_POLLS = 6  # a port that accepts no waiting client for so long is reported
 HANG_POLLS = 8  # a server hangs if nothing has explained its stall for so long
-BUSY_SHARE = 0.05  # of one processor; the timers of a program that hangs take less
-
-
-class Reason(enum.Enum):
-    """What the kernel shows of a server that accepts no client."""
-
-    SERVING = enum.auto()  # it reads or writes other connections
-    STOPPED = enum.auto()  # a signal has stopped it
-    PROBED = enum.auto()  # its clients have left without a request, as a port scanner does
-    DESERTED = enum.auto()  # its clients have left, and the port may never accept any
-    BLOCKED = enum.auto()  # the service waits in the kernel, usually for a disk
-    BUSY = enum.auto()
-    STARTING = enum.auto()
-    FULL = enum.auto()  # it has open connections, and has read all that they sent
-    IDLE = enum.auto()
+CONNECTION_STATES = frozenset(TcpState) - {
+    TcpState.LISTEN,
+    TcpState.SYN_SENT,
+    TcpState.SYN_RECEIVED,
+    TcpState.CLOSED,
+}
 
 
 class Queue(NamedTuple):
@@ -43,18 +34,6 @@ class Queue(NamedTuple):
     @property
     def waiting(self) -> list[TcpSocket]:
         return [connection for connection in self.connections if is_waiting(connection)]
-
-
-class Activity(NamedTuple):
-    """One poll of the processes of a port's service."""
-
-    server: Process  # the oldest process that has the listener
-    is_stopped: bool  # a signal has stopped each process that has the listener
-    is_young: bool  # the server is younger than the service's `start_timeout`
-    processor_s: Mapping[int, float]  # the processor time of each process, with its ended children, by pid
-    runnable_threads: frozenset[int]
-    blocked_threads: frozenset[int]  # those in uninterruptible sleep
-    traffic: Mapping[int, int]  # the result of `traffic_of` for all ports of the server
 
 
 def is_waiting(connection: TcpSocket) -> bool:
@@ -132,17 +111,16 @@ class PortHistory:
         is_deserted = not self._has_accepted and self._deserted_polls >= STALL_POLLS
         has_request = any(connection.queued > 1 for connection in queue.waiting)  # a FIN counts as a byte
         accepted = [connection for connection in queue.connections if connection.inode]
+        reason = judge(former, activity, POLL_INTERVAL_S)
         explanations = (
             (Reason.PROBED, is_deserted and not has_request and not activity.is_stopped),
-            (Reason.SERVING, bool(activity.traffic.items() - former.traffic.items())),
-            (Reason.STOPPED, activity.is_stopped),
+            (reason, reason in (Reason.SERVING, Reason.STOPPED)),
             (Reason.DESERTED, is_deserted),
-            (Reason.BLOCKED, bool(activity.blocked_threads & former.blocked_threads)),
-            (Reason.BUSY, _is_busy(former, activity)),
+            (reason, reason is not Reason.IDLE),
             (Reason.STARTING, activity.is_young and not self._has_accepted),
             (Reason.FULL, bool(accepted) and not any(connection.queued for connection in accepted)),
         )
-        return next((reason for reason, holds in explanations if holds), Reason.IDLE)
+        return next((explanation for explanation, holds in explanations if holds), Reason.IDLE)
 
 
 def _was_any_accepted(former: Queue, queue: Queue) -> bool:
@@ -157,9 +135,3 @@ def _was_any_accepted(former: Queue, queue: Queue) -> bool:
 def _has_clients(former: Queue, queue: Queue) -> bool:
     has_arrivals = queue.length_after > former.length_after or queue.dropped != former.dropped
     return has_arrivals or any(connection.state is TcpState.ESTABLISHED for connection in queue.waiting)
-
-
-def _is_busy(former: Activity, activity: Activity) -> bool:
-    """Tell whether the service computes, or waits for a processor of an overloaded node."""
-    used_s = sum(time_s - former.processor_s.get(pid, 0.0) for pid, time_s in activity.processor_s.items())
-    return used_s >= BUSY_SHARE * POLL_INTERVAL_S or bool(activity.runnable_threads & former.runnable_threads)

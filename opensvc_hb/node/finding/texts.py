@@ -496,6 +496,7 @@ _VERDICT = {
     ),
     "service-twice": "it runs twice, on {nodes}",
     "service-down": "it runs nowhere; why:",
+    "service-down/in-part": "it is {state} on {active}, where a part of it may still serve; why:",
     "service-down/unseen": "it runs on no node whose state is known; why:",
     "not-protected": "no node could take it over: " + _SPARES,
     "protection-unknown": "no node is known to be ready: " + _SPARES,
@@ -551,6 +552,7 @@ TEXTS = {
 EFFECTS = {
     "service-twice": "{services} run twice",
     "service-down": "{services} run nowhere",
+    "service-down/in-part": "{services} run at most in part",
     "service-down/unseen": "{services} are not known to run",
     "resource-failed": "clients cannot reach {services} on {nodes}",
     "service-rule/switch": "clients cannot reach {services} on {nodes}",
@@ -565,5 +567,6 @@ EFFECTS = {
 ONE_SERVICE_EFFECTS = {
     "service-twice": "{services} runs twice",
     "service-down": "{services} runs nowhere",
+    "service-down/in-part": "{services} runs at most in part",
     "service-down/unseen": "{services} is not known to run",
 }

@@ -11,6 +11,7 @@ from unittest import mock
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Occasion, Severity, Status
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
 from tests.lab.lab import TREE
@@ -47,7 +48,7 @@ def script(tmp_path, text, name="db"):
 def app(tmp_path, recorder, rid="app#1", environment=None, around=(), **written):
     simple = driver("app.simple")
     driver_context = context(
-        tmp_path, recorder, environment=environment or {}, service_resources=lambda: tuple(around)
+        tmp_path, recorder, run=run, environment=environment or {}, service_resources=lambda: tuple(around)
     )
     return simple(rid, converted(simple, **written), driver_context)
 

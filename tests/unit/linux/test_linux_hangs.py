@@ -11,7 +11,8 @@ import pytest
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.finder import RunningService, StallFinder
-from opensvc_hb.linux.hangs.port_history import HANG_POLLS, STALL_POLLS, Activity, PortHistory, Queue, Reason
+from opensvc_hb.linux.hangs.judgement import Activity, Reason
+from opensvc_hb.linux.hangs.port_history import HANG_POLLS, STALL_POLLS, PortHistory, Queue
 from opensvc_hb.linux.hangs.record import VALID_S, Hang, read_hangs, write_hangs
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid

@@ -11,11 +11,13 @@ from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.linux.hangs.record import RESTART_TAG
+from opensvc_hb.linux.hangs.record import PATIENT_TAG, RESTART_TAG
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.parsing.ini import parse
 
 _CURL = "curl -fsSm 8 -o /dev/null"  # curl gives up before the check's own limit, and says why
+_PRINTS_CODE = " -w %{http_code}"
+_IS_BELOW_500 = " | grep -q '^[1-4]'"  # a server that asks for a login is alive
 
 
 def is_url(text: str) -> bool:
@@ -33,7 +35,7 @@ def command_line(url_or_command: str) -> str:
                 "add --app-check: each user could read this URL's password in the service's file: put it "
                 f"into a file for root on each node, and write '{_CURL} --netrc-file FILE URL'"
             )
-        line = f"{_CURL} {shlex.quote(line)}"
+        line = f"{_CURL}{_PRINTS_CODE} {shlex.quote(line)}{_IS_BELOW_500}"
     if not line:
         raise WrongInvocation("add --app-check is empty: write a URL or a command")
     if line.startswith(("/", "'/", '"/')):  # each node looks for the program; it may be on the service's disk
@@ -48,11 +50,26 @@ def command_line(url_or_command: str) -> str:
 
 def with_check(config_text: str, line: str) -> str:
     """Give the check to the last application; an earlier one is checked before the later ones run."""
+    section = _last_application(config_text)
+    tags = (parse(config_text, "", KEYS).value(section, "tags") or "").split()
+    if PATIENT_TAG not in tags:
+        config_text = set_value(config_text, section, "tags", " ".join([*tags, PATIENT_TAG]))
+    return set_value(config_text, section, "check", line)
+
+
+def has_check(config_text: str, line: str) -> bool:
+    """Tell whether a file has this check, also in the form that release 0.5.0 wrote."""
+    former_line = line.removesuffix(_IS_BELOW_500).replace(_PRINTS_CODE, "", 1)
+    section = _last_application(config_text)
+    return any(set_value(config_text, section, "check", form) == config_text for form in (line, former_line))
+
+
+def _last_application(config_text: str) -> str:
     sections = parse(config_text, "", KEYS).sections
     applications = [section for section in sections if section.startswith(("app#", "container#"))]
     if not applications:
         raise WrongInvocation("add --app-check needs an application, such as --unit; --check tests each node")
-    return set_value(config_text, applications[-1], "check", line)
+    return applications[-1]
 
 
 def restart_notes(config_text: str) -> Iterator[str]:

@@ -142,7 +142,11 @@ class AddRequest:
         required = [address.partition("/")[0] for address in self.addresses]
         required += [quoted(self.disk)] if self.disk else []
         has_values = values_of(config_text).issuperset(required)
-        return has_values and self._apply_keywords(config_text, keyword_lines) == config_text
+        applied = self._apply_keywords(config_text, keyword_lines)
+        if not self._app_check:
+            return has_values and applied == config_text
+        is_equal = config_text in (applied, app_check.with_check(applied, self._app_check))
+        return has_values and is_equal and app_check.has_check(config_text, self._app_check)
 
     def prompt_for_missing(self) -> None:
         """Ask for what the options omit."""
@@ -383,7 +387,10 @@ class AddRequest:
         keyword_lines = self._options.kw
         if self.disk and not self.mount:  # a line for a disk without a section would make the file invalid
             keyword_lines = [line for line in keyword_lines if not line.startswith("fs#")]
-        return with_gateway_checks(self._apply_keywords(text, keyword_lines), self._gateway_checks)
+        text = self._apply_keywords(text, keyword_lines)
+        if self._app_check:
+            text = app_check.with_check(text, self._app_check)
+        return with_gateway_checks(text, self._gateway_checks)
 
     @cached_property
     def _engine_check(self) -> str:
@@ -395,8 +402,7 @@ class AddRequest:
         kw_lines = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
         kw_lines += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
         kw_lines += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
-        config_text = with_keywords(config_text, [*kw_lines, *keyword_lines])
-        return app_check.with_check(config_text, self._app_check) if self._app_check else config_text
+        return with_keywords(config_text, [*kw_lines, *keyword_lines])
 
 
 def with_keywords(config_text: str, keyword_lines: Sequence[str]) -> str:

@@ -48,6 +48,8 @@ def condition_of(document: NodeStatus, name: str) -> str:
     target_word = (service.get("wish") or {}).get("word")
     if target_word in ("off", "held") or (target_word is None and set(states.values()) == {"FROZEN_STOP"}):
         return CONDITION_OFF
+    if any(each["service"] == name and each.get("variant") == "in-part" for each in findings_of(document)):
+        return "running at most in part"
     dead_nodes = [node for node, peer in document["peers"].items() if peer["confirmed_dead"]]
     is_unknown = any(state == "UNKNOWN" and node not in dead_nodes for node, state in states.items())
     return "not known to run" if is_unknown else "running nowhere"

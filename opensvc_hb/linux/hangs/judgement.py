@@ -1,0 +1,53 @@
+"""What is a program doing that does not answer: does it serve others, is it busy, or does it hang?
+
+The one judgement for a port that accepts no client (`port_history`), and for a failing check
+(`checked_program`). Pure.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Mapping, NamedTuple
+
+from opensvc_hb.linux.process.table import Process
+
+BUSY_SHARE = 0.05  # of one processor; the timers of a program that hangs take less
+
+
+class Reason(enum.Enum):
+    """What the kernel shows of a server that does not answer."""
+
+    SERVING = enum.auto()  # it reads or writes other connections
+    STOPPED = enum.auto()  # a signal has stopped it
+    PROBED = enum.auto()  # its clients have left without a request, as a port scanner does
+    DESERTED = enum.auto()  # its clients have left, and the port may never accept any
+    BLOCKED = enum.auto()  # the service waits in the kernel, usually for a disk
+    BUSY = enum.auto()
+    STARTING = enum.auto()
+    FULL = enum.auto()  # it has open connections, and has read all that they sent
+    IDLE = enum.auto()
+
+
+class Activity(NamedTuple):
+    """One poll of the processes of a service."""
+
+    server: Process  # the oldest process that has the listener
+    is_stopped: bool  # a signal has stopped each process that has the listener
+    is_young: bool  # the server is younger than the service's `start_timeout`
+    processor_s: Mapping[int, float]  # the processor time of each process, with its ended children, by pid
+    runnable_threads: frozenset[int]
+    blocked_threads: frozenset[int]  # those in uninterruptible sleep
+    traffic: Mapping[int, int]  # the handled bytes of each connection, on all ports of the server
+
+
+def judge(former: Activity, activity: Activity, interval_s: float) -> Reason:
+    """Return what a service has done between two polls."""
+    if activity.traffic.items() - former.traffic.items():
+        return Reason.SERVING
+    if activity.is_stopped:
+        return Reason.STOPPED
+    if activity.blocked_threads & former.blocked_threads:
+        return Reason.BLOCKED
+    used_s = sum(time_s - former.processor_s.get(pid, 0.0) for pid, time_s in activity.processor_s.items())
+    awaits_processor = bool(activity.runnable_threads & former.runnable_threads)
+    return Reason.BUSY if used_s >= BUSY_SHARE * interval_s or awaits_processor else Reason.IDLE
