@@ -356,3 +356,14 @@ def test_held_service_on_a_silent_node_is_not_called_stopped():
     assert cluster.world.nodes_running("app") == ["deb1"]
     texts = [finding["text"] for finding in cluster.status("deb2")["findings"]]
     assert "it is held, and its state on deb1 is not known" in texts
+
+
+@pytest.mark.slow
+def test_service_whose_failed_stop_has_left_a_part_is_not_said_to_run_nowhere():
+    cluster = Cluster(services="app,db")
+    cluster.do("action app stop on deb1 fails", "stop app on deb1")
+    for node in cluster.nodes:
+        status = cluster.status(node)
+        assert status["verdict"]["text"].startswith("app runs at most in part")
+        assert "app is stuck in a failed stop" in status_page(status, {}, {}, 0.0)
+        assert "nowhere" not in status_text(status)

@@ -214,3 +214,21 @@ def test_retry_fails_while_the_address_has_no_link(lab):
         assert "hbmgr switch web" in retried.err
     lab.heal("n1", "eth1")
     lab.wait(lambda: lab.node("n1").hbmgr("retry", "web").status == 0, "the link is back")
+
+
+@pytest.mark.any_agent
+def test_removed_address_is_restored_without_a_periodic_check(lab):
+    """networkd and NetworkManager remove it at each of their restarts."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\nrestart = 2\n"
+    lab.configure(
+        TIMEOUT_S,
+        [ProbeService("web", more=address)],
+        more="monitor_interval = 3600\nstatus_interval = 3600\n",
+    )
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1 = lab.node("n1")
+    for _ in range(3):
+        n1.run(["ip", "address", "flush", "to", "10.101.0.50/32"]).check()
+        lab.wait(lambda: "10.101.0.50/" in n1.run(["ip", "address"]).out, "the address is back")
+    assert [span.node for span in lab.spans("web")] == ["n1"]
