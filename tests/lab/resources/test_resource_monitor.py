@@ -228,7 +228,8 @@ def test_removed_address_is_restored_without_a_periodic_check(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1 = lab.node("n1")
-    for _ in range(3):
+    for count in (1, 2, 3):
         n1.run(["ip", "address", "flush", "to", "10.101.0.50/32"]).check()
-        lab.wait(lambda: "10.101.0.50/" in n1.run(["ip", "address"]).out, "the address is back")
+        lab.wait(lambda count=count: len(texts(lab, "n1", "M1")) == count, "the address is seen again")
+        assert "10.101.0.50/" in n1.run(["ip", "address"]).out
     assert [span.node for span in lab.spans("web")] == ["n1"]
