@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.resource import ActionError, CommandResult, Names, Resource, Status, TimedOutError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
@@ -56,15 +55,15 @@ def run_check(
         return Status.UP
     output = " ".join(without_quotations(result.stderr or result.stdout).split())[-160:]
     resource.say(f"{preface}its check ends with {result.status}{f': {output}' if output else ''}")
-    if result.status in CANNOT_RUN_CODES or _lacks_program(argv):
+    if result.status in CANNOT_RUN_CODES or _lacks_program(resource):
         return Status.WARN
     resource.check_failure = CheckFailure(boottime() - began_at, _reports_start(argv, result))
     return Status.DOWN
 
 
-def _lacks_program(argv: Sequence[str]) -> bool:
+def _lacks_program(resource: Resource) -> bool:
     """A pipeline ends with the status of its last command, so 127 does not show a missing first one."""
-    paths = (named.name for named in named_in(CHECK, tuple(argv)) if named.kind is Names.PROGRAM)
+    paths = (named.name for named in resource.named_by(CHECK) if named.kind is Names.PROGRAM)
     return any(path.startswith("/") and not os.access(path, os.X_OK) for path in paths)
 
 

@@ -359,7 +359,7 @@ def test_held_service_on_a_silent_node_is_not_called_stopped():
 
 
 @pytest.mark.slow
-def test_service_whose_failed_stop_has_left_a_part_is_not_said_to_run_nowhere():
+def test_service_whose_failed_stop_has_left_a_part_runs_at_most_in_part():
     cluster = Cluster(services="app,db")
     cluster.do("action app stop on deb1 fails", "stop app on deb1")
     for node in cluster.nodes:

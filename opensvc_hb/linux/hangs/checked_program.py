@@ -36,7 +36,7 @@ class Excuse(enum.Enum):
     SERVING = "it serves other clients"
     STARTING = "it is still starting"
     BUSY = "it is busy"
-    RECENT = "that has only just begun"
+    RECENT = f"it may fail for {PATIENCE_S:g} s before a restart"
 
 
 class _Traffic(NamedTuple):

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.resource import Status, TimedOutError
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.model.states import ProbeStatus as Answers
 from opensvc_hb.core.queries.status_record import read_status
@@ -450,7 +450,7 @@ RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
 
 def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monkeypatch):
     unit, show = driver("app.unit"), " ".join(show_argv("nowhere.service"))
-    hangs = ActionError("'/bin/true' did not end within 10 s, killed")
+    hangs = TimedOutError("'/bin/true' did not end within 10 s, killed")
     transcript = [(show, (0, RUNS, "")), ("/bin/true", (0, "", ""))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", (7, "", "connection refused"))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", hangs)]

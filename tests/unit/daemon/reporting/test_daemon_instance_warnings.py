@@ -18,6 +18,7 @@ from opensvc_hb.daemon.verdict.records import Evidence
 from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 OFF = TargetOrder(TargetState.OFF, 1, "deb1")
+ON = TargetOrder(TargetState.ON, 1, "deb1")
 
 
 def pair(own, theirs, target=None, links=("net",), **of_peer):
@@ -77,6 +78,9 @@ def test_service_that_the_agent_has_frozen_is_shown_so_and_needs_a_thaw():
     assert thaw in instance_document(state, instance)["notes"][0]
 
 
+IN_PART = (
+    "not seen running: it is START_FAILED on deb2, where a part of it may still serve; why: hbmgr status svc1"
+)
 NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
 
 
@@ -84,7 +88,8 @@ NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
     ("theirs", "target", "liveness", "lines"),
     [
         (State.STARTING, None, Liveness.ALIVE, ["not known to be protected: it is STARTING on deb2"]),
-        (State.START_FAILED, None, Liveness.ALIVE, [NOWHERE]),
+        (State.FROZEN_STOP, ON, Liveness.ALIVE, [NOWHERE]),
+        (State.START_FAILED, None, Liveness.ALIVE, [IN_PART]),
         (State.FROZEN_STOP, OFF, Liveness.ALIVE, []),
         (
             State.STARTED,
