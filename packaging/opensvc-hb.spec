@@ -174,7 +174,8 @@ done
 # $1 is how many of this package are installed then: 0 at a removal, 2 or more in an upgrade.
 
 %post
-python3 -m compileall -q %{modules} || :
+# An old daemon may fail to take a service over until the old package restarts it. So only the daemon's modules are compiled here.
+python3 -m compileall -q -j 0 -x '/opensvc_hb/(cli|sim|drivers/inspection)/' %{modules} || :
 systemd-sysusers opensvc-hb.conf >/dev/null 2>&1 || :
 systemd-tmpfiles --create opensvc-hb.conf >/dev/null 2>&1 || :
 if [ -d /run/systemd/system ]; then
@@ -187,6 +188,7 @@ if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
 fi
 
 %posttrans
+python3 -m compileall -q %{modules} || :
 # A page that is served would go on with the old program. The script after a removal is the old package's, and may lack this.
 [ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb-web.service || :
 

@@ -213,6 +213,12 @@ def test_package_removal_hands_services_over_and_upgrade_does_not(control):
     assert "restart" in (control / "opensvc-hb/postinst").read_text()
 
 
+def test_upgrade_restarts_the_daemon_once_and_before_everything_is_compiled(control):
+    postinst = (control / "opensvc-hb/postinst").read_text()
+    assert postinst.index("restart opensvc-hb.service") < postinst.index("py3compile")
+    assert "_dh_action=restart" not in postinst
+
+
 def test_package_maintainer_scripts_do_not_touch_running_services(control):
     scripts = [path for path in control.glob("*/*") if path.name.startswith(("pre", "post"))]
     assert len(scripts) > 8
