@@ -19,9 +19,9 @@ from types import ModuleType
 from typing import Callable, Collection, Iterator, NamedTuple, Optional, TypeVar, Union
 
 import opensvc_hb
-from opensvc_hb.agent.kept_code import KEPT_CODE
 from opensvc_hb.agent.resource import Keyword, Resource
 from opensvc_hb.errors import plain_text
+from opensvc_hb.linux.process.kept_code import KEPT_CODE
 
 T = TypeVar("T")
 DRIVERS_PACKAGE = "opensvc_hb.drivers"

@@ -19,9 +19,9 @@ from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.drivers import NoDriver, group_of
-from opensvc_hb.agent.kept_code import KEPT_CODE
 from opensvc_hb.agent.service.declared_keywords import keywords_of
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.process.kept_code import KEPT_CODE
 from opensvc_hb.linux.tracking.started_flag import boot_identity
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing import text_file

@@ -36,6 +36,7 @@ from opensvc_hb.daemon.watchers.node_agent import NodeAgent, record_agent_choice
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.kept_code import KEPT_CODE
 from opensvc_hb.node import run_history
 from opensvc_hb.node.log_permissions import restrict_old_outputs
 from opensvc_hb.node.paths import Root
@@ -45,12 +46,14 @@ log = logging.getLogger("daemon")
 
 # Python's thread switch interval: a busy thread yields to a heartbeat thread within this time.
 GIL_SWITCH_INTERVAL_S = 0.001
+KEPT_FOLDERS = ("links",)  # a reload may need a link type that has not been imported
 
 
 def run(root: Root, node: str, renice_result: realtime.Grant) -> None:
     """Run the daemon for a root directory until it is told to stop."""
     # `renice_result` is the result of `linux/process/priority.renice_threads`. Raises HbError if another
     # daemon runs, or the configuration is wrong.
+    KEPT_CODE.keep(KEPT_FOLDERS)
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
     singleton_lock = daemon_lock.take_lock(root.lock, root.top)

@@ -1,10 +1,10 @@
-"""How does the runner stay one release while an upgrade replaces its files?
+"""How does a process stay one release while an upgrade replaces its files?
 
-Until the daemon is restarted, a late import would mix a new module with the old ones, and fail. So the runner
-reads the files of all modules at its start, and later imports use those. To import them all at once would
+Until the daemon is restarted, a late import would mix a new module with the old ones, and fail. So a process
+reads the files of such modules at its start, and later imports use those. To import them all at once would
 take ten times as long, at each start of the daemon.
 
-Runs in: the runner process, and its workers.
+Runs in: the daemon; the runner process, and its workers.
 """
 
 from __future__ import annotations

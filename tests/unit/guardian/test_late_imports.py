@@ -1,0 +1,42 @@
+"""An upgrade replaces the files of a daemon and a guardian that run. Neither may read one of them later."""
+
+import subprocess
+import sys
+
+import pytest
+
+# Runs each import of our package inside a function of a loaded module, while no file can be found.
+PROGRAM = """
+import ast, importlib, pathlib, sys
+main = importlib.import_module(sys.argv[1])
+if hasattr(main, "KEPT_FOLDERS"):
+    main.KEPT_CODE.keep(main.KEPT_FOLDERS)
+
+class NoFiles:
+    def find_spec(self, name, _path=None, _target=None):
+        assert not name.startswith("opensvc_hb"), f"{name} is read from the disk"
+
+sys.meta_path.insert(sys.meta_path.index(importlib.machinery.BuiltinImporter), NoFiles())
+checked = set()
+while names := {name for name in sys.modules if name.startswith("opensvc_hb")} - checked:
+    checked |= names
+    for name in names:
+        source = pathlib.Path(sys.modules[name].__file__).read_text()
+        if "    from opensvc_hb" not in source and "    import opensvc_hb" not in source:
+            continue
+        for function in ast.walk(ast.parse(source)):
+            for node in ast.walk(function) if isinstance(function, ast.FunctionDef) else ():
+                if isinstance(node, (ast.Import, ast.ImportFrom)) and "opensvc_hb" in ast.unparse(node):
+                    exec(ast.unparse(node), {})
+print(len(checked))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", ["opensvc_hb.daemon.main", "opensvc_hb.guardian.process"])
+def test_process_has_all_its_modules_from_its_start(module):
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM, module], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    assert int(done.stdout) > 20
