@@ -3,7 +3,8 @@
 | runs in | modules |
 |---|---|
 | the daemon | `client` (what the event loop calls), `supervisor` (finds, starts and replaces the guardian) |
-| the guardian process | `process`, `loop`, `server`, `stops`, `queries`, `service_remains`, `reset` |
+| the guardian process | `process`, `loop`, `server`; to act: `measures`, `freezer`, `stops`, `reset` |
+| the same, to see what is left | `observer`, `service_remains`, `queries` |
 | a child of the guardian | `release`, `unmounting` |
 
 After a crash of the daemon, the guardian announces a restart: `crash`.

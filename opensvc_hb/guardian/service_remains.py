@@ -17,6 +17,7 @@ from typing import Callable, Mapping, NamedTuple, Sequence
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -101,6 +102,10 @@ class LeftoverScanner:
             if not all(process.is_stop for process in processes):
                 self._killed_at[svcname] = self.clock()
         return processes_by_name
+
+    def pause(self, svcnames: frozenset[str]) -> list[Process]:
+        """Send SIGSTOP to the processes of these services, and return them."""
+        return [each.process for each in self.processes.pause(svcnames)]
 
     def _record_rids(self, processes_by_name: ServiceProcs) -> None:
         for svcname, processes in processes_by_name.items():

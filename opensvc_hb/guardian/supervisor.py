@@ -215,7 +215,7 @@ class GuardianSupervisor:
         action_reports: tuple[wire.Acted, ...] = ()
         problem = ""
         for attempt in range(CONNECT_ATTEMPTS):
-            found = self._connect()
+            found = self._connect(is_new=attempt > 0)
             if isinstance(found, FoundGuardian) and found.order is None and inherited_order is not None:
                 found = self._hand_over_order(found, inherited_order, config)
             if isinstance(found, FoundGuardian):
@@ -252,7 +252,8 @@ class GuardianSupervisor:
         found_guardian.connection.sock.settimeout(None)
         return replace(found_guardian, reports=tuple(action_reports), is_stopping=False)
 
-    def _connect(self) -> Union[FoundGuardian, _NoAnswer, _OutdatedGuardian]:
+    def _connect(self, is_new: bool) -> Union[FoundGuardian, _NoAnswer, _OutdatedGuardian]:
+        """Greet the guardian; `is_new` means that this daemon has just started one."""
         self._read_buffer.clear()
         try:
             sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
@@ -273,12 +274,14 @@ class GuardianSupervisor:
         if not isinstance(answer, wire.Greeting):
             sock.close()
             return _NoAnswer(pid, f"process {pid} gave no answer within {ANSWER_WITHIN_S:g} s")
-        if answer.release != installation_id():
+        # While an upgrade has replaced the files under this daemon, each new guardian is of another release.
+        is_own_release = answer.release == installation_id()
+        if not is_own_release and not (is_new and answer.order is None):
             sock.close()
             return _OutdatedGuardian(pid, f"release {answer.release}", answer.order, answer.acted)
         sock.settimeout(None)
         self._connection_count += 1
-        connection = GuardianConnection(sock, answer.pid, self._connection_count)
+        connection = GuardianConnection(sock, answer.pid, self._connection_count, is_own_release)
         return FoundGuardian(connection, answer.order, answer.acted, answer.ending)
 
     def _hand_over_order(

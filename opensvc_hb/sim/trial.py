@@ -153,8 +153,10 @@ class Trial:
         self.world.log_line("-", line)
         self.checker.witness.on_script_line(line)
         self.checker.calm_since = self.world.now  # the checker's time limits restart with each script line
+        self.checker.needs.observe_all()
         with self.checker.operator() if keyword in _OPERATOR_VERBS else nullcontext():
             self.script.do(line)
+        self.checker.needs.observe_all()
         if keyword == "revert":
             self.checker.on_revert(line.split()[1])
         self.checker.late_s = max(self.checker.late_s, self.network.faults.delay_s)

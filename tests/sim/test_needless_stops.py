@@ -6,11 +6,13 @@ import contextlib
 
 import pytest
 
+from opensvc_hb.core.lease import stall
 from opensvc_hb.core.model import crash_notice
 from opensvc_hb.core.peers import fencing, restart_promises
 from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
+from opensvc_hb.sim.invariants.stalls import StallChecker
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
 from tests.conversation import parse_spec
@@ -96,11 +98,26 @@ def laid_out(source_of, tmp_path_factory):
     released_core.lay_out(source_of(last_core.COMMIT), tmp_path_factory.mktemp("core"), last_core.PACKAGE)
 
 
+def require(holds, text, _invariant):
+    assert holds, text
+
+
 def play(spec, schedule, released=(), rest_s=0.0):
-    """Return the world after a schedule, and for each start the nodes on which the service was then up."""
+    """Return the world after a schedule, and for each start the nodes on which the service was then up.
+
+    A stalled node is left out. If the service goes on there later, the test fails.
+    """
     world, network = spec.world()
     starts = []
-    world.on_occupied = lambda _node, service: starts.append(world.nodes_running(service))
+    stalls = StallChecker(world, require)  # it reads no state of a core
+
+    def on_occupied(node, service):
+        nodes = world.nodes_running(service)
+        is_excused = len(nodes) > 1 and stalls.allows_double_run(node, service, nodes)
+        starts.append([node] if is_excused else nodes)
+
+    world.on_occupied = on_occupied
+    world.on_step = lambda node, _effects, was_performed: was_performed and stalls.check(node)
     script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
     with last_core.decides_on(released) if released else contextlib.nullcontext():
         for script_line in schedule:
@@ -319,3 +336,79 @@ def test_daemon_that_crashes_in_a_loop_loses_its_service():
 @pytest.mark.nightly
 def test_crash_is_not_announced_to_the_last_release(laid_out):
     assert is_taken_over(owners(CRASH, released=("deb2",), scene=SUPERVISED))
+
+
+# -- a stall of the machine ----------------------------------------------------------------------
+
+# svc1 stays up in each of these.
+OUTLASTED = {
+    "all machines stall for 5 s": "10 stall deb1 \n 10 stall SPARE \n 15 resume deb1 \n 15 resume SPARE",
+    "all machines stall for long": "10 stall deb1 \n 10 stall SPARE \n 70 resume SPARE \n 71 resume deb1",
+    "the owner wakes before the takeover": "10 stall deb1 \n 13.6 resume deb1",
+    "the owner wakes first": "9 stall SPARE \n 10 stall deb1 \n 20 resume deb1 \n 30 resume SPARE",
+    "the spare is off": "5 kill SPARE \n 20 stall deb1 \n 30 resume deb1",
+    "the disk fails in the stall": """
+        10  stall deb1
+        10  stall SPARE
+        12  disk all fails
+        20  resume deb1
+        20  resume SPARE
+        """,
+}
+# deb2 claims with the write of an ordinary beat, and starts svc1. Its slot never shows that.
+CLAIM_IS_NOT_IN_THE_SLOT = """
+    10    stall deb1
+    10    cut net deb1<>SPARE
+    14.3  disk SPARE readonly
+    15.5  resume deb1
+    16.5  disk SPARE works
+    """
+# A spare node starts svc1 in each of these, and svc1 ends on deb1.
+LOST_IN_A_STALL = {
+    "the peer has taken over": "10 stall deb1 \n 20 resume deb1",
+    "the slot shows no claim": CLAIM_IS_NOT_IN_THE_SLOT,
+    "the owner wakes isolated": f"10 stall deb1 \n {ISOLATED} \n 20 resume deb1",
+}
+RELEASED = [pytest.param((), id="today"), pytest.param(("deb2",), marks=pytest.mark.nightly, id="0.5.0")]
+
+
+@pytest.fixture(params=RELEASED)
+def released(request):
+    """The nodes that run the last release."""
+    if request.param:
+        request.getfixturevalue("laid_out")
+    return request.param
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", OUTLASTED)
+def test_service_outlasts_a_stall_in_which_nobody_has_taken_over(case, nodes, released):
+    assert is_undisturbed(owners(OUTLASTED[case], nodes, released))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", LOST_IN_A_STALL)
+def test_service_ends_after_a_stall_in_which_a_peer_has_taken_over(case, nodes, released):
+    assert is_taken_over(owners(LOST_IN_A_STALL[case], nodes, released))
+
+
+@pytest.mark.slow
+def test_slot_that_shows_no_claim_is_no_proof_after_a_stall(released):
+    trusting = Edit(stall._has_written_nothing, " and slot.unchanged_since <= expired_at", "")
+    mutant = Mutant("each slot is trusted", "", Profile.STALLS, (trusting,))
+    with applied(mutant), pytest.raises(AssertionError, match="deb1 lets svc1 go on"):
+        owners(CLAIM_IS_NOT_IN_THE_SLOT, released=released)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_no_service_goes_on_that_the_last_release_has_taken_over_in_a_stall(laid_out, nodes):
+    number = steps = 0
+    while steps < 2 * RELEASED_STEPS:
+        spec, schedule = trial.draw_trial(Profile.STALLS, 1, number, nodes=nodes)
+        world, starts = play(spec, schedule, (spec.node_names[number % nodes],), 5 * spec.longest_timeout_s)
+        assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
+        steps += world.steps_count
+        number += 1

@@ -85,9 +85,9 @@ class Daemon:
     def pid(self):
         return self.found.connection.pid
 
-    def order(self, until, services=("svc1",), timeout_s=T, ending=()):
+    def order(self, until, services=("svc1",), timeout_s=T, ending=(), can_recheck=False):
         pairs = tuple((name, name) for name in services)
-        self.guardian.order(fx.ArmGuardian(until, timeout_s, pairs, ending))
+        self.guardian.order(fx.ArmGuardian(until, timeout_s, pairs, ending, can_recheck))
 
     def confirmed(self, service):
         """Return when the guardian has confirmed that it guards a service."""

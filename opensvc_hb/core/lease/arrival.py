@@ -72,7 +72,8 @@ def backdate_slot(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optiona
     seen_at = _first_arrival(peer, slot.sequence)
     if seen_at is None or seen_at >= slot.unchanged_since:
         return slot
-    return replace(slot, unchanged_since=max(seen_at, _earliest_arrival(peer, link_id, slot.unchanged_since)))
+    earliest = min(_earliest_arrival(peer, link_id, slot.unchanged_since), slot.unchanged_since)
+    return replace(slot, unchanged_since=max(seen_at, earliest))
 
 
 def _first_arrival(peer: Peer, sequence: int) -> Optional[float]:

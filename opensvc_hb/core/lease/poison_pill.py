@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from typing import Optional
 
+from opensvc_hb.core.lease import stall
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import BeatRepeated
 from opensvc_hb.core.model.guardian_schedule import END_SHARE, RESET_SHARE
@@ -166,6 +167,7 @@ def on_beat_repeated(turn: Turn, event: BeatRepeated) -> None:
 def _self_fence(turn: Turn, peer: Peer) -> None:
     """Stop at once all services that need our lease, because the peer has acquired it."""
     _end_exemptions(turn, peer)
+    stall.give_up(turn, f"{peer.node} has acquired the lease")
     state = turn.state
     lease = turn.state.lease
     services = state.config.services

@@ -5,9 +5,10 @@ our slot is read back (`SlotWritten`). The lease's age counts from just before t
 of `END_SHARE` of T, the longest timeout, this node stops its services (row L1), and the guardian enforces
 that. Only at an age of T may a peer claim the lease (`claim`) and start them.
 
-An expired lease is not renewed until its services have stopped, because a peer may have claimed it. Without
-slots there is no real lease: each beat renews the deadline, so the guardian only checks that the daemon
-lives. An idle peer acknowledges a beat at once, so a healthy lease is at most a tenth of T, or 1 s, old.
+An expired lease is not renewed until its services have stopped, because a peer may have claimed it. The only
+exception needs a proof that no peer has (`stall`). Without slots there is no real lease: each beat renews the
+deadline, so the guardian only checks that the daemon lives. An idle peer acknowledges a beat at once, so a
+healthy lease is at most a tenth of T, or 1 s, old.
 
 A reload may change T. A claiming peer uses the T that it last read from us. So a longer T applies from the
 first beat that announces it, and a shorter T at once.
@@ -22,7 +23,7 @@ from opensvc_hb.core.model.crash_notice import restart_deadline
 from opensvc_hb.core.model.events import SlotWritten
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.node_state import Lease, NodeState, Phase, SlotWrite
+from opensvc_hb.core.model.node_state import Lease, NodeState, Phase, Recheck, SlotWrite
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.queries.claimants import awaits_restart, can_claim, has_no_claimant
 from opensvc_hb.core.queries.snapshot import sent_at
@@ -80,7 +81,7 @@ def check_lease_expiry(state: NodeState, now: float) -> Lease:
     # An expired lease stays expired until its services stop, so renewals queued during a pause do not count.
     lease = state.lease
     if not guarded_services(state):
-        return replace(lease, is_expired=False, taken_over_by="") if lease.is_expired else lease
+        return replace(lease, is_expired=False, taken_over_by="", recheck=None) if lease.is_expired else lease
     expires_at = deadline(state)
     if expires_at is not None and now >= expires_at and not lease.is_expired:
         return replace(lease, is_expired=True)
@@ -162,6 +163,14 @@ def renew_after_stop(turn: Turn) -> None:
         turn.state = replace(
             turn.state, lease=_renew_lease(state, last_beat_at, "this daemon sends", timeout_s)
         )
+
+
+def renew_after_recheck(turn: Turn, recheck: Recheck) -> None:
+    """Renew a lease that has expired in a stall, now that no peer can have used that."""
+    timeout_s = _sent_timeout_s(turn.state, recheck.sequence)
+    renewed_by = "the proof that nobody took over in a stall"
+    lease = Lease(recheck.began_at + END_SHARE * timeout_s, recheck.began_at, renewed_by, timeout_s=timeout_s)
+    turn.state = replace(turn.state, lease=lease)
 
 
 def renew_on_ack(turn: Turn) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Callable, Optional
 
+from opensvc_hb.core.lease import stall
 from opensvc_hb.core.lease.renewal import deadline, guarded_services, loss, uses_lease
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import GuardianActed
@@ -76,6 +77,8 @@ def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
     for name in event.services or ("",):
         turn.journal(name, journal_kind, event.text, "told by the guardian")
     if event.alarm:
+        if event.services:
+            stall.give_up(turn, "the guardian has begun to end them")
         for name in event.services:
             instance = turn.instances.get(name)
             if instance is None:
@@ -96,7 +99,9 @@ def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
     lease_until = deadline(state)
     if lease_until is None:
         lease_until = now + END_SHARE * state.config.longest_timeout_s
-    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, summary_of(state).ending)
+    can_recheck = bool(guarded_pairs) and stall.can_recheck(state)
+    ending = summary_of(state).ending
+    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, ending, can_recheck)
 
 
 def deadline_before_beat(state: NodeState, guard_order: GuardOrder) -> float:

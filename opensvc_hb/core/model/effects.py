@@ -128,6 +128,9 @@ class ArmGuardian:
     # (heartbeat name, OpenSVC name) of each service that may be active here and needs the lease
     services: tuple[tuple[str, str], ...]
     ending: tuple[str, ...] = ()  # the names of the services that this daemon is stopping itself
+    can_recheck: bool = (
+        False  # whether this daemon may still renew the order after a stall (`lease/stall.py`)
+    )
 
 
 @dataclass(frozen=True)

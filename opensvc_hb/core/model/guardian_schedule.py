@@ -9,6 +9,9 @@ other programs start something. Only such an instance needs its stop action afte
 A daemon that announces its restart leaves a far deadline. If it stays away, the guardian uses the last part
 of that time for a clean stop.
 
+If the guardian has slept through the end of the lease, the machine was stalled. The guardian then freezes the
+services for a moment, in which the daemon may prove that nobody has taken over (`core/lease/stall.py`).
+
 Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
 """
 
@@ -16,7 +19,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, field
-from typing import Mapping, NamedTuple, Optional, Union
+from typing import AbstractSet, Mapping, NamedTuple, Optional, Union
 
 from opensvc_hb.core.model.replace import replace
 
@@ -35,6 +38,10 @@ HUNG_RESET_SHARE = 0.95
 # Of the time by which an announced restart extends the lease, this last part is for a clean stop.
 CLEAN_STOP_SHARE = 0.2
 CLEAN_GRACE_SHARE = 0.7  # the part of a clean stop's time after which its programs are killed
+
+# After a stall, the services stay frozen for this long at most. A kill and one more scan must fit into the
+# half second after which a guardian that has woken is taken for hung.
+RECHECK_S = 0.3
 
 POLLS_PER_TIMEOUT = 50
 POLL_MAX_S = 0.2
@@ -69,10 +76,20 @@ class GuardOrder:
     timeout_s: float
     services: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()
+    can_recheck: bool = False
+
+    @property
+    def poll_s(self) -> float:
+        """The time between two scans, and from a kill to the reset."""
+        return min(POLL_MAX_S, self.timeout_s / POLLS_PER_TIMEOUT)
 
     def at(self, timeout_share: float) -> float:
         """Return the time at which the lease is `timeout_share` of T old."""
         return self.until + (timeout_share - END_SHARE) * self.timeout_s
+
+    def among(self, names: AbstractSet[str]) -> list[tuple[str, str]]:
+        """Return the name and the svcname of each of the services that is in `names`."""
+        return [(service, svcname) for service, svcname in self.services if service in names]
 
     def next_deadline(self, now: float) -> float:
         """Return when the guardian must next kill, announce or reset; `now` if all of that is past."""
@@ -119,13 +136,18 @@ class GuardianMemory:
     levels: Mapping[str, Level] = field(default_factory=dict)
     killed_at: Mapping[str, float] = field(default_factory=dict)
     clean_stop_at: Optional[float] = None  # None if the order leaves no time for a clean stop
+    checked_at: Optional[float] = None  # when the guardian last checked its deadlines
+    frozen_at: Optional[float] = None  # the end of a stall, for as long as the services must stay frozen
+
+    def level_of(self, service: str) -> Level:
+        return self.levels.get(service, Level.NOTHING)
 
 
 def apply_order(memory: GuardianMemory, order: GuardOrder, now: float) -> GuardianMemory:
     """Record the daemon's order; if the services may run again, forget the measures taken so far."""
     # Nothing starts under an expired order, even if its deadline is a little later than the last one.
     if memory.order is None or now < order.until:
-        return GuardianMemory(order, clean_stop_at=_clean_stop_at(order, now))
+        return GuardianMemory(order, clean_stop_at=_clean_stop_at(order, now), checked_at=now)
     names = {name for name, _ in order.services}
     return replace(
         memory, order=order, levels={name: level for name, level in memory.levels.items() if name in names}
@@ -152,10 +174,7 @@ def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observatio
         service
         for service, remains in observations.items()
         if not (remains.has_processes or remains.has_holdings or remains.is_stopping)
-        and (
-            remains.was_stopped
-            or (remains.is_tracked and memory.levels.get(service, Level.NOTHING) >= Level.KILLED)
-        )
+        and (remains.was_stopped or (remains.is_tracked and memory.level_of(service) >= Level.KILLED))
     )
 
 
@@ -179,12 +198,15 @@ def next_actions(
     order = memory.order
     if order is None or not order.services:
         return memory, (), None
+    memory = _follow_stall(memory, order, now, has_daemon)
+    if memory.frozen_at is not None:
+        return memory, (), _recheck_ends_at(order, memory.frozen_at)
     if now < order.at(STOP_SHARE):
         return _stop_cleanly(memory, order, now, has_daemon)
     actions: list[GuardianAction] = []
     levels = dict(memory.levels)
     killed_at = dict(memory.killed_at)
-    poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
+    poll_s = order.poll_s
     stopped_names = proven_stopped(memory, seen)
     live_svcs = [(service, svcname) for service, svcname in order.services if service not in stopped_names]
     for service in stopped_names:
@@ -219,6 +241,27 @@ def next_actions(
     # Everything has stopped, but a daemon that resumes may still begin a stop, which must end in time.
     abort_at = order.at(ABORT_SHARE)
     return new_memory, tuple(actions), abort_at if now < abort_at else None
+
+
+def _follow_stall(memory: GuardianMemory, order: GuardOrder, now: float, has_daemon: bool) -> GuardianMemory:
+    """Freeze the services after a stall; end that if the daemon gives up, or its time is over."""
+    # A guardian that is not stalled checks its deadlines at `SCAN_SHARE`.
+    has_overslept = memory.checked_at is not None and memory.checked_at < order.at(SCAN_SHARE)
+    frozen_at = now if has_overslept and now >= order.until and not memory.levels else memory.frozen_at
+    memory = replace(memory, checked_at=now, frozen_at=None)
+    if frozen_at is None:
+        return memory
+    if order.can_recheck and has_daemon and now < _recheck_ends_at(order, frozen_at):
+        return replace(memory, frozen_at=frozen_at)
+    if frozen_at < order.at(1.0):  # the reset can still precede a takeover, so the recheck must not delay it
+        return replace(memory, killed_at={service: frozen_at for service, _ in order.services})
+    return memory
+
+
+def _recheck_ends_at(order: GuardOrder, frozen_at: float) -> float:
+    if frozen_at >= order.at(1.0):
+        return frozen_at + RECHECK_S
+    return min(frozen_at + RECHECK_S, max(order.at(ABORT_SHARE), frozen_at + order.poll_s))
 
 
 def _stop_cleanly(

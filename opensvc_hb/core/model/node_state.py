@@ -150,6 +150,17 @@ class SlotWrite:
 
 
 @dataclass(frozen=True)
+class Recheck:
+    """The search for proofs that no peer has taken over during a stall. Only `stall` fills it."""
+
+    began_at: float  # the end of the stall
+    sequence: int  # our first beat after the stall
+    incarnations: Mapping[str, int]  # by peer, the daemon that was heard before the stall
+    next_read_at: float  # when the peers' slots are read again
+    written_at: Optional[float] = None  # when the core learned that our slot has a beat from after the stall
+
+
+@dataclass(frozen=True)
 class Lease:
     """This node's permission to run services; another node may claim it once it has expired."""
 
@@ -157,12 +168,13 @@ class Lease:
     renewed_at: Optional[float] = None  # the time of the lease's last renewal
     renewed_by: str = ""  # how the lease was last renewed, as text for people
     # whether the lease ran out, or its age was unknown when this daemon started, and its services have not
-    # all stopped since. Nothing renews the lease until they have.
+    # all stopped since. Until they have, only the success of `recheck` renews the lease.
     is_expired: bool = False
     # the heartbeat timeout on which `until` and the guardian's deadline are based; 0 for the configured one
     timeout_s: float = 0.0
     # the peer that reports having acquired our lease; "" for none, and once the services have stopped
     taken_over_by: str = ""
+    recheck: Optional[Recheck] = None  # set for a moment after a stall in which the lease has expired
 
 
 @dataclass(frozen=True)

@@ -24,6 +24,7 @@ from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("daemon")
 
+FEED_PAUSE_MAX_S = 1.0
 STATUS_MIN_GAP_S = 5.0
 # While nothing changes, the status line is refreshed only this often, because that reads every service.
 STATUS_REFRESH_S = 60.0
@@ -128,7 +129,10 @@ class SystemdStatus:
         """Feed systemd's watchdog if that is due."""
         feed_interval_s = self.notifier.watchdog_interval_s
         now = boottime()
-        if feed_interval_s is not None and now - self._watchdog_fed_at >= feed_interval_s / 2:
+        if feed_interval_s is None:
+            return
+        # A stall of the machine may take all the time that the watchdog has left.
+        if now - self._watchdog_fed_at >= min(feed_interval_s / 2, FEED_PAUSE_MAX_S):
             self._watchdog_fed_at = now
             self.notifier.feed_watchdog()
 

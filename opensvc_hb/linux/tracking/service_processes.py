@@ -149,6 +149,14 @@ class ServiceProcesses:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
         units = units_of(holding for _, holding in self._holdings_of(svcnames))
         withdraw(self.runtime, units)
+        paused = self.pause(svcnames, with_stops)
+        for process in paused:
+            self.send(process.process, signal.SIGKILL)
+        withdraw(self.runtime, units)  # again: a status check may have re-allowed a unit meanwhile
+        return _group_by_service(paused)
+
+    def pause(self, svcnames: frozenset[str], with_stops: bool = True) -> list[ServiceProcess]:
+        """Send SIGSTOP to the processes that `kill` would end, and return them."""
         paused: dict[tuple[int, int], ServiceProcess] = {}
         for _ in range(KILL_ROUNDS_MAX):
             targets = []
@@ -160,10 +168,7 @@ class ServiceProcesses:
                 self.send(process.process, signal.SIGSTOP)
             if not new_processes:
                 break
-        for process in paused.values():
-            self.send(process.process, signal.SIGKILL)
-        withdraw(self.runtime, units)  # again: a status check may have re-allowed a unit meanwhile
-        return _group_by_service(paused.values())
+        return list(paused.values())
 
     # -- finding a process's service --------------------------------------------------------------
 

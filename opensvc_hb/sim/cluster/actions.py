@@ -122,6 +122,7 @@ class Runner:
         self.failed: set[str] = set()
         # services whose stop the guardian had announced, but not yet begun, when the daemon started
         self.awaited_stops: set[str] = set()
+        self.frozen: frozenset[str] = frozenset()  # services whose processes the guardian has frozen
         self.actions: list[Action] = []
         self._start_counts: dict[str, int] = {}
         self._is_suspended = False
@@ -186,6 +187,7 @@ class Runner:
         self._start_counts.clear()
         self._deferred_calls.clear()
         self._is_suspended = False
+        self.frozen = frozenset()
 
     def sleep(self) -> None:
         self._is_suspended = True
@@ -193,6 +195,14 @@ class Runner:
     def wake(self) -> None:
         """Resume the machine's processes; actions that were due to end during the pause end now."""
         self._is_suspended = False
+        self._end_delayed_actions()
+
+    def freeze(self, services: frozenset[str]) -> None:
+        """Freeze the processes of these services and of their actions, and thaw all others."""
+        self.frozen = services
+        self.timeline.after(0.0, self._end_delayed_actions)
+
+    def _end_delayed_actions(self) -> None:
         deferred_calls = self._deferred_calls
         self._deferred_calls = []
         for end_action in deferred_calls:
@@ -298,7 +308,8 @@ class Runner:
         """Apply an action's result to the simulated machine, and report the resulting status."""
         if action.has_ended:
             return
-        if self._is_suspended:
+        is_frozen = action.is_running and action.request.service in self.frozen and detail != KILLED_TEXT
+        if self._is_suspended or is_frozen:
             self._deferred_calls.append(lambda: self._end(action, outcome, detail))
             return
         service = action.request.service

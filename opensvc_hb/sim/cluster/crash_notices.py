@@ -67,4 +67,4 @@ def _announce(sim: SimState, host: Host, old_writer: SlotWriter, notice: Beat) -
         return
     extended = crash_notice.extended_order(order, began_at, notice.restarting_for_s, guardian.clock())
     sim.log_line(host.name, f"its crash is announced, for {extended.until - order.until:.1f} s more")
-    guardian.order(ArmGuardian(extended.until, extended.timeout_s, extended.services, extended.ending))
+    guardian.order(ArmGuardian(**vars(extended)))

@@ -73,6 +73,11 @@ class DiskPath:
     booted_with: Optional[Disk] = None  # the wrong disk, if any, that the machine found at boot
     stuck: list[Callable[[], None]] = field(default_factory=list)
 
+    @property
+    def is_faulty(self) -> bool:
+        has_errors = self.fails or self.is_read_only or self.loses > 0 or self.tears > 0
+        return has_errors or self.hangs or self.slow_s > 0 or self.other is not None
+
     def clear(self) -> None:
         """End the failure; transfers that were stuck continue."""
         self.fails = False

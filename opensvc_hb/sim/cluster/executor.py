@@ -223,7 +223,9 @@ class SimExecutor:
             slot_reader.drain(drain_token)
 
     def _run_action(self, node: str, host: Host, action: fx.RunAction) -> None:
-        if action.verb is ActionVerb.STOP:
+        instance = host.core.instances.get(action.service) if host.core is not None else None
+        is_stopping = instance is not None and instance.state is State.STOPPING
+        if action.verb is ActionVerb.STOP or is_stopping:  # a stop that comes too late is only a verify
             _note_stop_cause(host, action)
         is_start = action.verb is ActionVerb.START
         if not may_begin(host.permit, action, self._sim.local_time(node)):

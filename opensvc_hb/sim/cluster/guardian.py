@@ -38,18 +38,21 @@ class Guardian:
     kill_s: float  # true seconds from a kill to the death of the processes
     holds_more: bool  # whether a killed service keeps resources, such as mounts, until it is stopped
     watchdog_s: float  # a watchdog resets the machine if it is not fed for this long; 0: none
+    launch_s: float  # true seconds that the program of a stop action needs before it does anything
+    log: Callable[[str], None]
 
     def __post_init__(self) -> None:
         self.memory = schedule.GuardianMemory()
         self.is_unreachable = False
         self._timer_number = 0
-        self._is_suspended = False
+        self.is_suspended = False
         self._sleep_count = 0
         self._is_off = False
         self._missed_order: Optional[ArmGuardian] = None
         self._deferred_calls: list[Callable[[], None]] = []
         self._unsent_reports: list[GuardianActed] = []
-        self._launching_stops: list[str] = []  # services whose stop is announced, and has not begun
+        # by service, the number of its stop that is announced, and has not begun
+        self._launching_stops: dict[str, int] = {}
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last check
 
     def order(self, guard: ArmGuardian) -> bool:
@@ -58,7 +61,7 @@ class Guardian:
             self._missed_order = guard
             return False
         self._missed_order = None
-        order = schedule.GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
+        order = schedule.GuardOrder(**vars(guard))
         self.memory = schedule.apply_order(self.memory, order, self.clock())
         self._check_deadlines()
         return True
@@ -120,19 +123,19 @@ class Guardian:
         self._is_off = True
 
     def sleep(self) -> None:
-        self._is_suspended = True
+        self.is_suspended = True
         self._sleep_count += 1
         if self.watchdog_s and self.memory.order is not None and self.memory.order.services:
             self.timeline.after(self.watchdog_s, self._watchdog_fires, self._sleep_count)
 
     def _watchdog_fires(self, sleep_number: int) -> None:
-        if self._is_suspended and not self._is_off and sleep_number == self._sleep_count:
+        if self.is_suspended and not self._is_off and sleep_number == self._sleep_count:
             self._act("", "the watchdog resets the node")
             self.reset()
 
     def wake(self) -> None:
         """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
-        self._is_suspended = False
+        self.is_suspended = False
         deferred_calls = self._deferred_calls
         self._deferred_calls = []
         for callback in deferred_calls:
@@ -144,20 +147,25 @@ class Guardian:
             self._check_deadlines()
 
     def _check_deadlines(self) -> None:
-        if self._is_suspended or self._is_off or self.memory.order is None:
+        if self.is_suspended or self._is_off or self.memory.order is None:
             return
         self._timer_number += 1
         until = self.memory.order.until
+        scan_at = self.memory.order.at(schedule.SCAN_SHARE)
         observations = {name: self.runner.observe_service(name) for name, _ in self.memory.order.services}
         self.memory, actions, next_check_at = schedule.next_actions(
             self.memory, observations, self.clock(), self.has_daemon()
         )
+        self._freeze(frozenset(observations if self.memory.frozen_at is not None else ()))
+        if next_check_at is not None and self.clock() < scan_at:
+            next_check_at = min(next_check_at, scan_at)
         for action in actions:
             if isinstance(action, schedule.StopInstance):
                 self._act(action.service, f"the guardian stops {action.service}")
                 self._launch_stop(action.service, action.svcname)
             elif isinstance(action, schedule.KillInstance):
                 self._act(action.service, f"the guardian kills {action.service}")
+                self._forget_launch(action.service)  # the kill also hits a stop program that is starting
                 self.timeline.after(self.kill_s, self._kill_service, action.service)
                 if schedule.can_release(observations[action.service]):
                     self.timeline.after(2 * self.kill_s, self._release_service, action, until)
@@ -173,25 +181,37 @@ class Guardian:
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
         self._report_gone(observations)
 
-    def _launch_stop(self, service: str, svcname: str) -> None:
-        self._launching_stops.append(service)
-        self.timeline.after(self.kill_s, self._stop_service, service, svcname)
+    def _freeze(self, services: frozenset[str]) -> None:
+        """Have exactly these services frozen."""
+        if services != self.runner.frozen:
+            self.runner.freeze(services)
+            self.log(f"the services are {'frozen' if services else 'no longer frozen'}")
 
-    def _stop_service(self, service: str, svcname: str) -> None:
-        if self._is_suspended:
-            self._deferred_calls.append(lambda: self._stop_service(service, svcname))
-        elif not self._is_off:
-            self._launching_stops.remove(service)
-            self.runner.awaited_stops.intersection_update(self._launching_stops)
-            self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
+    def _launch_stop(self, service: str, svcname: str) -> None:
+        number = self._launching_stops[service] = self.timeline.next_id()
+        self.timeline.after(self.kill_s + self.launch_s, self._stop_service, service, svcname, number)
+
+    def _forget_launch(self, service: str) -> None:
+        self._launching_stops.pop(service, None)
+        self.runner.awaited_stops.discard(service)
+
+    def _stop_service(self, service: str, svcname: str, number: int) -> None:
+        if self.is_suspended:
+            self._deferred_calls.append(lambda: self._stop_service(service, svcname, number))
+        elif not self._is_off and self._launching_stops.get(service) == number:
+            self._forget_launch(service)
+            self._run_stop(service, svcname)
+
+    def _run_stop(self, service: str, svcname: str) -> None:
+        self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
 
     def _release_service(self, kill: schedule.KillInstance, until: float) -> None:
         """Release what a kill has left, unless the order has changed or the peer may soon have the disks."""
         order = self.memory.order
-        if self._is_suspended:
+        if self.is_suspended:
             self._deferred_calls.append(lambda: self._release_service(kill, until))
             return
-        if self._is_off or order is None or order.until != until or kill.service not in self.memory.levels:
+        if self._is_off or order is None or order.until < until or kill.service not in self.memory.levels:
             return
         if self.clock() >= order.at(schedule.RESET_SHARE):
             return
@@ -201,10 +221,10 @@ class Guardian:
         has_mounts = kill.service in self.runner.killed
         self.runner.kill_service(kill.service, frees_resources=True)
         if has_mounts and is_slow:  # an unmount first hides the mount, and then writes to its slow disk
-            self._launch_stop(kill.service, kill.svcname)
+            self._run_stop(kill.service, kill.svcname)
 
     def _kill_service(self, service: str) -> None:
-        if self._is_suspended:
+        if self.is_suspended:
             self._deferred_calls.append(lambda: self._kill_service(service))
         elif not self._is_off:
             self.runner.kill_service(service, frees_resources=not self.holds_more)

@@ -85,9 +85,14 @@ class Host:
     run_id: int = 0  # counts the daemon's starts and exits; events for an earlier run are dropped
     paused: bool = False  # the daemon is paused
     asleep: bool = False  # the whole machine is paused
+    asleep_since: float = 0.0  # when the machine was last paused
+    is_stalled: bool = False  # the machine's pause may be longer than the lease allows
     # the clock's reading when the machine was suspended; the clock resumes from there
     paused_clock_s: Optional[float] = None
     woke_at: float = 0.0  # when the daemon started or resumed
+    ended_at: float = 0.0  # when the last daemon ended
+    has_promised: bool = False  # whether the last beat promised a restart
+    crash_count: int = 0  # the daemons that have ended without a promise since the boot
     busy: bool = False  # the event loop waits for the store or the guardian
     queued_events: list[Event] = field(default_factory=list)  # events that came while the daemon was blocked
     # by link, the heartbeats that have arrived but that the listener has not read yet

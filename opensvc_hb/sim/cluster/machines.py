@@ -52,6 +52,11 @@ def new_clock(sim_state: SimState, node: str) -> Clock:
     return Clock(sim_state.now, sim_state.random.uniform(f"clock {node}", 1.0, 1000.0), clock_rate)
 
 
+def _reset_by_guardian(sim: SimState, node: str) -> None:
+    sim.on_guardian_reset(node)
+    sim.reset(node)
+
+
 def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
     def on_act(service: str, action_text: str) -> None:
         sim.log_line(node, action_text)
@@ -69,7 +74,7 @@ def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
         return sim.hosts[node].clock.true_time(local_time)
 
     clock = partial(sim.local_time, node)
-    reset = partial(sim.reset, node)
+    reset = partial(_reset_by_guardian, sim, node)
     conf = sim.settings
     return Guardian(
         sim.timeline,
@@ -83,4 +88,6 @@ def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
         conf.kill_s,
         conf.holds_more,
         conf.watchdog_s,
+        conf.stop_launch_s,
+        partial(sim.log_line, node),
     )

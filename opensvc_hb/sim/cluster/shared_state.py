@@ -55,6 +55,9 @@ class SimSettings:
     # whether clones may boot, so that every booting machine first checks for a duplicate of its name
     has_twins: bool = False
     is_supervised: bool = False  # whether a service manager runs the daemons, so that a crash is announced
+    # the time from a crash until the service manager's new daemon works; 0: only the schedule starts one
+    respawn_s: float = 0.0
+    stop_launch_s: float = 0.0  # the time that a stop action of the guardian needs before it does anything
 
 
 def _no_callback(*_args: object) -> None:
@@ -100,12 +103,16 @@ class SimState(ABC):
         self.on_occupied: Callable[[str, str], None] = _no_callback
         # called with (node, service) when a guardian acts on the service
         self.on_guardian: Callable[[str, str], None] = _no_callback
+        # called with a node that its guardian is about to reset
+        self.on_guardian_reset: Callable[[str], None] = _no_callback
         # called with (node, victim) when the node's fencing order reaches the device
         self.on_fence_order: Callable[[str, str], None] = _no_callback
         # called with (node, victim) when the node's fencing order has powered the victim off
         self.on_switched_off: Callable[[str, str], None] = _no_callback
         # called with a node that resumes after it was suspended with its clock
         self.on_resumed: Callable[[str], None] = _no_callback
+        # called with a node that wakes from a stall, before its processes run
+        self.on_stall_ended: Callable[[str], None] = _no_callback
         self.trace = hashlib.blake2b(digest_size=8)  # a hash of all steps, to compare two simulations
         self.steps_count = 0
         self.resets_count = 0

@@ -26,6 +26,7 @@ def send_beat(sim: SimState, node: str, beat: Beat, with_services: bool) -> None
         return
     crash_notices.before_beat(sim, host, beat)
     host.has_sent_beat = True
+    host.has_promised = beat.restarting_for_s > 0
     host.listens_to_self = False
     sim.beats.append((sim.now, node, beat))
     sim.on_send(node, beat)

@@ -68,6 +68,7 @@ class World(SimState):
             host.asleep = False
             host.has_stored = False
             host.announced_at = []
+            host.crash_count = 0
             host.has_sent_beat = not self.settings.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
@@ -105,7 +106,7 @@ class World(SimState):
         host.runner.power_off()
         host.guardian.power_off()
         host.is_on = False
-        host.asleep = False
+        host.asleep = host.is_stalled = False
         host.paused_clock_s = None
         self.switched_at = self.now
         random_stream = f"stuck {node}"
@@ -131,7 +132,22 @@ class World(SimState):
             host.stored = host.writing[1]  # a write in progress may still reach the disk
         crash_notices.on_daemon_death(self, host)
         host.core = None
+        host.ended_at = self.now
+        host.crash_count += not host.has_promised
         host.forget_daemon()
+
+    def crash_daemon(self, node: str) -> None:
+        """Kill the daemon; a service manager starts the next one."""
+        self.kill_daemon(node)
+        if self.settings.respawn_s:
+            self.timeline.after(self.settings.respawn_s, self._respawn, node, self.hosts[node].run_id)
+
+    def _respawn(self, node: str, run_id: int) -> None:
+        host = self.hosts[node]
+        if host.run_id == run_id and host.asleep:
+            self.timeline.after(self.settings.respawn_s, self._respawn, node, run_id)
+        elif host.run_id == run_id:
+            self.boot(node, booted=False)
 
     def pause(self, node: str, stops_clock: bool = False) -> None:
         """Pause all processes of a node, and its clock if `stops_clock`; its resources stay up."""
@@ -139,9 +155,15 @@ class World(SimState):
         if stops_clock:
             host.paused_clock_s = host.clock.reading_at(self.now)
         host.paused = host.asleep = True
+        host.asleep_since = self.now
         host.runner.sleep()
         host.guardian.sleep()
         self.log_line(node, "is paused")
+
+    def stall(self, node: str) -> None:
+        """Pause a node, perhaps for longer than the lease allows."""
+        self.pause(node)
+        self.hosts[node].is_stalled = True
 
     def revert(self, node: str, snapshot: Snapshot) -> None:
         """Restore a machine from a snapshot; it is paused until it is resumed."""
@@ -174,6 +196,9 @@ class World(SimState):
             host.clock = Clock(self.now, host.paused_clock_s, host.clock.rate)
             host.paused_clock_s = None
             self.on_resumed(node)
+        if host.is_stalled:
+            host.is_stalled = False
+            self.on_stall_ended(node)
         if host.asleep:
             host.asleep = False
             host.runner.wake()

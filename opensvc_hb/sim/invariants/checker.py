@@ -39,9 +39,11 @@ from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
 from opensvc_hb.sim.invariants.moves import MoveChecker
+from opensvc_hb.sim.invariants.needless import NeedChecker
 from opensvc_hb.sim.invariants.relations import check_relations
 from opensvc_hb.sim.invariants.replies import ReplyChecker
 from opensvc_hb.sim.invariants.reservations import ReservationChecker
+from opensvc_hb.sim.invariants.stalls import StallChecker
 from opensvc_hb.sim.invariants.suspend import SuspendChecker
 from opensvc_hb.sim.invariants.takeover import TakeoverChecker
 from opensvc_hb.sim.invariants.targets import RUNNING_STATES, check_targets, known_target, may_lift_freeze
@@ -108,6 +110,8 @@ class Checker:
             self.witness, self._beat_checker.announced_timeouts, self.must
         )
         self._suspend_checker = SuspendChecker(self.witness, forbid_double_run, self.must)
+        self._stall_checker = StallChecker(world, self.must)
+        self.needs = NeedChecker(self.witness, self.must)  # checks the reasons for stops and resets
         self._disk_checker = ReservationChecker(world, self.must)
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
@@ -118,6 +122,7 @@ class Checker:
         world.on_notice = self.witness.on_send
         world.on_occupied = self._on_service_up
         world.on_guardian = self._check_guardian_action
+        world.on_guardian_reset = self._check_guardian_reset
         world.on_fence_order = self._check_fence_order
         world.on_switched_off = self._check_power_off
 
@@ -166,13 +171,22 @@ class Checker:
         if self.one_instance:
             running_nodes = self.world.nodes_running(service)
             if len(running_nodes) > 1 and not is_undetectable_clone(self.world, service):
-                is_allowed = self._suspend_checker.allows_double_run(service, running_nodes)
+                is_allowed = self._allows_double_run(node, service, running_nodes)
                 self.must(is_allowed, f"{service} is up on {' and '.join(running_nodes)}", ONE_INSTANCE)
             for peer, other_host in self.world.hosts.items():
                 # A stop on a paused machine touches nothing, and is killed when the machine resumes.
                 stops_late = peer != node and other_host.runner.is_stopping(service) and not other_host.asleep
-                if stops_late and not self._suspend_checker.allows_double_run(service, [node, peer]):
+                if stops_late and not self._allows_double_run(node, service, [node, peer]):
                     self.must(False, f"{peer} still stops {service}, which {node} starts", "late stop")
+
+    def _allows_double_run(self, node: str, service: str, nodes: list[str]) -> bool:
+        if self._suspend_checker.allows_double_run(service, nodes):
+            return True
+        return self._stall_checker.allows_double_run(node, service, nodes)
+
+    def _check_guardian_reset(self, node: str) -> None:
+        if self.calm_since is not None:
+            self.needs.check_reset(node)
 
     def _check_fence_order(self, node: str, peer_name: str) -> None:
         """Check that a node does not order the fencing of a peer that it hears."""
@@ -207,6 +221,8 @@ class Checker:
     def _check_guardian_action(self, node: str, service: str) -> None:
         """Check that a responsive daemon stops services without a lease before its guardian has to."""
         host = self.world.hosts[node]
+        if service and self.calm_since is not None:
+            self.needs.check_stop(node, service)
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is None or host.is_busy or host.asleep or host.guardian.is_unreachable:
             return
@@ -217,7 +233,9 @@ class Checker:
 
     def _check_step(self, node: str, effects: tuple[fx.Effect, ...], was_performed: bool) -> None:
         if was_performed:
+            self._stall_checker.check(node)
             return
+        self.needs.observe(node)
         host = self.world.hosts[node]
         last_run_id, last_state = self._last_states.get(node, (0, None))
         core_state = host.core
@@ -296,7 +314,7 @@ class Checker:
         if order < stored_order:
             self.must(False, f"{node} has lost {stored_order}", "standby forgotten")
         peers_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core_state.peers.values())
-        if order.is_entering and peers_known:
+        if order.is_entering and peers_known and core_state.lease.recheck is None:
             for name, instance in core_state.instances.items():
                 stays = (
                     core_state.phase is Phase.RUNNING
@@ -443,6 +461,8 @@ class Checker:
         assert action is not None, "it was just asked for"
         if action.purpose is Purpose.LEASE:
             self.lease_ends += 1
+            if self.calm_since is not None:
+                self.needs.check_stop(node, name)
             self._failback_checker.on_lease_stop(node, name)
         elif action.purpose is Purpose.SPLIT_BRAIN:
             self._check_split_brain_stop(node, core_state, instance)

@@ -169,8 +169,5 @@ def _may_be_sending(peer: Peer, timeout_s: float) -> bool:
 
 def _is_fault_free(host: Host) -> bool:
     """Tell whether a machine is free of faults that would prevent a start."""
-    path = host.path
-    is_faulty = path.fails or path.is_read_only or path.hangs or path.loses or path.tears or path.slow_s > 0
-    is_faulty = is_faulty or path.other is not None
-    is_faulty = is_faulty or host.store.fails or host.store.takes_s > 0 or host.guardian.is_unreachable
-    return not is_faulty and not host.is_busy and not host.is_deaf
+    is_faulty = host.path.is_faulty or host.store.fails or host.store.takes_s > 0
+    return not (is_faulty or host.guardian.is_unreachable or host.is_busy or host.is_deaf)

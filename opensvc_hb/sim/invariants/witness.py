@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import AbstractSet, Iterator, Optional, Sequence, Union
 
 from opensvc_hb.core.model import events as ev
-from opensvc_hb.core.model.messages import Ack, Beat, Entry
+from opensvc_hb.core.model.messages import Ack, Beat, Entry, node_tag
 from opensvc_hb.core.model.standby import Stage
 from opensvc_hb.core.model.states import ActionVerb, Avail, Verb
 from opensvc_hb.errors import ExitCode
@@ -60,6 +60,9 @@ class Witness:
         # by node, the true times when it last read a beat, and when it last got an unreadable one
         self.heard_at: dict[str, float] = defaultdict(lambda: -math.inf)
         self.unreadable_at: dict[str, float] = defaultdict(lambda: -math.inf)
+        self.pill_readers: set[str] = set()  # the nodes that have read a poison pill
+        # by machine and its daemon's `run_id`, the tags of the waivers that were read back and still stand
+        self._waivers: dict[tuple[str, int], frozenset[int]] = defaultdict(frozenset)
         self._script_commands: set[str] = set()
         self._orders: dict[str, list[Order]] = defaultdict(list)  # by service; by node for a standby
         self._announcements: dict[str, list[Beat]] = defaultdict(list)  # by sender, each beat with news
@@ -80,6 +83,7 @@ class Witness:
 
     def on_send(self, node: str, beat: Beat) -> None:
         self._last_beats[node, self.world.hosts[node].run_id] = beat
+        self._waivers[node, self.world.hosts[node].run_id] &= beat.dead_node_tags
         announcements = self._announcements[beat.sender]
         if not announcements or _news_of(announcements[-1]) != _news_of(beat):
             announcements.append(beat)
@@ -102,6 +106,13 @@ class Witness:
                 self._on_fence_result(node, event)
             elif isinstance(event, ev.LinkDrained):
                 self._on_link_drained(node, event)
+            elif isinstance(event, ev.SlotWritten):
+                self._on_slot_written(node, event)
+
+    def _on_slot_written(self, node: str, event: ev.SlotWritten) -> None:
+        beat = self._last_beat(node)
+        if beat is not None and beat.sequence == event.sequence:
+            self._waivers[node, self.world.hosts[node].run_id] = beat.dead_node_tags
 
     def _on_fence_result(self, node: str, event: ev.FenceResult) -> None:
         if event.is_off:
@@ -117,6 +128,8 @@ class Witness:
     def _on_beat_read(self, node: str, beat: Beat) -> None:
         self.heard_at[node] = self.world.now
         self.unread_slots.discard((node, beat.sender))
+        if any(ack.lease_acquired and ack.node == node for ack in beat.acks):
+            self.pill_readers.add(node)
         own_beat = self._last_beat(node)
         if own_beat is None or (node, beat.sender) in self.acquainted:
             return
@@ -162,6 +175,10 @@ class Witness:
     def _exit_code(self, order: Order) -> Optional[ExitCode]:
         reply = self.world.replies.get(order.command_id)
         return None if reply is None else reply.code
+
+    def has_waived(self, node: str, peer: str) -> bool:
+        """Tell whether the node's present daemon has read back a waiver for a peer, and keeps it."""
+        return node_tag(peer) in self._waivers[node, self.world.hosts[node].run_id]
 
     def last_ack(self, node: str, peer: str) -> Optional[Ack]:
         """Return the last acknowledgement that the node's present daemon has sent to a peer."""

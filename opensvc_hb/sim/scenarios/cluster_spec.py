@@ -59,6 +59,8 @@ class Spec:
     failback_s: float = 0.0  # the failback delay of all services; 0 for no failback
     has_twins: bool = False  # clones may boot, so booting nodes run the duplicate name check
     is_supervised: bool = False  # a service manager runs the daemons, so the guardians announce crashes
+    respawn_s: float = 0.0  # the time from a crash to the service manager's new daemon; 0 for none
+    stop_launch_s: float = 0.0  # the time that the guardian's stop program needs to begin
     watchdog: bool = False  # whether a node resets itself when it learns that a peer has taken over
     # the time to power the other node off; 0 without fencing devices
     fence_s: float = 0.0

@@ -8,7 +8,7 @@ from typing import Callable
 
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
-from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
+from opensvc_hb.sim.scenarios.stalls import StallScenarios
 
 # Only a failure that outlasts the schedule shows whether its service ends on a fit node.
 LASTING_FAILURE_SHARE = 0.6
@@ -56,7 +56,7 @@ def with_groups(spec: Spec, random: Random) -> Spec:
     return replace(spec, services=",".join(services), later=0, relations=",".join(relations))
 
 
-class PlacementScenarios(NearTimeoutScenarios):
+class PlacementScenarios(StallScenarios):
     """All scenarios, including those about the choice of a node."""
 
     def standby(self, node: str) -> list[str]:

@@ -29,6 +29,11 @@ ABSENT_NODE_SHARE = 0.25  # the share of runs in which one node stays away for g
 
 SCHEDULE_TIMEOUTS = (12.0, 45.0)  # the shortest and the longest fault schedule, in timeouts
 
+# Measured times: systemd's pause after a crash, the daemon's start, and the start of a cold stop program.
+RESTART_PAUSE_S = 1.0
+DAEMON_START_S = 2.6
+STOP_LAUNCH_S = 0.7
+
 
 class Profile(enum.Enum):
     """What may go wrong."""
@@ -69,6 +74,10 @@ class Profile(enum.Enum):
     LEVELS = "levels"
     # Daemons crash under a service manager, while disks fail and networks are cut; guardians announce that.
     CRASHES = "crashes"
+    # One machine or all stall for long while their clocks go on; networks are cut, and peers restart.
+    STALLS = "stalls"
+    # The events of an ordinary week, with the default settings and the times that real programs take.
+    WEEK = "week"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -76,6 +85,8 @@ Scenario = Callable[[str], list[str]]
 
 _Pool = list[tuple[Scenario, float]]  # scenarios, each with its weight
 
+
+_JUDGED_WITHOUT_LEASE = (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES, Profile.STALLS)
 
 # For each profile, the share of clusters without a lease.
 _NO_LEASE_SHARES: Mapping[Profile, float] = {
@@ -99,6 +110,8 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.CONFIRMED: 0.0,
     Profile.LEVELS: 0.0,
     Profile.CRASHES: 0.0,
+    Profile.STALLS: 0.2,
+    Profile.WEEK: 0.0,
 }
 
 
@@ -129,7 +142,7 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     max_timeout_s = max(float(link_spec.partition(":")[2]) for link_spec in link_str.split(","))
     has_lease = lease_mode == "auto"
     is_fenced = profile in (Profile.FENCES, Profile.LEVELS)
-    judged = has_lease or is_fenced or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
+    judged = has_lease or is_fenced or profile in _JUDGED_WITHOUT_LEASE
     clock_rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
     seed = random.getrandbits(32)
     spec = Spec(
@@ -174,6 +187,8 @@ def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Ra
         return replace(spec, reboot_s=round(reboot_time_s, 3), fence_delay_s=fence_delay_s)
     if profile is Profile.CRASHES:
         return replace(spec, is_supervised=True)
+    if profile is Profile.WEEK:
+        return _with_real_times(spec)
     if profile is Profile.CLONES:
         return replace(spec, has_twins=True)
     if profile is Profile.SUSPENDED:
@@ -187,6 +202,26 @@ def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Ra
     if profile is Profile.GROUPS:
         return with_groups(spec, random)
     return _with_monitoring(spec, random) if profile is Profile.RESOURCES else spec
+
+
+def _with_real_times(spec: Spec) -> Spec:
+    """Return a cluster as `hbmgr setup` makes it, whose services have mounts that the guardian sees."""
+    return Spec(
+        seed=spec.seed,
+        nodes=spec.nodes,
+        links="net:5.0,dio:5.0",
+        services=spec.services,
+        rates=spec.rates,
+        start_s=1.0,
+        limit_s=30.0,
+        restart_within_s=60.0,
+        reboot_s=20.0,
+        kill_s=0.05,
+        holds_more=True,
+        is_supervised=True,
+        respawn_s=RESTART_PAUSE_S + DAEMON_START_S,
+        stop_launch_s=STOP_LAUNCH_S,
+    )
 
 
 def _with_monitoring(spec: Spec, random: Random) -> Spec:
@@ -266,6 +301,8 @@ def _may_cut_links(spec: Spec) -> bool:
 def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
     """Return the scenarios that a run may use, with weights; most runs get only a subset."""
     spec = cases.spec
+    if profile is Profile.WEEK:
+        return _ordinary_events(cases)
     pool: _Pool = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
     pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
     pool.append((cases.service_dies, 0.3))
@@ -293,6 +330,8 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.crashes_unheard, 6.0), (cases.daemon_killed, 2.0), (cases.crash, 2.0)]
         pool += [(cases.maintenance, 1.0), (cases.away_in_standby, 1.0), (cases.confirmed_and_back, 1.0)]
         return [*pool, (cases.isolated, 1.0), (cases.disk, 1.0), (cases.store, 0.7), (cases.guardian, 0.5)]
+    if profile is Profile.STALLS:
+        return [*pool, *_stall_faults(cases)]
     if profile is Profile.LEVELS:
         pool += [(cases.fenced_and_back, 6.0), (cases.no_power_device, 2.0), (cases.isolated, 2.0)]
         pool += [(cases.confirmed_and_back, 1.0), (cases.away_in_standby, 1.0), (cases.crash, 1.0)]
@@ -344,6 +383,20 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.longer_while_unstored, 1.0), (cases.paused_with_longer_timeout, 1.0)]
         pool.append((cases.other_nodes, 2.0))
     return _random_subset(pool, profile, cases)
+
+
+def _ordinary_events(cases: PlacementScenarios) -> _Pool:
+    pool: _Pool = [(cases.daemon_crashes, 2.0), (cases.daemon_restarts, 2.0), (cases.snapshot_of_all, 2.0)]
+    pool += [(cases.daemon_paused, 1.0), (cases.spare_is_repaired, 1.0), (cases.switch_reboots, 0.5)]
+    return cases.random.sample([*pool, (cases.power_cut, 1.0)], cases.random.choice([1, 2, 4]))
+
+
+def _stall_faults(cases: PlacementScenarios) -> _Pool:
+    pool: _Pool = [(cases.stalled, 4.0), (cases.all_stalled, 4.0), (cases.stalled_and_forgotten, 2.0)]
+    if cases.spec.uses_lease:
+        pool += [(cases.stalled_unheard, 4.0), (cases.isolated, 1.0), (cases.disk, 1.0), (cases.store, 0.7)]
+        pool += [(cases.away_in_standby, 0.5), (cases.daemon_paused, 0.7)]
+    return pool
 
 
 def _resource_faults(cases: PlacementScenarios) -> _Pool:

@@ -18,6 +18,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
                                  the last one
     pause NODE / resume NODE     every process of it, guardian included
     suspend NODE / resume NODE   the same, and its clock is stopped as well
+    stall NODE / resume NODE     a pause of any length: the other nodes may take over meanwhile
     snapshot NODE / revert NODE  its memory and its store are put back to that moment; `resume` lets it go on
     daemon-pause NODE / daemon-resume NODE
     cut LINK FROM>TO             LINK is a type, a type with its number (net2), or `all`; FROM<>TO
@@ -109,11 +110,12 @@ _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str]
         lambda world, node: world.boot_openha(node, booted=False),
     ),
     "daemon-stop": (_has_daemon, partial(World.stop, kind=StopKind.RESTART)),
-    "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.kill_daemon),
+    "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.crash_daemon),
     "leave": (_has_daemon, partial(World.stop, kind=StopKind.LEAVE)),
     "try-leave": (_has_daemon, partial(World.stop, kind=StopKind.TRY_LEAVE)),
     "pause": (_is_awake, World.pause),
     "suspend": (_is_awake, partial(World.pause, stops_clock=True)),
+    "stall": (_is_awake, World.stall),
     "resume": (lambda host: host.asleep, World.resume),
     "daemon-pause": (_has_daemon, World.pause_daemon),
     "daemon-resume": (_has_daemon, World.resume_daemon),

@@ -1,4 +1,4 @@
-"""A node that was paused for three timeouts resumes while its service runs elsewhere."""
+"""Paused nodes resume: a service goes on if nobody has taken it over, and otherwise ends without a reset."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
-from tests.lab.lease.resets import expect_reset
 
 pytestmark = pytest.mark.lab
 
@@ -26,8 +25,6 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
     lab.start_daemons()
     lab.hand_over("web")
     n1 = lab.node("n1")
-    if address:
-        expect_reset()  # n1 wakes after all its deadlines, with an address that n2 has taken over
     n1.pause()
     paused_at = time.monotonic()
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
@@ -46,6 +43,25 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
     lab.wait_state("n1", "web", "STOPPED")  # after STOP_FAILED, the guardian's stop removes the address
     has_it = [ADDRESS in node.run(["ip", "address", "show", "eth1"]).out for node in lab.nodes]
     assert has_it == [False, bool(address)]
+
+
+@pytest.mark.parametrize("lease", ["auto", pytest.param("no", marks=pytest.mark.nightly)])
+def test_same_processes_go_on_after_both_nodes_were_paused(lab, lease):
+    lab.configure(TIMEOUT_S, [ProbeService("web", address=ADDRESS)], more=f"lease = {lease}\n")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    n2.pause()
+    n1.pause()
+    end = time.monotonic() + 1.5 * TIMEOUT_S
+    lab.wait(lambda: time.monotonic() >= end, "more than a timeout passes")
+    n2.resume()
+    n1.resume()
+    lab.wait(lambda: "the services go on after the stall" in n1.hbmgr("events", "--all").out, "the proof")
+    lab.wait(lambda: lab.living("web"), "web runs again")
+    lab.hold(lambda: [span.node for span in lab.living("web")] == ["n1"], TIMEOUT_S, "web stays on n1")
+    assert len(lab.spans("web")) == 1
+    lab.wait_states(n1, "web", {"n1": "STARTED", "n2": "STOPPED"})
 
 
 @pytest.mark.nightly

@@ -16,6 +16,7 @@ import pytest
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import client, supervisor, wire
+from opensvc_hb.guardian.freezer import Freezer
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
@@ -105,6 +106,48 @@ def test_lease_renewal_cancels_pending_kill_of_service_processes(site):
     daemon.event("stop action of svc1 ended with status 1")
     assert process.poll() is None
     wait_for(lambda: "has renewed its order: nothing more is ended" in site.log(), "the log's word")
+
+
+# -- a stall of the machine ----------------------------------------------------------------------
+
+
+def is_frozen(process):
+    return Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
+
+
+def stall(daemon):
+    """Have the guardian sleep past all deadlines of an order."""
+    until = boottime() + SHORT_T
+    daemon.order(until, timeout_s=SHORT_T, can_recheck=True)
+    daemon.confirmed("svc1")
+    pause(daemon)
+    wait_for(lambda: boottime() > until + SHORT_T / 2, "the end of the timeout")
+    os.kill(daemon.pid, signal.SIGCONT)
+
+
+def test_guardian_kills_frozen_processes_if_the_daemon_brings_no_proof(site):
+    process = site.stubborn()
+    daemon = site.daemon()
+    stall(daemon)
+    assert not daemon.event("the guardian freezes svc1").alarm
+    daemon.event("kills the processes of svc1")
+    assert process.wait() == -signal.SIGKILL
+
+
+def test_thaw_also_wakes_a_parent_that_stops_itself_with_its_child(site):
+    """su and sudo do that."""
+    wrapper = site.stubborn()
+    processes = ServiceProcesses(str(site.top), str(site.root.locks), has_scopes=False)
+    freezer = Freezer(lambda svcnames: [each.process for each in processes.pause(svcnames)])
+    freezer.freeze(frozenset({"svc1"}))
+    wait_for(lambda: is_frozen(wrapper), "the freeze")
+    freezer.thaw(0.0)
+    wait_for(lambda: not is_frozen(wrapper), "the thaw")
+    wrapper.send_signal(signal.SIGSTOP)
+    wait_for(lambda: is_frozen(wrapper), "its own stop")
+    freezer.thaw(freezer.next_at)
+    wait_for(lambda: not is_frozen(wrapper), "the second thaw")
+    assert freezer.next_at is None
 
 
 # -- what does not end by itself -----------------------------------------------------------------
@@ -486,14 +529,28 @@ def test_new_guardian_can_stop_services_it_inherited(site):
     wait_for(site.stops, "the stop action of the guardian")
 
 
+def test_guardian_of_another_release_is_accepted_if_the_files_have_no_other_and_gets_no_notice(
+    site, monkeypatch
+):
+    """The package has been unpacked, and the daemon has not been restarted yet."""
+    monkeypatch.setattr(supervisor, "installation_id", lambda: "another release")
+    daemon = site.daemon()
+    daemon.order(boottime() + 60)
+    daemon.confirmed("svc1")
+    lines = []
+    monkeypatch.setattr(daemon.guardian, "_send_line", lines.append)
+    daemon.guardian.leave_notice(None)
+    assert lines == []
+
+
 def older(site, first):
     """Return a keeper that takes the guardian for one of another release, once."""
 
     class OlderKeeper(GuardianSupervisor):
         seen = 0
 
-        def _connect(self):
-            found = super()._connect()
+        def _connect(self, is_new):
+            found = super()._connect(is_new)
             OlderKeeper.seen += 1
             if OlderKeeper.seen > 1 or not isinstance(found, FoundGuardian):
                 return found

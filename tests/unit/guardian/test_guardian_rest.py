@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import selectors
 import socket
+from dataclasses import replace
 
 import pytest
 
+from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, END_SHARE, KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
@@ -191,6 +193,42 @@ def test_guardian_resuming_from_pause_reads_pending_lease_renewal_before_acting(
 
     messages = guard(tmp_path, processor, wire.Ordered(2, GuardOrder(processor.now + T, T, WEB)), happens)
     assert [line for line in messages if "stops" in line or "kills" in line] == []
+
+
+class Freezable(OneProcessor):
+    """Counts the freezes."""
+
+    freezes = 0
+
+    def pause(self, _svcnames):
+        self.freezes += 1
+        return []
+
+
+@pytest.mark.parametrize("answer", ["renews", "gives up", "is silent", "cannot recheck"])
+def test_guardian_freezes_after_a_stall_and_kills_unless_the_order_is_renewed(tmp_path, answer):
+    processor = Freezable()
+    order = GuardOrder(processor.now + T, T, WEB, can_recheck=answer != "cannot recheck")
+    woke_at = processor.now + 3 * T
+    messages = Messages()
+
+    def happens(send):
+        processor.now = woke_at
+        yield
+        processor.now = woke_at + 0.01  # the answer interrupts the guardian's wait
+        if answer == "renews":
+            yield send(wire.Renewed(3, processor.now + T))
+        elif answer == "gives up":
+            yield send(wire.Ordered(3, replace(order, can_recheck=False)))
+        else:
+            processor.now = woke_at + schedule.RECHECK_S
+            yield
+        yield send(wire.Ordered(4, GuardOrder(processor.now + T, T)))
+        yield send(None)
+
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)}, messages=messages)
+    assert (processor.freezes > 0, processor.was_killed) == (answer != "cannot recheck", answer != "renews")
+    assert any("thawed" in line for line in messages) is (answer == "renews")
 
 
 def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(tmp_path):

@@ -26,7 +26,7 @@ from opensvc_hb.core.model.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, RECHECK_S
 from opensvc_hb.core.model.instance import PendingStop, Purpose, RunningAction
 from opensvc_hb.core.model.messages import repeat_beat, table_digest
 from opensvc_hb.core.model.node_state import Lease, Liveness, PeerAck, Phase, Sent, SlotWrite, new_node
@@ -67,6 +67,15 @@ HOLD_S = END_SHARE * TIMEOUT_S
 def config(**policies):
     """Two nodes with a network and a disk."""
     return make_config(links=LINKS, policies=Policies(wait_for_peer_s=0.0, **policies))
+
+
+def awake(state, now):
+    """The state of a daemon that was not stalled until `now`."""
+    return replace(state, step_at=now - 0.01)
+
+
+def tick(state, now):
+    return step(awake(state, now), Ticked(), now)
 
 
 def running(until=NOW + HOLD_S, peer_liveness=Liveness.UNKNOWN, state=State.STARTED, policies=None, **rest):
@@ -142,7 +151,7 @@ def test_an_older_acknowledgement_never_shortens_the_lease():
 
 
 def test_lease_expiry_stops_local_services():
-    state, effects = step(running(), Ticked(), NOW + HOLD_S)
+    state, effects = tick(running(), NOW + HOLD_S)
     assert announced(effects) is State.STOPPING
     (action,) = only(effects, fx.RunAction)
     assert action.verb is ActionVerb.STOP
@@ -157,7 +166,7 @@ def test_lease_expiry_stops_local_services():
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
 def test_daemon_begins_no_service_stop_after_self_fencing_deadline_has_passed(share, verb):
     """The peer may start the service before such a stop has ended."""
-    _state, effects = step(running(), Ticked(), NOW + share * TIMEOUT_S)
+    _state, effects = tick(running(), NOW + share * TIMEOUT_S)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
 
@@ -165,7 +174,8 @@ def test_daemon_begins_no_service_stop_after_self_fencing_deadline_has_passed(sh
 @pytest.mark.parametrize("typed", [Verb.STOP, Verb.FREEZE_STOP])
 def test_operator_stop_after_self_fencing_deadline_only_probes_service_status(typed, share, verb):
     state, _ = step(running(), Ticked(), NOW)
-    _state, effects = command(state, typed, NOW + share * TIMEOUT_S)
+    now = NOW + share * TIMEOUT_S
+    _state, effects = command(awake(state, now), typed, now)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
 
@@ -178,12 +188,14 @@ def test_events_queued_during_node_pause_do_not_renew_expired_lease():
     """The write that is reported after the pause may be older than the peer's claim."""
     events = (SlotWritten(OWN_SLOT, 7, 200, NOW + HOLD_S - 0.1),)
     state, effects = steps(running(), events, NOW + HOLD_S + 0.5)
+    assert state.lease.is_expired
+    state, effects = step(state, Ticked(), NOW + HOLD_S + 0.5 + RECHECK_S)
     assert announced(effects) is State.STOPPING
     assert state.lease.is_expired
 
 
 def test_expired_lease_is_renewed_only_after_services_stopped():
-    state, effects = step(running(), Ticked(), NOW + HOLD_S)
+    state, effects = tick(running(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 220, NOW + HOLD_S + 0.1), NOW + HOLD_S + 0.2)
     assert state.lease.is_expired
@@ -198,7 +210,7 @@ def test_expired_lease_is_renewed_only_after_services_stopped():
 
 def test_disk_writes_made_while_services_stop_renew_lease_once_they_have_stopped():
     now = NOW + HOLD_S
-    state, effects = step(running(), Ticked(), now)
+    state, effects = tick(running(), now)
     (action,) = only(effects, fx.RunAction)
     for number in range(10):  # the stop takes its time, and beats go on
         now += 1.0
@@ -245,7 +257,7 @@ def test_nothing_starts_while_own_lease_is_expired():
 
 
 def test_stop_action_killed_by_guardian_process_counts_as_success_if_resources_are_down():
-    state, effects = step(running(), Ticked(), NOW + HOLD_S)
+    state, effects = tick(running(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
     ended = ActionFinished(
         "svc1", action.action_id, ActionVerb.STOP, ActionResult.FAILED, Avail.DOWN, 137, "killed"
@@ -259,7 +271,7 @@ def test_stop_action_killed_by_guardian_process_counts_as_success_if_resources_a
     [(Avail.DOWN, State.STOPPED), (Avail.UP, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
 def test_stop_action_killed_by_guardian_process_is_followed_by_status_probe(avail, state):
-    ending, _ = step(running(), Ticked(), NOW + HOLD_S)
+    ending, _ = tick(running(), NOW + HOLD_S)
     killed = ActionFinished(
         "svc1", ending.instances["svc1"].action.action_id, ActionVerb.STOP, ActionResult.FAILED, Avail.UNKNOWN
     )
@@ -352,7 +364,7 @@ def test_lease_expiry_cancels_running_start_and_stops_service():
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW - 1)
     starting = replace(state.instances["svc1"], action=action)
     state = replace(state, instances={"svc1": starting})
-    state, effects = step(state, Ticked(), NOW + HOLD_S)
+    state, effects = tick(state, NOW + HOLD_S)
     assert [e.action_id for e in only(effects, fx.CancelAction)] == [41]
     ended = ActionFinished("svc1", 41, ActionVerb.START, ActionResult.TIMED_OUT, Avail.MIXED, 1, "cancelled")
     state, effects = step(state, ended, NOW + HOLD_S + 0.1)
@@ -367,7 +379,7 @@ def test_without_lease_disk_self_fencing_deadline_is_extended_by_each_sent_heart
     state, effects = step(state, Ticked(), NOW)
     assert only(effects, fx.ArmGuardian)[0].until == NOW + HOLD_S
     assert rule_of(state, NOW + HOLD_S + 0.1) == "L2"
-    _, effects = step(state, Ticked(), NOW + HOLD_S + 0.1)
+    _, effects = tick(state, NOW + HOLD_S + 0.1)
     assert announced(effects) is State.STOPPING
 
 
@@ -550,7 +562,7 @@ def test_service_in_maintenance_needs_lease_until_newly_added_node_acknowledges_
 
 def test_service_whose_maintenance_peer_never_acknowledged_stops_at_lease_expiry_and_stays_frozen():
     """The peer does not know of it and would take over."""
-    state, _ = step(frozen(freeze_seq=199), Ticked(), NOW + HOLD_S)
+    state, _ = tick(frozen(freeze_seq=199), NOW + HOLD_S)
     assert state.instances["svc1"].action.success_state is State.FROZEN_STOP
 
 
@@ -558,7 +570,7 @@ def test_service_in_maintenance_stops_at_lease_expiry_if_peers_may_take_over_fro
     """The peer would take over what is frozen, too."""
     state = frozen(lease_exempt=True)
     state = replace(state, config=config(takeover_frozen=True))
-    state, effects = step(state, Ticked(), NOW + HOLD_S)
+    state, effects = tick(state, NOW + HOLD_S)
     assert state.instances["svc1"].state is State.STOPPING
     assert ordered_verbs(effects) == [ActionVerb.STOP]
 

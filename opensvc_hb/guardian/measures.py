@@ -1,0 +1,190 @@
+"""The guardian's measures against services: it stops them, kills them, and releases what they hold.
+
+`loop` says when, and `observer` checks the result. Nothing here waits.
+
+Runs in: the guardian process.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Callable, Mapping, Optional, Protocol, Sequence
+
+from opensvc_hb.core.model import guardian_schedule as schedule
+from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level
+from opensvc_hb.guardian.release import Release, worth_releasing
+from opensvc_hb.guardian.service_remains import LeftoverScanner
+from opensvc_hb.guardian.stops import StopResult, Stops
+from opensvc_hb.guardian.wire import Know
+from opensvc_hb.linux.tracking.holdings import describe
+
+KILL_RETRY_S = 0.005
+# How often a stop is retried after a failed reset. A stop action ends sooner only if its service is killed.
+_STOP_RETRY_S = 15.0
+
+
+class Report(Protocol):
+    """Writes a line to the log, and tells the daemon."""
+
+    def __call__(self, services: tuple[str, ...], text: str, alarm: bool = False) -> None: ...
+
+
+class Measures:
+    """The stops, kills and releases that are under way, and those that have succeeded."""
+
+    # `release_holdings` runs in a child, and returns True if nothing is left.
+    def __init__(
+        self,
+        scanner: LeftoverScanner,
+        make_stops: Callable[[Callable[[StopResult], None]], Stops],
+        release_holdings: Callable[[Release], bool],
+        memory: Callable[[], schedule.GuardianMemory],
+        report: Report,
+    ) -> None:
+        self._scanner = scanner
+        self._clock = scanner.clock
+        self._release_holdings = release_holdings
+        self._memory = memory
+        self._report = report
+        self.stops = make_stops(self._on_stop_finished)
+        self.releases = make_stops(self._on_release_finished)
+        self.clean_stops: set[str] = set()  # services whose stop action has succeeded
+        self.kill_queue: dict[str, schedule.KillInstance] = {}
+        self._kill_deadline = 0.0
+        self._released: set[str] = set()  # services whose release has succeeded
+        self._late_releases: set[str] = set()  # services whose last release may only remove addresses
+        self._stop_retry_at = 0.0
+
+    @property
+    def is_busy(self) -> bool:
+        return self.stops.busy or self.releases.busy or bool(self.kill_queue)
+
+    def advance(self, config: Optional[Know], now: float) -> list[Optional[float]]:
+        """Kill, and start the queued stops and releases; return the times at which more is due."""
+        order = self._memory().order
+        if self.kill_queue and order is not None:
+            self._kill_queued(order, now)
+        if config is not None:
+            self.releases.advance(config)
+            self.stops.advance(config)
+        next_kill_at = now + KILL_RETRY_S if self.kill_queue else None  # some processes have survived
+        return [next_kill_at, self.stops.next_at(), self.releases.next_at()]
+
+    def forget_others(self, services: set[str]) -> None:
+        """Forget the clean stops, the kills and the queued stops of all other services."""
+        self.clean_stops &= services
+        self._released &= services
+        for service in self.kill_queue.keys() - services:
+            del self.kill_queue[service]
+        self.stops.drop_queued_stops(services)
+
+    def begin(self, order: GuardOrder, actions: Sequence[object], now: float) -> None:
+        stop_actions = [action for action in actions if isinstance(action, schedule.StopInstance)]
+        to_kill = {action.service: action for action in actions if isinstance(action, schedule.KillInstance)}
+        age_s = now - order.at(0.0)
+        if stop_actions:
+            services = tuple(action.service for action in stop_actions)
+            text = f"not renewed for {age_s:.1f} s of {order.timeout_s:g} s: the guardian stops "
+            if now < order.at(STOP_SHARE):
+                left_s = order.at(KILL_SHARE) - now
+                text = f"the daemon has not come back: within {left_s:.0f} s the guardian stops "
+            self._report(services, f"{text}{describe(services)}", alarm=True)
+            for action in stop_actions:
+                limit_s = _STOP_RETRY_S + max(0.0, order.at(STOP_SHARE) - now)
+                self.stops.add(action.service, action.svcname, limit_s, action.grace_s)
+        if to_kill:
+            text = f"not ended {age_s:.1f} s of {order.timeout_s:g} s after the last renewal: the guardian "
+            self._report(tuple(to_kill), f"{text}kills the processes of {describe(to_kill)}", alarm=True)
+            self.stops.drop_queued_stops({name for name, _ in order.services} - to_kill.keys())
+            self.kill_queue.update(to_kill)
+            self._kill_deadline = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
+
+    def _kill_queued(self, order: GuardOrder, now: float) -> None:
+        """Kill the services' processes until none is left, then end their other resources."""
+        survivors = self._scanner.kill(frozenset(action.svcname for action in self.kill_queue.values()))
+        for service, action in list(self.kill_queue.items()):
+            left = survivors.get(action.svcname, ())
+            if left and now < self._kill_deadline:
+                continue
+            if left:
+                self._report((service,), f"{describe(left)} of {service} survived SIGKILL so far", alarm=True)
+            del self.kill_queue[service]
+            is_visible = not self._scanner.invisible_parts(action.svcname)
+            remains = schedule.Observation(was_stopped=service in self.clean_stops, is_tracked=is_visible)
+            if schedule.can_release(remains):
+                self._begin_release(service, action.svcname, order.at(schedule.RESET_SHARE))
+            elif action.then_stops:
+                self.stops.add(service, action.svcname, _STOP_RETRY_S)
+
+    def kill_newcomers(self, order: GuardOrder, observations: Mapping[str, schedule.Observation]) -> None:
+        """Kill what has appeared since the kill, such as the ExecStop= that systemd runs for a dead unit."""
+        svcnames = set()
+        for service, svcname in order.services:
+            remains = observations.get(service)
+            if (
+                remains is None
+                or not remains.has_processes
+                or self._memory().level_of(service) < Level.KILLED
+            ):
+                continue
+            if schedule.can_release(remains) and not self.stops.is_stopping(service):
+                svcnames.add(svcname)
+        if svcnames:
+            self._scanner.kill(frozenset(svcnames), with_stops=False)
+
+    def _begin_release(self, service: str, svcname: str, deadline: float) -> None:
+        if service in self._released or self.releases.is_stopping(service):
+            return
+        left_s = deadline - self._clock()
+        holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write=left_s > 0)
+        self._late_releases.discard(service)
+        if left_s <= 0:
+            self._late_releases.add(service)
+            holdings = self._scanner.holdings.still_held(holdings)
+        if holdings:
+            release = partial(self._release_holdings, Release(svcname, holdings, deadline))
+            self.releases.add_release(service, svcname, _STOP_RETRY_S + max(0.0, left_s), release)
+
+    def _on_release_finished(self, job: StopResult) -> None:
+        """After a failed release, the service's own stop gets the remaining time: its drivers know more."""
+        details = f": {job.last_line}" if job.last_line else ""
+        if job.status == 0:
+            self._released.add(job.service)
+            text = f"the guardian has released the resources of {job.service} in {job.took_s:.2f} s"
+            self._report((job.service,), f"{text}{details}")
+            return
+        text = f"the guardian could not release the resources of {job.service} in {job.took_s:.1f} s"
+        self._report((job.service,), f"{text}{details}", alarm=True)
+        order = self._memory().order
+        if order is not None and self._clock() < order.at(schedule.ABORT_SHARE):
+            self.stops.add(job.service, job.svcname, _STOP_RETRY_S)
+
+    def retry_stops(self, still_running: Sequence[tuple[str, str]], now: float) -> None:
+        """Keep stopping services after a reset has failed to happen."""
+        self._scanner.kill(frozenset(svcname for _, svcname in still_running), with_stops=False)
+        if now < self._stop_retry_at or self.stops.busy:
+            return
+        self._stop_retry_at = now + _STOP_RETRY_S
+        for service, svcname in still_running:
+            self.stops.add(service, svcname, _STOP_RETRY_S)
+
+    def _on_stop_finished(self, job: StopResult) -> None:
+        order = self._memory().order
+        if job.status == 0:
+            is_due = order is not None and self._clock() >= order.at(STOP_SHARE)
+            if is_due or self._memory().level_of(job.service) >= Level.STOPPED:
+                self.clean_stops.add(job.service)  # otherwise the daemon may have restarted it
+            self._report((job.service,), f"the guardian has stopped {job.service} in {job.took_s:.1f} s")
+            return
+        cause = f"was killed by signal {-job.status}" if job.status < 0 else f"ended with status {job.status}"
+        output_text = f": {job.last_line}" if job.last_line else ""
+        message = f"the guardian's stop action of {job.service} {cause} after {job.took_s:.1f} s{output_text}"
+        self._report((job.service,), message, alarm=True)
+
+    def has_job(self, service: str) -> bool:
+        """Tell whether a child of the guardian may still change what the nodes share."""
+        return self.is_releasing(service) or self.stops.is_stopping(service)
+
+    def is_releasing(self, service: str) -> bool:
+        """Tell whether a release runs that may write to a disk."""
+        return self.releases.is_stopping(service) and service not in self._late_releases
