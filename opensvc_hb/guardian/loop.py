@@ -195,7 +195,7 @@ class GuardianLoop:
         return _earliest(due_times)
 
     def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
-        """Look up what belongs to the services; if it is too early for that, return when it is due."""
+        """Look up what belongs to the services; return when that is due again, at the latest."""
         scan_at = order.at(schedule.SCAN_SHARE)
         clean_stop_at = self._memory.clean_stop_at
         if clean_stop_at is not None and (self._memory.levels or self._daemon_connection is None):
@@ -211,7 +211,8 @@ class GuardianLoop:
         self._scanner.select(svcnames, holdings, query_engines)
         if is_before_kill:  # from the kill deadline on, the kill does its own search
             self._scanner.record_new_services(svcnames)
-        return None
+        # Without a turn at that time, the schedule would take this guardian for stalled.
+        return order.at(schedule.SCAN_SHARE) if now < order.at(schedule.SCAN_SHARE) else None
 
     def _enforce_order(self, order: GuardOrder, now: float) -> Optional[float]:
         """Scan, then stop, kill or reset as the schedule decides; return when the next scan is due."""

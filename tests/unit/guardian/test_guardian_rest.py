@@ -231,6 +231,21 @@ def test_guardian_freezes_after_a_stall_and_kills_unless_the_order_is_renewed(tm
     assert any("thawed" in line for line in messages) is (answer == "renews")
 
 
+@pytest.mark.parametrize("ending", [(), ("web",)])
+def test_guardian_does_not_take_a_hung_daemon_for_a_stall(tmp_path, ending):
+    processor = Freezable()
+    order = GuardOrder(processor.now + T / 2, T, WEB, ending, can_recheck=True)
+
+    def happens(send):
+        while not processor.was_killed:
+            yield
+        yield send(wire.Ordered(3, GuardOrder(processor.now + T, T)))
+        yield send(None)
+
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
+    assert processor.freezes == 0
+
+
 def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(tmp_path):
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left
