@@ -270,6 +270,8 @@ class EffectExecutor:
         if action.verb in CHANGING_VERBS:
             self._running_actions[action.action_id] = action.svcname
             self.statuses.action_began(action.svcname)
+        if action.verb is ActionVerb.RESTART:  # the recovery waits for the status that follows it
+            self.statuses.probe_next(action.svcname)
 
     def _reject_action(self, action: fx.RunAction, outcome: ActionResult, detail_text: str) -> None:
         result_fields = (outcome, Avail.UNKNOWN, 1, detail_text)

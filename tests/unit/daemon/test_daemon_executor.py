@@ -167,6 +167,12 @@ def test_a_stop_runs_even_when_its_state_cannot_be_stored():
     assert ("run", stop) in rest.calls
 
 
+def test_status_after_a_restart_is_requested_so_that_it_does_not_yield_to_other_work():
+    _, rest, performer = make()
+    performer.perform([replace(start(), verb=ActionVerb.RESTART)])
+    assert [call[0] for call in rest.calls] == ["run", "action_began", "probe_next"]
+
+
 def test_status_poller_is_notified_of_action_start_and_finish():
     _, rest, performer = make()
     performer.perform([start()])
