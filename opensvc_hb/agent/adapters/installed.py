@@ -349,9 +349,14 @@ class InstalledAdapter(Agent):
             member = next((member for member in service.members if member.rid == rid), None)
             if member is None:
                 raise HbError(f"no resource {rid} in this service")
-            return restart_until_up(
-                rid, run_verb, is_up, partial(ready_within_s, member), ServiceLog(svcname)
-            )
+            limit_s = partial(ready_within_s, member)
+            exit_code = restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
+            belongings = member.resource.belongings
+            if exit_code != 0 and belongings is not None and may_begin():
+                # The agent's stop and its rollback withdraw the permit, but the service still runs here.
+                with contextlib.suppress(OSError, HbError):
+                    belongings.permit(svcname)
+            return exit_code
 
         return self._with_service(svcname, run_action)
 

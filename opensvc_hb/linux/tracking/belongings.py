@@ -138,6 +138,11 @@ class Belongings(DeclaredHoldings):
             drop_ins.ensure(self._unit_holdings, svcname, properties)
         for unit in self.all_units:
             remove_dead_container(unit, self._run)
+        self.permit(svcname)
+
+    def permit(self, svcname: str) -> None:
+        """Let systemd and people start the units; raises OSError."""
+        for unit in self.all_units:
             unit_groups.permit(self._runtime_dir, unit, svcname)
 
     def _refuse_second_copy(self) -> None:

@@ -27,7 +27,9 @@ from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.node import degraded_node_alarms
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.linux.locks import try_lock
+from opensvc_hb.linux.managers.unit_groups import is_permitted
 from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.file_errors import refused_copies
@@ -538,6 +540,22 @@ def test_failed_resource_is_restarted_through_installed_agent(tmp_path, monkeypa
     assert len(site.calls) == len(verbs)
     site.status = {rid: "down"}
     assert site.adapter.restart("web", rid, "1/1") == 1
+
+
+@pytest.mark.parametrize("may_run", [True, False])
+def test_unit_may_be_started_by_hand_after_a_failed_restart(tmp_path, monkeypatch, may_run):
+    monkeypatch.setattr("opensvc_hb.agent.adapters.installed_loader.READY_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(Belongings, "pulled_in", [])
+    site = _monitored(tmp_path)
+    link = tmp_path / "shop.service"
+    link.symlink_to(shutil.copy("/bin/true", tmp_path / "hbmgr"))
+    path = site.root.etc / "web.conf"
+    path.write_text(
+        path.read_text().replace("[app#1]\n", f"[app#1]\nscript = {link}\nstart = 10\nstop = 10\n")
+    )
+    site.status = {"app#1": "down"}
+    assert site.adapter.restart("web", "app#1", "1/1", lambda: may_run) == 1
+    assert is_permitted(str(site.root.run), link.name) is may_run
 
 
 @pytest.mark.parametrize(
