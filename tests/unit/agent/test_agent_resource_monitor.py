@@ -92,7 +92,7 @@ def test_status_names_a_resource_with_restart_and_without_monitor_as_watched(sit
     ("tags", "meant"),
     [
         ("restart-on-hang", ["restart_on_hang"]),
-        ("Independant no_action", ["independent", "noaction"]),
+        ("Independen no_action", ["independent", "noaction"]),
         ("restart_on_hang,web", ["restart_on_hang"]),
         ("restart_on_hang dependent restart web", []),
     ],
