@@ -30,6 +30,7 @@ from tests.bench.plan import Plan, column_of
 from tests.bench.references.earlier_release import EarlierRelease
 from tests.bench.references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
 from tests.bench.takeover import PowerCut, cold_start, cut_power, halt, planned_switch
+from tests.bench.week import measure_week
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
 SAMPLES = 5
@@ -61,6 +62,12 @@ def services_text(count: int) -> str:
 def bench_faults(plan: Plan) -> None:
     """A client uses Redis while the program, a cable, the disk, the node or a move fails."""
     measure_faults(plan)
+
+
+def bench_week(plan: Plan) -> None:
+    """Clients use PostgreSQL and nginx through an administrator's week, beside a plain server."""
+    if OURS in plan.columns:
+        measure_week(plan)
 
 
 def _page_outages(plan: Plan, benchmark: str, case: str, *kinds: type[Cluster]) -> None:
@@ -340,6 +347,7 @@ def _measure_computation(plan: Plan, size: ClusterSize) -> None:
 
 BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "faults": bench_faults,
+    "week": bench_week,
     "outage": bench_outage,
     "database": bench_database,
     "container": bench_container,

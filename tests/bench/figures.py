@@ -316,6 +316,7 @@ BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
 TOOLS = ("Python", "Docker")
 TABLES = {
     "faults": ("faults",),
+    "week": ("week",),
     "outage": ("outage", "database", "container"),
     "takeover": ("takeover", "cold", "halt", "switch"),
     "guards": ("guards",),
@@ -332,8 +333,8 @@ def documented(document: str, results: Results) -> str:
         found = [figure for figure in results.figures if figure.benchmark in benchmarks]
         if found:
             document = with_table(document, markdown_table(found), name)
-    if all(figure.benchmark == "faults" for figure in results.figures):
-        return document  # its nodes have their own Debian, which the text next to its table describes
+    if all(figure.benchmark in ("faults", "week") for figure in results.figures):
+        return document  # their nodes have their own Debian, which the text next to each table describes
     return with_table(document, machine_text(results.machine), "machine")
 
 

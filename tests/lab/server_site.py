@@ -18,7 +18,7 @@ systemd-sysv dbus libpam-systemd iproute2 procps e2fsprogs openssh-server openss
 python3-cryptography python3-psutil python3-lxml
 """
 DISK_BYTES = 512 << 20
-HOSTS = "127.0.0.1 localhost\n192.0.2.1 n1\n192.0.2.2 n2\n192.0.2.100 client\n"
+HOSTS = "127.0.0.1 localhost\n192.0.2.1 n1\n192.0.2.2 n2\n192.0.2.3 n3\n192.0.2.100 client\n"
 INSTALL = """
 dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb
 mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
@@ -75,6 +75,17 @@ class Server(SystemdNode):
         """Have the switch forward the node's frames, or drop them; the node keeps its link."""
         self._switch.run(f"ip link set {self.name} {'master lan' if is_connected else 'nomaster'}")
 
+    def set_carrier(self, has_carrier: bool) -> None:
+        self._switch.run(f"ip link set {self.name} {'up' if has_carrier else 'down'}")
+
+    def shut_down(self) -> None:
+        self.status("systemctl poweroff")
+        self.wait_for(lambda: not self.pid, "it has shut down")
+        self.__exit__()
+        self._switch.wait_for(
+            lambda: not self._switch.status(f"ip link show {self.name}"), "its cable is gone"
+        )
+
     def kill(self) -> None:
         """End the node so that it says nothing more, and its cached files never reach the shared disks."""
         self._switch.run(f"ip link delete {self.name}")
@@ -94,6 +105,8 @@ class Site(contextlib.ExitStack):
         preparation: lines of shell for that system, which may use this machine's network.
     """
 
+    node_names: tuple[str, ...] = ("n1", "n2")
+
     def __init__(self, label: str, packages: str, preparation: str = "") -> None:
         super().__init__()
         self._label = label
@@ -108,7 +121,7 @@ class Site(contextlib.ExitStack):
         self.build_packages(first.root / "today")
         first.run(self._preparation + INSTALL)
         (first.root / "etc/hosts").write_text(HOSTS)
-        for name in ("n2", "client"):
+        for name in (*self.node_names[1:], "client"):
             subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)
         (workdir / "client/etc/systemd/system/default.target").symlink_to("/lib/systemd/system/basic.target")
         self.client = SystemdNode(CleanSystem(workdir / "client"), "client")
@@ -120,16 +133,19 @@ class Site(contextlib.ExitStack):
             image.touch()
             os.truncate(image, DISK_BYTES)
         self.nodes: list[Server] = []
-        for node in ("n1", "n2"):
-            disks = {name: self._attach(image) for name, image in images.items()}
-            self.nodes.append(Server(workdir / node, self.client, disks))
+        for node in self.node_names:
+            disks = {name: self.attach(image) for name, image in images.items()}
+            self.nodes.append(self.make_server(workdir / node, disks))
             self._start(self.nodes[-1])
+
+    def make_server(self, root: Path, disks: dict[str, str]) -> Server:
+        return Server(root, self.client, disks)
 
     def _start(self, node: SystemdNode) -> None:
         self.push(node)  # also if its boot fails
         node.__enter__()
 
-    def _attach(self, image: Path) -> str:
+    def attach(self, image: Path) -> str:
         """Return a new device. Nobody holds it open, so the kernel keeps no old blocks of it in its cache."""
         device = subprocess.check_output(["losetup", "--find", "--show", image], text=True).strip()
         self.callback(subprocess.run, ["losetup", "--detach", device], check=True)

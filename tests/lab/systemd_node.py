@@ -38,6 +38,7 @@ exec env -i container=lab PATH={PATH} /lib/systemd/systemd
 ' boot "$@"
 """
 FORGET = f"{GROUPS}find /mnt -depth -type d -path '/mnt/NAME*' -exec rmdir {{}} +"
+PAUSE = f'{GROUPS}echo 1 >"/mnt/$1/cgroup.freeze"; sleep "$2"; echo 0 >"/mnt/$1/cgroup.freeze"'
 LIMIT_S = 60.0
 
 
@@ -105,6 +106,10 @@ class SystemdNode(ClusterNode):
 
     def kill(self) -> None:
         self._end_processes()
+
+    def pause(self, seconds: float) -> None:
+        """Stall all that the node has started, while its clock goes on."""
+        subprocess.run(_apart(PAUSE, self.group, str(seconds)), check=True)
 
     def resets(self) -> list[str]:
         return refused_resets(self.system.root)

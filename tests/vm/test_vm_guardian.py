@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from tests.vm.cluster import Cluster
 from tests.vm.services import IMAGE_PLACE, MOUNT_POINT, ON_AN_IMAGE, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
@@ -12,10 +14,8 @@ HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inne
 BY_SYSRQ = "reset = sysrq\n"
 BY_WATCHDOG = "reset = watchdog\nwatchdog = /dev/watchdog0\n"
 """softdog's."""
-TIMEOUT_S = 110
-"""The guardian gives a stop action a tenth of it. On these machines a stop takes from two seconds, on a fast
-and idle host, to more than seven.
-"""
+TIMEOUT_S = 30
+"""The guardian has 0.15 of it to release a service, and these machines are emulated."""
 KEPT_DEAD = "/etc/systemd/system/opensvc-hb.service.d/kept-dead.conf"
 
 
@@ -48,11 +48,20 @@ def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
         boots = deb1.boots
         deb1.run(HOLD).check()
         kill_daemon(deb1)
-        wait(lambda boots=boots: deb1.boots == boots + 1, STATE_LIMIT_S, "deb1 is reset", bed.report)
+        wait(partial(is_reset_in_time, bed, boots), STATE_LIMIT_S, "deb1 is reset", bed.report)
         deb2.wait_state(WEB, "STARTED")
         deb1.wait_rebooted(boots + 1)
         assert deb1.run(f"mountpoint {MOUNT_POINT}").status != 0
         tell(f"deb1 was reset by {name}, and deb2 has the service")
+
+
+def is_reset_in_time(bed, former_boots):
+    """Tell whether deb1 has been reset; fail if deb2 has begun its start before that."""
+    deb1, deb2 = bed.nodes
+    has_begun = deb2.state(WEB) in ("STARTING", "STARTED")
+    is_reset = deb1.boots == former_boots + 1
+    assert is_reset or not has_begun, "deb2 has started while deb1 had the mount"
+    return is_reset
 
 
 def bring_back(cluster, settings):

@@ -9,12 +9,12 @@ import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Callable, NamedTuple
+from typing import Callable
 
 import pytest
 
-from tests import released
 from tests.lab.server_site import Server, Site
+from tests.lab.stock.recipes import read_recipes
 from tests.lab.stock.stock_clients import CLIENTS, UPLOAD_PAGE
 from tests.waiting import poll
 
@@ -31,25 +31,6 @@ TIMEOUT_S = 20
 DISKS = [name for name in CLIENTS if name != "proxy"]
 DATABASES = ("pg", "maria", "redis")
 QUEUED_FOR = "later@elsewhere.example"
-
-
-class Recipe(NamedTuple):
-    """The commands of one section of the manual, each with its prompt."""
-
-    preparation: list[str]
-    add: str
-    address: str
-    later_blocks: list[list[str]]
-
-
-def read_recipes() -> dict[str, Recipe]:
-    recipes = {}
-    for section in (released.TOP / "docs/stock-applications.md").read_text().split("\n## ")[1:]:
-        first, *later = (block.splitlines() for block in re.findall(r"(?m)(?:^    .*\n)+", section))
-        name, address = re.search(r"hbmgr add (\S+) .*--ip (\S+)", first[-1]).groups()
-        recipes[name] = Recipe(first[:-1], first[-1], address, later)
-    assert recipes.keys() == CLIENTS.keys()
-    return recipes
 
 
 def wait_until_none(problem: Callable[[], str]) -> None:
@@ -73,6 +54,7 @@ class Story:
         self.client = site.client
         self.n1, self.n2 = site.nodes
         self.recipes = read_recipes()
+        assert self.recipes.keys() == CLIENTS.keys()
         self.acknowledged: dict[str, list[str]] = {name: [] for name in CLIENTS}
 
     def type(self, lines: list[str]) -> None:
