@@ -92,9 +92,9 @@ def image_content(engine: str, name: str) -> str:
     return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 
-def image_created_ns(engine: str, name: str, run_there: Optional[RunTool] = None) -> Optional[int]:
-    """Return when an image was built; None if that is unknown. `run_there` asks another node."""
-    result = (run_there or run)((engine, "image", "inspect", "--format={{json .Created}}", "--", name))
+def image_created_ns(engine: str, name: str) -> Optional[int]:
+    """Return when an image was built; None if that is unknown."""
+    result = run((engine, "image", "inspect", "--format={{json .Created}}", "--", name))
     created = _CREATED.search(result.stdout)
     if created is None:
         return None

@@ -10,16 +10,15 @@ import contextlib
 import shlex
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Callable, Iterable, Iterator, Mapping, Optional, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
-from opensvc_hb.agent.adapters.comparison.probes import image_created_ns
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import progress, remote
 from opensvc_hb.agent.support.last_equal import MISSING, image_name
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr.add.node_calls import Reply, query_node
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     Action,
     Change,
@@ -29,7 +28,6 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     Outcome,
     SyncRequest,
 )
-from opensvc_hb.cli.hbmgr.provisioning.syncing.older_release import with_doubt_of_source
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
 from opensvc_hb.linux.containers.image_transfer import pipe_image
@@ -141,11 +139,6 @@ class SyncRun:
     def plan_fetch(self, service: str, spare_node: str, running_node: str) -> None:
         """Plan that the running node gets what a sync would not replace or remove without a question."""
         offer, found = self._compare(running_node, SyncRequest(service, node=spare_node))
-        if offer.last_equal is None or found.equal is None:
-            node = running_node if offer.last_equal is None else spare_node
-            switch = f"hbmgr switch {service} --to {spare_node}"
-            remedy = f"upgrade it, or move the service to the newer files: {switch}"
-            raise SetupRefused(f"the release of {node} cannot fetch: {remedy}")
         doubted = [change for change in found.changes if change.doubt is not None]
         request = SyncRequest(
             service,
@@ -173,15 +166,7 @@ class SyncRun:
         return offer, self._answer_to(offer, request.service, request.node)
 
     def _answer_to(self, offer: Offer, service: str, node: str) -> Comparison:
-        found = self.query(node, "compare", SyncRequest(service, offer=offer), Comparison)
-        if found.equal is not None:
-            return found
-
-        def created_ns(image: Image) -> Optional[int]:
-            return image_created_ns(image.engine, image.name, lambda argv: run(self._argv(node, argv)))
-
-        changes = tuple(with_doubt_of_source(change, offer, created_ns) for change in found.changes)
-        return replace(found, changes=changes)
+        return self.query(node, "compare", SyncRequest(service, offer=offer), Comparison)
 
     def settle_shared_files(self) -> None:
         """Send a file of several services once. If their sources disagree, only the newest version counts."""
@@ -341,13 +326,9 @@ class SyncRun:
     def _remember(self, delivery: Delivery) -> None:
         offer = delivery.offer
         equal = delivery.found.equal
-        if equal is not None and delivery.changes:
+        if delivery.changes:
             equal = self._answer_to(offer, delivery.service, delivery.node).equal
-        if equal is None:
-            return
         self.query(delivery.node, "remember", SyncRequest(node=delivery.source, equal=equal), Outcome)
-        if offer.last_equal is None:
-            return
         # Docker's two image stores give one image different IDs.
         source_ids = {image_name(image.engine, image.name): image.id for image in offer.images}
         versions = {name: source_ids.get(name, version) for name, version in equal.versions.items()}

@@ -37,7 +37,6 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     doubt_of,
 )
 from opensvc_hb.cli.hbmgr.provisioning.syncing.needs import Services
-from opensvc_hb.cli.hbmgr.provisioning.syncing.older_release import with_guarded_trees
 from opensvc_hb.cli.hbmgr.provisioning.syncing.users import with_users
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
@@ -52,13 +51,9 @@ def compare_offer(root: Root, node: str, request: SyncRequest) -> Comparison:
     services = Services(root, node)
     skipped = [*offer.skipped, *services.all_mount_points()]
     accepted = list(offer.accepted)
-    own_folders = ["/etc"]
     with contextlib.suppress(HbError):  # this node's version of the file may be missing or invalid
         accepted += services.accepted(request.service, node)
         skipped += services.skipped(request.service, node)
-        own_folders = list(services.config_paths(request.service)) or own_folders
-    if offer.last_equal is None:
-        offer = with_guarded_trees(offer, own_folders)
     finder = _ChangeFinder(offer, Scope(root, skipped, accepted), read_last_equal(root, offer.source))
     changes = [*finder.of_entries(), *finder.removals(), *finder.of_images()]
     manual = [*_unmet_requirements(offer), *finder.manual]
@@ -104,7 +99,7 @@ class _ChangeFinder:
 
     def __init__(self, offer: Offer, scope: Scope, last_equal: LastEqual) -> None:
         self._offer = offer
-        self._records = [last_equal, offer.last_equal or LastEqual()]
+        self._records = [last_equal, offer.last_equal]
         self._scope = scope
         self._offered = {scope.etc / entry.path: entry for entry in offer.entries}
         self._blocked: list[str] = []  # the paths that stay as they are, with all below them

@@ -79,10 +79,10 @@ class Offer:
     skipped: tuple[str, ...] = ()  # mount points, `node_paths` and their like
     accepted: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
-    # The directories that may hold data, or that are empty or missing on the source. 0.5.0 would empty them.
+    # The directories that may hold data, or that are empty or missing on the source.
     guarded_trees: tuple[str, ...] = ()
     images_created_ns: Mapping[str, Optional[int]] = field(default_factory=dict)  # by name
-    last_equal: Optional[LastEqual] = None  # the source's record; None from 0.5.0, which has none
+    last_equal: LastEqual = field(default_factory=LastEqual)  # the source's record
 
 
 class Action(enum.Enum):
@@ -116,7 +116,6 @@ class Change:
     entry: Optional[Entry] = None  # None for a removal and for an image
     image: Optional[Image] = None
     former: str = ""  # the permissions or the image's ID that it replaces
-    is_newer: bool = False  # True if it has a doubt; 0.5.0 knows only this field
     services: tuple[str, ...] = ()  # the other services that use it there
     programs: tuple[str, ...] = ()  # the programs that use it there now
     image_content: str = ""  # the digest of the image's content; "" if only its ID is known
@@ -125,7 +124,7 @@ class Change:
     found_version: Optional[str] = None  # the receiving node's version at the time of the plan
 
     def with_doubt(self, doubt: Optional[Doubt]) -> Change:
-        return replace(self, doubt=doubt, is_newer=doubt is not None)
+        return replace(self, doubt=doubt)
 
     @property
     def needs_content(self) -> bool:
@@ -143,7 +142,7 @@ class Comparison:
     missing_system_files: tuple[str, ...] = ()
     is_unfinished: bool = False  # True if an earlier sync was interrupted on this node
     kept: tuple[str, ...] = ()  # the files that only this node has, and that no consent removes
-    equal: Optional[LastEqual] = None  # what is equal now; None from 0.5.0, which judges only by times
+    equal: LastEqual = field(default_factory=LastEqual)  # what is equal now
 
 
 class Placement(NamedTuple):

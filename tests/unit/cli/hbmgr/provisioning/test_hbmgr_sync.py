@@ -67,7 +67,6 @@ class Cluster:
         self.running = {"web": "n1"}
         self.before = {}  # a function to call before a step
         self.processes = {}
-        self.other_releases = {}  # by node, what answers its steps
         self._monkeypatch = monkeypatch
         for node in NODES:
             self.roots[node].hb.mkdir(parents=True)
@@ -121,7 +120,7 @@ class Cluster:
     def client(self, node):
         def ask(request):
             self.before.get((node, request["do"].split()[-1]), bool)()
-            answer = self.other_releases.get(node) or node_steps.local_client(self.roots[node], node)
+            answer = node_steps.local_client(self.roots[node], node)
             with self.on(node):
                 return json.loads(json.dumps(answer(request)))
 

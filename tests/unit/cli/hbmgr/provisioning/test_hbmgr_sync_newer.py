@@ -3,8 +3,6 @@
 import json
 import os
 import shutil
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -15,7 +13,6 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing import needs
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.comparison_records import UNLIKE, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
-from tests.released import LAST
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
 
 pytestmark = pytest.mark.slow  # they run rsync
@@ -235,40 +232,3 @@ def test_fetch_reaches_a_peer_as_data_and_an_older_peer_only_in_the_line():
     assert encoded["results"] == {"web": {"warnings": "it differs: hbmgr sync web --fetch-from n2"}}
     assert "results_synced" not in encoded
     assert decode_document(json.loads(json.dumps(encoded))).results == {"web": [finding]}
-
-
-RELEASED_STEP = """
-import json, sys
-from pathlib import Path
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import local_client
-from opensvc_hb.node.paths import Root
-print(json.dumps(local_client(Root(Path(sys.argv[1])), sys.argv[2])(json.load(sys.stdin))))
-"""
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("released_node", NODES)
-def test_node_of_the_last_release_neither_causes_nor_suffers_a_loss(cluster, source_of, released_node):
-    def released_step(request):
-        argv = [sys.executable, "-c", RELEASED_STEP, cluster.roots[released_node].top, released_node]
-        source = source_of(LAST)
-        environment = {**os.environ, "PYTHONPATH": str(source), "PYTHONDONTWRITEBYTECODE": ""}
-        return json.loads(
-            subprocess.check_output(argv, input=json.dumps(request).encode(), cwd=source, env=environment)
-        )
-
-    cluster.other_releases[released_node] = released_step
-    cluster.running.clear()
-    cluster.differ("conf/a")
-    assert cluster.sync("web --from n1") is ExitCode.DONE
-    assert cluster.files("n2") == {"conf/a": "new", "conf/b": "first"}
-    cluster.configure(IMAGE)
-    set_image(cluster, "n1", "aaaa", 1e9)
-    set_image(cluster, "n2", "bbbb", 2e9)
-    for name in ("a", "b"):
-        (cluster.top / "n1/conf" / name).unlink()
-    assert cluster.sync("web --from n1") is not ExitCode.DONE
-    assert cluster.files("bin")["n2.image"] == "bbbb"
-    cluster.sync("web --from n1 --yes")
-    assert cluster.files("bin")["n2.image"] == "aaaa"
-    assert cluster.files("n2") == {"conf/a": "new", "conf/b": "first"}
