@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.bench.figures import MANAGER, OURS, Target
 from tests.bench.plan import Plan
-from tests.lab.week.week_events import EVENTS, Outcome, observe
+from tests.lab.week.week_events import EVENTS, observe
 from tests.lab.week.week_site import Week
 
 CLIENTS = {"pg": "PostgreSQL", "shop": "nginx"}
@@ -30,8 +30,6 @@ def measure_week(plan: Plan) -> None:
             for service, client in CLIENTS.items():
                 plain_waits_s = [sample.plain_waits_s[service] for sample in seen]
                 waits_s = [sample.waits_s[service] for sample in seen]
-                target = (
-                    None if event.outcome is Outcome.MAY_MOVE else Target(max(plain_waits_s) + LONGER_MAX_S)
-                )
+                target = None if event.outcome.may_move else Target(max(plain_waits_s) + LONGER_MAX_S)
                 plan.add("week", event.name, client, OURS, waits_s, target, unit="s")
                 plan.add("week", event.name, client, MANAGER, plain_waits_s, unit="s")

@@ -1,7 +1,7 @@
 """An administrator's week with stock applications and the default timeout, beside a plain server.
 
-No event may lose a confirmed row, reset a node, or leave one frozen. The clients' waits are printed and not
-judged; `bench.py week` has them too. `WEEK=PATTERN` plays only the events whose functions' names match.
+No event may lose a confirmed row, reset a healthy node, or leave one frozen. The clients' waits are only
+printed; `bench.py week` has them too. `WEEK=PATTERN` plays only the events whose functions' names match.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 
 def faults_of(event: Event, seen: Observation) -> list[str]:
-    faults = [f"a reset: {reset}" for reset in JUDGE.take_unexpected()]
+    resets = JUDGE.take_unexpected()
+    faults = [] if event.outcome is Outcome.MAY_RESET else [f"a reset: {reset}" for reset in resets]
     if seen.lost_rows:
         faults.append(f"lost rows: {seen.lost_rows}")
-    if seen.has_moved and event.outcome is not Outcome.MAY_MOVE:
+    if seen.has_moved and not event.outcome.may_move:
         faults.append("a service has moved")
     if seen.has_new_processes and event.outcome is Outcome.UNTOUCHED:
         faults.append("an application was restarted")

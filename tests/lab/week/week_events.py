@@ -37,6 +37,11 @@ class Outcome(enum.Enum):
     UNTOUCHED = "the same processes go on"
     STAYS = "the services stay on their node"
     MAY_MOVE = "the services may move"
+    MAY_RESET = "the services may move, and their former node may be reset"
+
+    @property
+    def may_move(self) -> bool:
+        return self in (Outcome.MAY_MOVE, Outcome.MAY_RESET)
 
 
 class Event(NamedTuple):
@@ -100,10 +105,6 @@ def restart_both_daemons_slowly(week: Week) -> None:
 
 def pause_all(week: Week) -> None:
     on_each(week.nodes, lambda node: node.pause(5.0))
-
-
-def pause_active_node(week: Week) -> None:
-    on_each(week.servers, lambda node: node.pause(10.0))
 
 
 def _without_spare(week: Week, act: Callable[[], object]) -> None:
@@ -313,6 +314,14 @@ def fail_data_disk(week: Week) -> None:
     week.active.set_disks(["pg"], are_connected=True)
 
 
+def pause_active_node(week: Week) -> None:
+    """The node wakes with mounts that the other one has taken. An unmount would write, so it is reset."""
+    former_resets = week.active.resets()
+    on_each(week.servers, lambda node: node.pause(10.0))
+    week.active.wait_for(lambda: week.active.resets() != former_resets, "its guardian decides a reset")
+    _cycle_power(week.active)
+
+
 def cut_power(week: Week) -> None:
     on_each(week.servers, Server.kill)
     week.wait_until_moved()
@@ -359,7 +368,7 @@ FAILURE_EVENTS = (
     Event("the database hangs", hang_database, Outcome.STAYS),
     Event("the cable is pulled", pull_cable, Outcome.MAY_MOVE),
     Event("the data disk fails", fail_data_disk, Outcome.MAY_MOVE),
-    Event("the active node pauses for 10 s", pause_active_node, Outcome.MAY_MOVE),
+    Event("the active node pauses for 10 s", pause_active_node, Outcome.MAY_RESET),
     Event("a power cut", cut_power, Outcome.MAY_MOVE),
     Event("a power cut of all nodes", cut_all_power, Outcome.MAY_MOVE),
     Event("the nodes' own disks turn read-only, and all boot", break_own_disks, Outcome.MAY_MOVE),
