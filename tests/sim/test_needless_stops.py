@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from opensvc_hb.core.lease import stall
-from opensvc_hb.core.model import crash_notice
+from opensvc_hb.core.model import crash_notice, guardian_schedule
 from opensvc_hb.core.peers import fencing, restart_promises
 from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
@@ -400,6 +400,33 @@ def test_slot_that_shows_no_claim_is_no_proof_after_a_stall(released):
     mutant = Mutant("each slot is trusted", "", Profile.STALLS, (trusting,))
     with applied(mutant), pytest.raises(AssertionError, match="deb1 lets svc1 go on"):
         owners(CLAIM_IS_NOT_IN_THE_SLOT, released=released)
+
+
+@pytest.mark.slow
+def test_stop_that_was_typed_during_a_stall_does_not_keep_the_service_down():
+    """The guardian's time for a stop is over, so the daemon finds the service up before it is killed."""
+    text = f"""{ISOLATED}
+        10  stall deb1
+        10  stall SPARE
+        11  freeze-stop svc1 on deb1
+        20  resume deb1
+        20  resume SPARE
+        21  heal
+        """
+    assert owners(text, scene="kill_s=0.05")[-1] == ["deb2"]
+
+
+@pytest.mark.nightly
+def test_recheck_delays_no_reset_that_can_precede_the_takeover():
+    def most_nodes():
+        texts = (f"10 stall deb1 \n {ISOLATED} \n {at / 10} resume deb1" for at in range(142, 149))
+        return max(len(nodes) for text in texts for nodes in owners(text, scene="holds_more=True"))
+
+    assert most_nodes() == 1
+    patient = Edit(guardian_schedule._recheck_ends_at, "if frozen_at >= order.at(1.0):", "if True:")
+    mutant = Mutant("the recheck always has its time", "", Profile.STALLS, (patient,))
+    with applied(mutant), pytest.raises(AssertionError, match="deb1 still holds svc1"):
+        most_nodes()
 
 
 @pytest.mark.nightly

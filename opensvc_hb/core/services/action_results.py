@@ -33,7 +33,7 @@ from opensvc_hb.core.services.split_brain import note_resources, settle_loser, s
 from opensvc_hb.core.services.switchover import begin_switchover
 from opensvc_hb.core.services.target_sync import stop_for_target
 from opensvc_hb.core.storage.reservations import loss_freeze, merge_freezes
-from opensvc_hb.core.turn import Turn, begin_stop, change_state, stop_verb
+from opensvc_hb.core.turn import PLANNED_STOPS, Turn, begin_stop, change_state, stop_verb
 from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.errors import NOT_COPIED, ExitCode
 
@@ -305,6 +305,9 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
         # An unknown status counts as a failed stop too, because resources may still be active.
         if action.success_state is State.START_FAILED:  # this stop cleaned up after a failed start
             instance = instance_health.note_cleanup_problem(instance, event.detail or problem)
+            instance = pending_stop.set_outcome(instance, action.success_state, instance.pending_stop.freeze)
+        elif action.purpose in PLANNED_STOPS and turn.state.lease.is_expired:
+            # The guardian ends the service, so the failure must clear itself as after a stop for the lease.
             instance = pending_stop.set_outcome(instance, action.success_state, instance.pending_stop.freeze)
         change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
         return

@@ -19,7 +19,6 @@ from typing import Callable, Iterator
 
 from opensvc_hb.core.model.crash_notice import NOTICES_MAX
 from opensvc_hb.core.model.states import ActionVerb
-from opensvc_hb.sim.cluster.disk_threads import beat_in_slot
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.invariants.witness import Witness
 
@@ -142,8 +141,8 @@ class NeedChecker:
         """Tell whether the daemon has read back a waiver for a peer that still has no daemon."""
         if peer.core is not None or host.asleep or not self._witness.has_waived(host.name, peer.name):
             return False
-        is_slot_unread = (host.name, peer.name) in self._witness.unread_slots
-        return not is_slot_unread and beat_in_slot(self._world, peer.name) is not None
+        # The waiver for a fencing order ends with that order. Only the peer's slot shows that it obeys one.
+        return not host.config.fenced and (host.name, host.run_id, peer.name) in self._witness.read_slots
 
     def _can_announce_restart(self, host: Host, peers: list[Host]) -> bool:
         """Tell whether the peers will wait for a daemon that is away, provided that the disk works."""

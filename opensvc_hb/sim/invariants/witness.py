@@ -60,6 +60,8 @@ class Witness:
         # by node, the true times when it last read a beat, and when it last got an unreadable one
         self.heard_at: dict[str, float] = defaultdict(lambda: -math.inf)
         self.unreadable_at: dict[str, float] = defaultdict(lambda: -math.inf)
+        # (node, its daemon's `run_id`, peer) once that daemon has been given the peer's valid slot
+        self.read_slots: set[tuple[str, int, str]] = set()
         self.pill_readers: set[str] = set()  # the nodes that have read a poison pill
         # by machine and its daemon's `run_id`, the tags of the waivers that were read back and still stand
         self._waivers: dict[tuple[str, int], frozenset[int]] = defaultdict(frozenset)
@@ -124,6 +126,8 @@ class Witness:
         for peer, link in self.world.hosts[node].config.lease_links.items():
             if link.id == event.link_id and (event.slot is None or event.slot.problem):
                 self.unread_slots.add((node, peer))
+            elif link.id == event.link_id:
+                self.read_slots.add((node, self.world.hosts[node].run_id, peer))
 
     def _on_beat_read(self, node: str, beat: Beat) -> None:
         self.heard_at[node] = self.world.now
