@@ -394,7 +394,7 @@ class GuardianLoop:
             still_due if previous is not None and previous.until <= order.until else set()
         )
         if previous is not None and not self._owes_idle_message:  # a new daemon has not stopped anything yet
-            self._measures.stops.cancel(_services_stopped_by_daemon(previous, order))
+            self._measures.stops.cancel(schedule.stopped_by_daemon(previous, order))
 
         if previous is None or previous.services != order.services:
             self._scanner.forget_others(frozenset(svcname for _, svcname in order.services))
@@ -430,12 +430,3 @@ def _format_error(error: BaseException) -> str:
         frame_texts.append(f"{code.co_filename.rpartition('/')[2]}:{traceback.tb_lineno} {code.co_name}")
         traceback = traceback.tb_next
     return f"{type(error).__name__}: {error} at {' < '.join(reversed(frame_texts))}"
-
-
-def _services_stopped_by_daemon(old_order: GuardOrder, order: GuardOrder) -> frozenset[str]:
-    """Return the services that the daemon has stopped itself, judging by its new order."""
-    guarded_names = {name for name, _ in order.services}
-    ended_names = {name for name, _ in old_order.services if name not in guarded_names}
-    if order.until > old_order.until:
-        ended_names |= set(old_order.ending) - set(order.ending)
-    return frozenset(ended_names)

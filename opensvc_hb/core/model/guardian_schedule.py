@@ -289,3 +289,12 @@ def _in_stop(escalation: Level, seen: Optional[Observation]) -> bool:
     if escalation is not Level.STOPPED or seen is None or can_release(seen):
         return False
     return seen.is_stopping and not seen.has_processes
+
+
+def stopped_by_daemon(old_order: GuardOrder, order: GuardOrder) -> frozenset[str]:
+    """Return the services that the daemon has stopped itself, judging by its new order."""
+    guarded_names = {name for name, _ in order.services}
+    ended_names = {name for name, _ in old_order.services if name not in guarded_names}
+    if order.until > old_order.until:
+        ended_names |= set(old_order.ending) - set(order.ending)
+    return frozenset(ended_names)

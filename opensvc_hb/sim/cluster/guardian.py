@@ -62,6 +62,9 @@ class Guardian:
             return False
         self._missed_order = None
         order = schedule.GuardOrder(**vars(guard))
+        if self.memory.order is not None:
+            for service in schedule.stopped_by_daemon(self.memory.order, order) - self.runner.awaited_stops:
+                self._forget_launch(service)
         self.memory = schedule.apply_order(self.memory, order, self.clock())
         self._check_deadlines()
         return True
