@@ -163,7 +163,7 @@ def wait_for_dependency(week: Week) -> None:
     settings = f"[Service]\nType=simple\nRestart=always\nRestartSec=3\nExecStart=\nExecStart={wrapper}"
     drop_in = f"mkdir -p {folder}; cat >{folder}/late.conf <<'END'\n{settings}\nEND"
     type_on(week.nodes, f"{drop_in}\nsystemctl daemon-reload; touch /run/away")
-    type_on(week.servers, f"systemctl restart {PHP_UNIT}")
+    type_on(week.servers, f"systemctl restart {PHP_UNIT} || true")
     time.sleep(70.0)
     type_on(week.nodes, "rm /run/away")
     week.wait_until_served()
