@@ -64,9 +64,10 @@ class NeedChecker:
         """Note the facts of a node; one that has ended counts until now, unless it has lasted no time."""
         now = self._world.now
         seen_at, facts = self._last_facts.get(node, (now, ()))
-        if seen_at < now:
-            self._held_at.update({(node, fact): now for fact in facts})
-        self._last_facts[node] = (now, tuple(self._facts_of(self._world.hosts[node])))
+        present = tuple(self._facts_of(self._world.hosts[node]))
+        if seen_at < now:  # a present fact may have begun unobserved, as a crash inside a step does
+            self._held_at.update({(node, fact): now for fact in (*facts, *present)})
+        self._last_facts[node] = (now, present)
 
     def observe_all(self) -> None:
         for node in self._world.hosts:
