@@ -402,7 +402,10 @@ _UNLIKE = (
     "into [{section}]>"
 )
 _BY_SYNC = ". To give {subject} the files and images of {peer}:"
-BY_FETCH = ". If {peer} is right, leave out --fetch-from. To give {peer} what is newer on {subject}:"
+BY_FETCH = (
+    ". If the service has failed on {subject}, the newer version may be the cause: mend it first. "
+    "If {peer} is right, leave out --fetch-from. To give {peer} what is newer on {subject}:"
+)
 _COMPARISON = {
     **{f"nodes-differ/{case}": text for case, text in _FACT_CASES.items()},
     **{f"node-unlike/{case}": text for case, text in _FACT_CASES.items()},
