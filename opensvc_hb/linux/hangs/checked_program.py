@@ -18,7 +18,7 @@ from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord, Failu
 from opensvc_hb.linux.hangs.judgement import Reason, judge
 from opensvc_hb.linux.hangs.namespaces import paths_of
 from opensvc_hb.linux.hangs.port_history import CONNECTION_STATES, traffic_of
-from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
+from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, tcp_sockets
 from opensvc_hb.linux.process.table import Process
 
 SILENCE_S = 2.0  # a check that fails so late has waited in vain; an earlier failure is an answer
@@ -44,6 +44,7 @@ class _Traffic(NamedTuple):
 
     handled_bytes: Mapping[int, int]  # by cookie
     has_waiting_clients: bool
+    held_open: frozenset[int] = frozenset()  # the cookies of the clients that stay, and were read to the end
 
 
 @dataclass(frozen=True)
@@ -93,13 +94,17 @@ class CheckedProgram:
             return Excuse.STARTING, {}
         if self.failure.took_s < SILENCE_S or not self.service_processes:
             return None, {}
-        traffic = self._read_traffic().handled_bytes
-        if not traffic and not is_patient:
+        traffic = self._read_traffic()
+        if not traffic.handled_bytes and not is_patient:
             return None, {}
-        reason = self._watch(dict(former.traffic) if former is not None and former.traffic else traffic)
+        former_bytes = {} if former is None else dict(former.traffic)
+        reason = self._watch(former_bytes or traffic.handled_bytes)
         if reason is Reason.SERVING:
             return Excuse.SERVING, self._read_traffic().handled_bytes
-        return Excuse.BUSY if is_patient and reason in _WORKING else None, traffic
+        # Workers that wait for a slow query use no processor, but their clients stay.
+        is_full = not traffic.held_open.isdisjoint(former_bytes)
+        is_busy = is_patient and (reason in _WORKING or is_full)
+        return Excuse.BUSY if is_busy else None, traffic.handled_bytes
 
     def _watch(self, former_traffic: Optional[Mapping[int, int]] = None) -> Reason:
         """Poll the service twice; its connections count only with `former_traffic`."""
@@ -143,7 +148,7 @@ def _traffic_of(processes: Sequence[Process]) -> Optional[_Traffic]:
     """Return None if these processes listen on no TCP port."""
     inodes = set().union(*map(socket_inodes, processes))
     queue_lengths = []
-    handled_bytes = {}
+    own_connections: list[TcpSocket] = []
     for path in paths_of(processes):
         listeners = [each for each in tcp_sockets([TcpState.LISTEN], namespace=path) if each.inode in inodes]
         queue_lengths += [listener.queued for listener in listeners]
@@ -151,7 +156,9 @@ def _traffic_of(processes: Sequence[Process]) -> Optional[_Traffic]:
             addresses = {listener.address for listener in listeners if listener.port == port}
             has_all = not all(map(any, addresses))  # another service may have the port on another address
             connections = tcp_sockets(CONNECTION_STATES, port, path, with_counters=True)
-            handled_bytes.update(
-                traffic_of([each for each in connections if has_all or each.address in addresses])
-            )
-    return _Traffic(handled_bytes, any(queue_lengths)) if queue_lengths else None
+            own_connections += [each for each in connections if has_all or each.address in addresses]
+    if not queue_lengths:
+        return None
+    established = (each for each in own_connections if each.state is TcpState.ESTABLISHED and each.inode)
+    held_open = frozenset(each.cookie for each in established if not each.queued)
+    return _Traffic(traffic_of(own_connections), any(queue_lengths), held_open)

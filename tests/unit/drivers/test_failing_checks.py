@@ -153,6 +153,13 @@ def test_busy_server_gets_a_limited_time_and_only_from_a_patient_check(server):
     assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is None
 
 
+def test_server_whose_clients_stay_for_slow_answers_is_busy_for_a_limited_time(server):
+    server.take_client()
+    assert server.excuse(SILENCE, is_patient=True) is Excuse.RECENT
+    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is Excuse.BUSY
+    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is None
+
+
 def test_program_that_its_manager_has_restarted_may_recover_until_its_start_limit(new_server):
     assert new_server.excuse(UNAVAILABLE, after_s=1.0) is Excuse.STARTING
     assert new_server.excuse(UNAVAILABLE, after_s=600.0) is None
