@@ -554,16 +554,22 @@ def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ..
     return tuple(inputs)
 
 
-def cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
-    """Cancel a running resource restart that blocks a command; tell whether the command must wait."""
-    # A running repair of failed resources is cancelled too, except by `on` or `retry`, which ask for it.
+def is_blocked_by_restart(instance: Instance, verb: Verb) -> bool:
+    """Tell whether a command must wait for the end of a running resource restart."""
+    # A running repair of failed resources blocks it too, except for `on` or `retry`, which ask for it.
     action = instance.action
-    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
-    if is_repair and verb in (Verb.ON, Verb.RETRY):
+    if action is None:
         return False
-    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
-        return False
+    if action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START:
+        return verb not in (Verb.ON, Verb.RETRY)
+    return action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)
+
+
+def cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> None:
+    """Cancel a running resource restart that blocks a command."""
+    action = instance.action
+    if action is None or not is_blocked_by_restart(instance, verb):
+        return
     if not instance.pending_stop.restart_cancelled:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
         turn.put(pending_stop.mark_restart_cancel(instance, is_cancelled=True))
-    return True

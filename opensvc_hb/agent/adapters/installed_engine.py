@@ -14,8 +14,9 @@ from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, is_set, 
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.resource import Finding, Occasion, Severity
+from opensvc_hb.agent.resource import Occasion, Severity
 from opensvc_hb.agent.service.presence import find_program
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
@@ -64,7 +65,7 @@ class OwnEngineContainer(AgentContainer):
         if keyword.names is not Names.IMAGE:
             yield from super().named_by(keyword)
 
-    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+    def findings(self, occasion: Occasion) -> Iterator[DriverFinding]:
         yield from super().findings(occasion)
         if not occasion.is_thorough:
             return
@@ -76,37 +77,39 @@ class OwnEngineContainer(AgentContainer):
         if not self.is_started_here and not has_data:  # otherwise the container itself may have its ports
             yield from self._port_findings()
 
-    def _program_findings(self) -> Iterator[Finding]:
+    def _program_findings(self) -> Iterator[DriverFinding]:
         arguments = self.engine.arguments.split()
         if _first_found(self.engine.clients) is None:
-            yield Finding("docker's client is not found", install_command("docker-cli", "docker-ce-cli"))
+            yield DriverFinding(
+                "docker's client is not found", install_command("docker-cli", "docker-ce-cli")
+            )
         if _first_found(("containerd", "docker-containerd")) is None:
-            yield Finding("containerd is not found", install_command("containerd", "containerd.io"))
+            yield DriverFinding("containerd is not found", install_command("containerd", "containerd.io"))
         if set(arguments).isdisjoint(_WITHOUT_IPTABLES) and find_program("iptables") is None:
             fix = install_command("iptables", "iptables-nft")
-            yield Finding("iptables is not found, which docker needs by default", fix, Severity.UNKNOWN)
+            yield DriverFinding("iptables is not found, which docker needs by default", fix, Severity.UNKNOWN)
         daemon = _first_found(self.engine.daemons)
         if daemon is None:
-            yield Finding("dockerd is not found", install_command("docker.io", "docker-ce"))
+            yield DriverFinding("dockerd is not found", install_command("docker.io", "docker-ce"))
             return
         refusal = argument_error(daemon, arguments, self.context.run)
         if refusal:
-            yield Finding(refusal)
+            yield DriverFinding(refusal)
 
     def _data_mount_points(self) -> set[str]:
         data_dir = PurePath(self.engine.data_dir)
         paths = (resource.options.get("mnt") for resource in self.context.service_resources())
         return {str(PurePath(path)) for path in paths if path and data_dir.is_relative_to(path)}
 
-    def _storage_findings(self) -> Iterator[Finding]:
+    def _storage_findings(self) -> Iterator[DriverFinding]:
         if not self._data_mount_points():
             cause = (
                 f"{self.engine.data_dir} is on no [fs#N] of this service, so this node may lack the images"
             )
-            yield Finding(cause, severity=Severity.UNKNOWN)
+            yield DriverFinding(cause, severity=Severity.UNKNOWN)
 
-    def _port_findings(self) -> Iterator[Finding]:
+    def _port_findings(self) -> Iterator[DriverFinding]:
         options = [f"--publish={mapping}" for mapping in _PUBLISH.findall(self.options["run_args"] or "")]
         address = _DEFAULT_ADDRESS.search(self.engine.arguments)
         for conflict in port_conflicts(tuple(published_ports(options, address[1] if address else ""))):
-            yield Finding(conflict, keyword="run_args")
+            yield DriverFinding(conflict, keyword="run_args")

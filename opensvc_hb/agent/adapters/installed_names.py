@@ -13,10 +13,11 @@ from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_sections import own_command, units_of_script
 from opensvc_hb.agent.config.keywords import Keyword, Names, command, scoped, words
 from opensvc_hb.agent.config.named import Named
-from opensvc_hb.agent.resource import Finding, Occasion, Resource, Severity
+from opensvc_hb.agent.resource import Occasion, Resource, Severity
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.prerequisites import UNSEEN_STORAGE_TYPE
 from opensvc_hb.agent.service.presence import find_program
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.parsing.values import Kind
 
 _RUN_OPTIONS = {"--env-file": Names.FILE, "--device": Names.DEVICE}
@@ -114,9 +115,9 @@ class AgentVolume(ForeignResource):
     keywords = (scoped("name", "", kind=Kind.WORD), _word("user", Names.USER), _word("group", Names.GROUP))
     problem = ""  # why that file cannot be read; the loader sets it
 
-    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+    def findings(self, occasion: Occasion) -> Iterator[DriverFinding]:
         if self.problem:
-            yield Finding(self.problem, keyword="name")
+            yield DriverFinding(self.problem, keyword="name")
 
 
 class Unchecked(AgentProgram):
@@ -126,9 +127,9 @@ class Unchecked(AgentProgram):
     type_name = "unchecked"
     keyword = ""
 
-    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+    def findings(self, occasion: Occasion) -> Iterator[DriverFinding]:
         cause = "only the installed agent knows whether it can start here: try it with hbmgr drill"
-        yield Finding(cause, "", Severity.UNKNOWN, self.keyword)
+        yield DriverFinding(cause, "", Severity.UNKNOWN, self.keyword)
 
 
 class UncheckedStorage(Unchecked):

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Callable, Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
-from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Severity
+from opensvc_hb.agent.resource import ActionError, CommandResult, Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.presence import find_program
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 
@@ -35,16 +36,16 @@ def finds_our_driver(agent: InstalledAgent, run: Callable[..., CommandResult]) -
     return result.stdout.split()[-1:] == ["True"]
 
 
-def driver_findings(agent: InstalledAgent, run: Callable[..., CommandResult]) -> Iterator[Finding]:
+def driver_findings(agent: InstalledAgent, run: Callable[..., CommandResult]) -> Iterator[DriverFinding]:
     try:
         if not finds_our_driver(agent, run):
             cause = f"{agent.name} lacks our driver, so its commands can mount a disk that another node uses"
-            yield Finding(cause, "hbmgr agent install", Severity.WARNING)
+            yield DriverFinding(cause, "hbmgr agent install", Severity.WARNING)
     except ActionError as error:
-        yield Finding(f"whether {agent.name} has our driver is unknown: {error}", "", Severity.UNKNOWN)
+        yield DriverFinding(f"whether {agent.name} has our driver is unknown: {error}", "", Severity.UNKNOWN)
 
 
-def tool_findings(agent: InstalledAgent, service: Service, top: Path) -> Iterator[Finding]:
+def tool_findings(agent: InstalledAgent, service: Service, top: Path) -> Iterator[DriverFinding]:
     """Report the missing tools that the agent calls for a service; a finding's keyword is the tool."""
     if any(member.resource.options.get("mnt") for member in service.enabled):
         yield from _mount_tool_findings(agent, top)
@@ -57,7 +58,7 @@ def pings_addresses(agent: InstalledAgent) -> bool:
     return (agent.library / _ADDRESS_DRIVERS[agent.family]).exists()
 
 
-def _address_tool_findings(agent: InstalledAgent) -> Iterator[Finding]:
+def _address_tool_findings(agent: InstalledAgent) -> Iterator[DriverFinding]:
     if not pings_addresses(agent):
         return
     fixes = {"ping": install_command("iputils-ping", "iputils")}
@@ -65,19 +66,21 @@ def _address_tool_findings(agent: InstalledAgent) -> Iterator[Finding]:
         fixes["ifconfig"] = install_command("net-tools")
     for tool, fix in fixes.items():
         if find_program(tool) is None:
-            yield Finding(f"without {tool}, {agent.name} cannot start an address", fix, Severity.ERROR, tool)
+            yield DriverFinding(
+                f"without {tool}, {agent.name} cannot start an address", fix, Severity.ERROR, tool
+            )
 
 
-def _mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[Finding]:
+def _mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[DriverFinding]:
     if find_program("fuser") is None:
         cause = f"without fuser, {agent.name} cannot stop the service while another process uses its mounts"
-        yield Finding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
+        yield DriverFinding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
     if not is_1_8(agent) or not (agent.library / _DEVICE_READER).exists():
         return
     if not (top / "dev/mapper").exists():
         cause = f"without /dev/mapper, {agent.name} fails when it stops a file system"
-        yield Finding(cause, "modprobe dm_mod", Severity.WARNING, "mapper")
+        yield DriverFinding(cause, "modprobe dm_mod", Severity.WARNING, "mapper")
     udevadm = find_program("udevadm")
     if udevadm is not None and not (top / "sbin/udevadm").exists():
         cause = f"{agent.name} calls /sbin/udevadm when it stops a file system, and this node lacks it"
-        yield Finding(cause, f"ln -s {udevadm} /sbin/udevadm", Severity.WARNING, "udevadm")
+        yield DriverFinding(cause, f"ln -s {udevadm} /sbin/udevadm", Severity.WARNING, "udevadm")

@@ -26,7 +26,6 @@ from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
 from opensvc_hb.agent.monitoring.disk_layout import layout_findings
 from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
-from opensvc_hb.agent.resource import Finding as DriverFinding
 from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
@@ -37,7 +36,7 @@ from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import permission_notices
-from opensvc_hb.agent.support.findings import FindingKind
+from opensvc_hb.agent.support.findings import DriverFinding, FindingKind
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError

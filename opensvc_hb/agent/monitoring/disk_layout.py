@@ -12,8 +12,9 @@ import shlex
 from pathlib import PurePosixPath
 from typing import Iterator, Optional
 
-from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.safe_paths import other_writer
 from opensvc_hb.linux.tracking.data_paths import is_disk_type
@@ -63,7 +64,7 @@ def is_in_use(folder: str) -> bool:
     return bool(set(names_in(folder)) - set(IGNORED)) or other_writer(folder) is not None
 
 
-def layout_findings(service: Service) -> Iterator[tuple[str, Finding]]:
+def layout_findings(service: Service) -> Iterator[tuple[str, DriverFinding]]:
     """Yield the finding with its section; only the node that has mounted the disk can know it."""
     disk = data_disk_of(service)
     if disk is None:
@@ -83,4 +84,4 @@ def layout_findings(service: Service) -> Iterator[tuple[str, Finding]]:
         f"git clean erases them. This command moves them out, and stops {service.name} for a moment"
     )
     fix = shlex.join(["hbmgr", "move-data", service.name, mount])
-    yield disk.rid, Finding(cause, fix, Severity.WARNING, "mnt", is_advisory=True)
+    yield disk.rid, DriverFinding(cause, fix, Severity.WARNING, "mnt", is_advisory=True)

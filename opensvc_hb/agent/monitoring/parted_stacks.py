@@ -10,11 +10,12 @@ import contextlib
 import shlex
 from typing import Iterator, Mapping, Optional
 
-from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.relations import read_relations
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.containers import declared
@@ -53,7 +54,7 @@ def services_by_project(loader: Loader) -> dict[str, str]:
     return services
 
 
-def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[str, Finding]]:
+def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[str, DriverFinding]]:
     """Yield each finding with its section; of two services, only the one whose name comes later has it."""
     rids = projects_of(service)
     if not rids or len(service.nodes) < 2:
@@ -95,8 +96,8 @@ def _first_tie(own: list[Footprint], other: Footprint) -> Optional[tuple[str, st
     return None
 
 
-def _warning(cause: str, fix: str = "") -> Finding:
-    return Finding(cause, fix, Severity.WARNING, "project", is_advisory=True)
+def _warning(cause: str, fix: str = "") -> DriverFinding:
+    return DriverFinding(cause, fix, Severity.WARNING, "project", is_advisory=True)
 
 
 def _group_of(loader: Loader, svcname: str) -> set[str]:

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from typing import Iterator, NamedTuple, Sequence
 
-from opensvc_hb.agent.resource import Finding, Names, Severity
+from opensvc_hb.agent.resource import Names, Severity
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import start_sequence
 from opensvc_hb.agent.service.presence import NEEDED_AFTER_START, Provided, program_finding
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.tracking.data_paths import is_below
 
 _START = "start"
@@ -26,12 +27,12 @@ class _Step(NamedTuple):
 
 
 def qualified(
-    finding: Finding,
+    finding: DriverFinding,
     name: str,  # the object that the finding is about; "" if a driver does not say so
     member: ServiceResource,
     services: Sequence[Service],  # the resource's service, and then those that start on its node before it
     provided: Provided,
-) -> Finding:
+) -> DriverFinding:
     """Return a resource's finding; as unknown if an earlier step of the start may remove its cause."""
     for step in _steps_before(member, finding.keyword, services):
         if _may_provide(step, name, provided):

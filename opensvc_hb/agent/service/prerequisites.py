@@ -14,11 +14,12 @@ from typing import Iterator, Sequence
 from opensvc_hb.agent.config.named import Named, named_in
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault, is_builtin
-from opensvc_hb.agent.resource import Finding, HoldingKind, Names, Occasion, Resource, Severity
+from opensvc_hb.agent.resource import HoldingKind, Names, Occasion, Resource, Severity
 from opensvc_hb.agent.service.earlier_steps import qualified
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
 from opensvc_hb.agent.service.presence import Presence, Provided, Qualify, as_found
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.ownership import names_of
 
@@ -55,7 +56,7 @@ def named_by_resource(resource: Resource) -> Iterator[Named]:
 
 def resource_findings(
     resource: Resource, presence: Presence, occasion: Occasion, qualify: Qualify = as_found
-) -> Iterator[Finding]:
+) -> Iterator[DriverFinding]:
     yield from presence.findings(named_by_resource(resource), occasion, qualify)
     # A site's driver knows the site's triggers, and no trigger plugs in the cable of an address.
     is_certain = resource.group == "ip" or not is_builtin(resource)
@@ -93,26 +94,28 @@ class Prerequisites:
                 resources.append(member.resource)
         return provided_by(resources)
 
-    def qualify(self, member: ServiceResource, finding: Finding, name: str) -> Finding:
+    def qualify(self, member: ServiceResource, finding: DriverFinding, name: str) -> DriverFinding:
         """Turn a fault into an unknown if the start may repair the object `name` before it is needed."""
         if finding.is_advisory or finding.severity is Severity.UNKNOWN:
             return finding
         return qualified(finding, name, member, self._with_leaders, self.provided)
 
-    def findings(self, member: ServiceResource, occasion: Occasion) -> list[Finding]:
+    def findings(self, member: ServiceResource, occasion: Occasion) -> list[DriverFinding]:
         """Return each finding of a resource once; if its driver fails, the rest is unknown."""
-        findings: list[Finding] = []
+        findings: list[DriverFinding] = []
         qualify = functools.partial(self.qualify, member)
         try:
             for name, argv in member.triggers.items():
                 findings += self.presence.findings(named_in(KEYWORD_BY_NAME[name], argv), occasion, qualify)
             findings += resource_findings(member.resource, self.presence, occasion, qualify)
         except HbError as error:
-            findings.append(Finding(f"it was not checked: {error}", severity=Severity.UNKNOWN))
+            findings.append(DriverFinding(f"it was not checked: {error}", severity=Severity.UNKNOWN))
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self._loader.log(self._service.name).trace(traceback.format_exc())
-            findings.append(Finding(f"its driver fails: {format_fault(error)}", severity=Severity.UNKNOWN))
-        unique: dict[Finding, Finding] = {}
+            findings.append(
+                DriverFinding(f"its driver fails: {format_fault(error)}", severity=Severity.UNKNOWN)
+            )
+        unique: dict[DriverFinding, DriverFinding] = {}
         for finding in findings:  # a driver may repeat what a keyword's check has found
             unique.setdefault(finding._replace(is_sendable=False), finding)
         return list(unique.values())

@@ -16,8 +16,9 @@ import socket
 from pathlib import Path
 from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Named, Names, Occasion, Severity
+from opensvc_hb.agent.resource import ActionError, CommandResult, Named, Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import tool_environment
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import systemd_unit
@@ -31,10 +32,10 @@ _HARDWARE_DISK = re.compile(r"/dev/((sd|vd|xvd)[a-z]+\d*|nvme\d\w+|disk/by-id/(w
 # Without the program of one of these keywords, a stop fails or the application counts as down.
 NEEDED_AFTER_START = ("check", "stop", "blocking_pre_stop", "blocking_post_stop")
 
-Qualify = Callable[[Finding, str], Finding]  # weighs a finding about the object with that name
+Qualify = Callable[[DriverFinding, str], DriverFinding]  # weighs a finding about the object with that name
 
 
-def as_found(finding: Finding, _name: str) -> Finding:
+def as_found(finding: DriverFinding, _name: str) -> DriverFinding:
     return finding
 
 
@@ -67,19 +68,21 @@ def find_program(program: str) -> Optional[str]:
     return program if "/" in program else shutil.which(program, path=tool_environment(os.environ)["PATH"])
 
 
-def program_finding(program: str) -> Optional[Finding]:
+def program_finding(program: str) -> Optional[DriverFinding]:
     """Return why a program cannot be called, whatever its content."""
     path = find_program(program)
     if path is None:
-        return Finding(f"{program} is not installed here, or not in PATH")
+        return DriverFinding(f"{program} is not installed here, or not in PATH")
     if not Path(path).exists():
-        return Finding(f"{program} does not exist on this node", is_sendable=True)
+        return DriverFinding(f"{program} does not exist on this node", is_sendable=True)
     if Path(path).is_dir():
-        return Finding(f"{program} is a directory")
+        return DriverFinding(f"{program} is a directory")
     if os.statvfs(path).f_flag & os.ST_NOEXEC:
-        return Finding(f"{program} is on a file system that is mounted with noexec")
+        return DriverFinding(f"{program} is on a file system that is mounted with noexec")
     if not os.access(path, os.X_OK):
-        return Finding(f"{program} is not executable", shlex.join(["chmod", "+x", path]), is_sendable=True)
+        return DriverFinding(
+            f"{program} is not executable", shlex.join(["chmod", "+x", path]), is_sendable=True
+        )
     return None
 
 
@@ -89,7 +92,7 @@ class Presence:
     def __init__(self, run: Callable[..., CommandResult], provided: Callable[[], Provided]) -> None:
         self._run = run
         self._provided = provided
-        self._checks: Mapping[Names, Callable[[Named], Optional[Finding]]] = {
+        self._checks: Mapping[Names, Callable[[Named], Optional[DriverFinding]]] = {
             Names.PROGRAM: self._program,
             Names.FILE: _path,
             Names.DIRECTORY: _path,
@@ -104,7 +107,7 @@ class Presence:
 
     def findings(
         self, objects: Iterable[Named], occasion: Occasion, qualify: Qualify = as_found
-    ) -> Iterator[Finding]:
+    ) -> Iterator[DriverFinding]:
         for named in objects:
             is_urgent = named.is_needed and named.kind not in _SLOW_KINDS
             if named.kind not in self._checks or not (is_urgent or occasion.is_thorough):
@@ -120,23 +123,25 @@ class Presence:
             is_sendable = finding.is_sendable and named.is_sendable
             yield qualify(finding._replace(keyword=named.keyword, is_sendable=is_sendable), named.name)
 
-    def _check(self, named: Named) -> Optional[Finding]:
+    def _check(self, named: Named) -> Optional[DriverFinding]:
         try:
             return self._checks[named.kind](named)
         except ActionError as error:
             reason = str(error)
         except OSError as error:
             reason = str(error.strerror)
-        return Finding(f"{named.kind.value} {named.name} was not checked: {reason}", "", Severity.UNKNOWN)
+        return DriverFinding(
+            f"{named.kind.value} {named.name} was not checked: {reason}", "", Severity.UNKNOWN
+        )
 
-    def _program(self, named: Named) -> Optional[Finding]:
+    def _program(self, named: Named) -> Optional[DriverFinding]:
         finding = program_finding(named.name) or self._interpreter(named)
         if finding is None or named.keyword != "script":
             return finding
         advice = "" if Path(named.name).exists() else ": copy it here, or correct 'script'"
         return finding._replace(cause=f"script {finding.cause}{advice}")
 
-    def _interpreter(self, named: Named) -> Optional[Finding]:
+    def _interpreter(self, named: Named) -> Optional[DriverFinding]:
         """Return why an executable file would not run."""
         path = str(find_program(named.name))
         with Path(path).open("rb") as file:
@@ -147,11 +152,11 @@ class Presence:
         if not line.startswith(b"#!") or not words:
             if named.is_run_by_shell:
                 return None
-            return Finding(
+            return DriverFinding(
                 f"{path} lacks a #! line: write #!/bin/sh, or its like, at its top", is_sendable=True
             )
         if line.endswith(b"\r"):
-            return Finding(
+            return DriverFinding(
                 f"{path} has the line ends of Windows",
                 shlex.join(["sed", "-i", r"s/\r$//", path]),
                 is_sendable=True,
@@ -160,11 +165,11 @@ class Presence:
         interpreter = words[1] if uses_env else words[0]
         if program_finding(interpreter) is None or self._provided().covers(Names.PROGRAM, interpreter):
             return None
-        return Finding(
+        return DriverFinding(
             f"{path} needs {interpreter}, which does not exist on this node: install it", is_sendable=True
         )
 
-    def _device(self, named: Named) -> Optional[Finding]:
+    def _device(self, named: Named) -> Optional[DriverFinding]:
         tag = disk_name(named.name)
         if Path(named.name if tag is None else tag.link).exists():
             return None
@@ -173,9 +178,9 @@ class Presence:
         if tag is not None and may_search and disks_with(self._run, tag, Path("/sys")):
             return None
         advice = f"connect the disk, or correct '{named.keyword}'"
-        return Finding(f"device {named.name} does not exist on this node: {advice}")
+        return DriverFinding(f"device {named.name} does not exist on this node: {advice}")
 
-    def _image(self, named: Named) -> Optional[Finding]:
+    def _image(self, named: Named) -> Optional[DriverFinding]:
         """A start fetches a missing image, and nobody knows whether its registry answers then."""
         result = self._run([named.engine, "image", "inspect", "--format={{.Id}}", named.name], QUERY_LIMIT_S)
         if result.status == 0:
@@ -184,17 +189,19 @@ class Presence:
             raise ActionError(result.error_text)
         fix = shlex.join([named.engine, "pull", named.name])
         cause = f"image {named.name} is not on this node"
-        return Finding(cause, fix, Severity.UNKNOWN, is_sendable=not is_pinned(named.name))
+        return DriverFinding(cause, fix, Severity.UNKNOWN, is_sendable=not is_pinned(named.name))
 
 
-def _path(named: Named) -> Optional[Finding]:
+def _path(named: Named) -> Optional[DriverFinding]:
     if Path(named.name).exists():
         return None
     advice = f"create it, or correct '{named.keyword}'"
-    return Finding(f"{named.kind.value} {named.name} does not exist on this node: {advice}", is_sendable=True)
+    return DriverFinding(
+        f"{named.kind.value} {named.name} does not exist on this node: {advice}", is_sendable=True
+    )
 
 
-def _account(named: Named) -> Optional[Finding]:
+def _account(named: Named) -> Optional[DriverFinding]:
     if named.name.isdigit():
         return None
     try:
@@ -205,28 +212,30 @@ def _account(named: Named) -> Optional[Finding]:
     except KeyError:
         command = ["useradd", "--no-user-group"] if named.kind is Names.USER else ["groupadd"]
         fix = shlex.join([*command, "--system", named.name])
-        return Finding(f"there is no {named.kind.value} {named.name} on this node", fix)
+        return DriverFinding(f"there is no {named.kind.value} {named.name} on this node", fix)
     return None
 
 
-def _interface(named: Named) -> Optional[Finding]:
+def _interface(named: Named) -> Optional[DriverFinding]:
     present = [name for _, name in socket.if_nameindex()]
     if named.name.partition(":")[0] in present:  # a label may follow the name
         return None
     advice = "set ipdev to one" if named.keyword == "ipdev" else "create it, or use one"
-    return Finding(f"interface {named.name} not found: {advice} that this node has ({', '.join(present)})")
+    return DriverFinding(
+        f"interface {named.name} not found: {advice} that this node has ({', '.join(present)})"
+    )
 
 
-def _host(named: Named) -> Optional[Finding]:
+def _host(named: Named) -> Optional[DriverFinding]:
     try:
         socket.getaddrinfo(named.name, None)
     except (OSError, UnicodeError):
-        return Finding(f"{named.name} has no address on this node: write it into /etc/hosts")
+        return DriverFinding(f"{named.name} has no address on this node: write it into /etc/hosts")
     return None
 
 
-def _unit(named: Named) -> Optional[Finding]:
+def _unit(named: Named) -> Optional[DriverFinding]:
     if not named.name.endswith((".service", ".socket", ".timer", ".path", ".target")):
         return None  # a mount or a device needs no file
     problem = systemd_unit.load_problem(named.name, {"LoadState": systemd_unit.file_state(named.name)})
-    return None if problem is None else Finding(*problem)
+    return None if problem is None else DriverFinding(*problem)

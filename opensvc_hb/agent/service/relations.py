@@ -9,8 +9,9 @@ from typing import Iterator, Mapping, Sequence
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
-from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.core.model.relations import CYCLE_ERROR, NEEDS, Relation, RelationKind, make_graph
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.services_table import read_checked, services_path
@@ -98,23 +99,23 @@ def relation_errors(index: ServiceIndex, config: ResolvedConfig) -> Iterator[Con
         yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
 
-def _findings_on_disk(loader: Loader, svcname: str) -> list[Finding]:
+def _findings_on_disk(loader: Loader, svcname: str) -> list[DriverFinding]:
     try:
         return list(relation_findings(loader.read_config(svcname)))
     except HbError:  # the service is new, or its file is being repaired
         return []
 
 
-def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:
+def relation_findings(config: ResolvedConfig) -> Iterator[DriverFinding]:
     """Yield the relations that can never hold, whatever other files say; raises ConfigurationError."""
     for kind, other, node in read_relations(config):
         if other == config.svcname and kind in (RelationKind.PARENT, RelationKind.CHILD):
             cause = f"{other} is this service itself: remove it"
-            yield Finding(cause, "", Severity.WARNING, kind.value, is_advisory=True)
+            yield DriverFinding(cause, "", Severity.WARNING, kind.value, is_advisory=True)
         elif node and config.cluster_nodes and node not in config.cluster_nodes:
             cause = f"{node} is no node of the cluster: write one of {', '.join(config.cluster_nodes)}"
             severity = Severity.ERROR if kind is RelationKind.PARENT else Severity.WARNING
-            yield Finding(cause, "", severity, kind.value, is_advisory=severity is Severity.WARNING)
+            yield DriverFinding(cause, "", severity, kind.value, is_advisory=severity is Severity.WARNING)
 
 
 def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iterator[ConfigurationError]:

@@ -35,7 +35,7 @@ class FindingKind(enum.Enum):
     COMPOSE_FILE = "compose-file"  # compose cannot use its file
 
 
-class Finding(NamedTuple):
+class DriverFinding(NamedTuple):
     """What a driver says of one thing that is wrong. `preflight` adds its service and its place."""
 
     cause: str  # one line; advice in prose stands at its end
@@ -51,7 +51,9 @@ class Finding(NamedTuple):
         return f"{self.cause}: {self.fix}" if self.fix else self.cause
 
     @classmethod
-    def from_message(cls, message: str, severity: Severity = Severity.ERROR, keyword: str = "") -> Finding:
+    def from_message(
+        cls, message: str, severity: Severity = Severity.ERROR, keyword: str = ""
+    ) -> DriverFinding:
         """Make a finding of a line that may end in its fix, as the errors of actions do."""
         from opensvc_hb.node.finding.edge import split_driver_message  # imported late for speed
 

@@ -9,7 +9,7 @@ timeout, and the agent has a time limit.
 
 from __future__ import annotations
 
-from typing import Mapping
+from typing import Mapping, Sequence
 
 from opensvc_hb.core.commands import instance_commands
 from opensvc_hb.core.commands.target_commands import is_peer_probing
@@ -24,7 +24,7 @@ from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.services import checks
-from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn, cancel_restart
+from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn, cancel_restart, is_blocked_by_restart
 from opensvc_hb.errors import ExitCode
 
 _ALL_STATES = frozenset(State)
@@ -57,7 +57,10 @@ def run_ready_orders(turn: Turn) -> None:
     """Carry out the orders, except those that must wait."""
     queued_orders: list[Order] = []
     for order in sorted(turn.state.deferred_orders, key=lambda order: _order_rank(turn, order)):
-        if turn.state.phase in UNDECIDED_PHASES or _order_must_wait(turn, order, queued_orders):
+        is_undecided = turn.state.phase in UNDECIDED_PHASES
+        if isinstance(order, CommandGiven) and not is_undecided:
+            _prepare_command(turn, order, queued_orders)
+        if is_undecided or _order_must_wait(turn, order, queued_orders):
             queued_orders.append(order)
         elif isinstance(order, PeerConfirmedDead):
             instance_commands.confirm_dead(turn, order)
@@ -81,12 +84,22 @@ def _order_rank(turn: Turn, order: Order) -> tuple[int, int]:
     return number, 0
 
 
-def _awaits_checks(turn: Turn, command: CommandGiven) -> bool:
-    """Ask for fresh checks before a move; tell whether the command must wait for them."""
+def _prepare_command(turn: Turn, command: CommandGiven, deferred: list[Order]) -> None:
+    """Cancel a restart that blocks a command. If nothing else holds a move back, ask for fresh checks."""
+    instance = turn.instances.get(command.service)
+    if instance is None:
+        return
+    cancel_restart(turn, instance, command.verb)
+    names = _services_to_check(turn, command)
+    if names and not _is_held_back(turn, instance, command, deferred):
+        checks.request_results(turn, names, command.at)
+
+
+def _services_to_check(turn: Turn, command: CommandGiven) -> Sequence[str]:
+    """Return the services whose checks must run again before a command."""
     if command.verb not in _MOVE_VERBS or command.force or turn.is_stopping:
-        return False
-    names = turn.config.relations.tied.get(command.service, (command.service,))
-    return not checks.refresh_results(turn, names, command.at)
+        return ()
+    return turn.config.relations.tied.get(command.service, (command.service,))
 
 
 def _drop_superseded(turn: Turn, queued_orders: list[Order], later: CommandGiven) -> list[Order]:
@@ -121,10 +134,17 @@ def _order_must_wait(turn: Turn, command: Order, deferred: list[Order]) -> bool:
     instance = turn.instances.get(command.service)
     if instance is None:
         return False
-    is_blocked = cancel_restart(turn, instance, command.verb) or _awaits_child(turn, command, deferred)
-    if is_blocked or not instance.verified or not _lease_is_known(turn, instance):
+    if _is_held_back(turn, instance, command, deferred):
         return True
-    return not _peers_are_known(turn, instance, command) or _awaits_checks(turn, command)
+    return checks.awaits_results(turn.current(), _services_to_check(turn, command))
+
+
+def _is_held_back(turn: Turn, instance: Instance, command: CommandGiven, deferred: list[Order]) -> bool:
+    """Tell whether a command must wait for anything but the results of checks."""
+    if is_blocked_by_restart(instance, command.verb) or _awaits_child(turn, command, deferred):
+        return True
+    is_known_here = instance.verified and _lease_is_known(turn, instance)
+    return not (is_known_here and _peers_are_known(turn, instance, command))
 
 
 def _peers_are_known(turn: Turn, instance: Instance, command: CommandGiven) -> bool:

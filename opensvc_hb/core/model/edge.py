@@ -6,7 +6,7 @@ Writer and reader may be of different releases, so these phrases never change. T
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import NamedTuple, Optional
 
 NO_RESULT = "has no result yet"  # ends an `Entry.unproven_check` whose check has not run
 ALARM_PREFIX = "alarm: "  # begins a resource's message that raises an alarm, whatever the status
@@ -14,6 +14,13 @@ RESET_NOTICE = "this node is about to be reset"  # begins the guardian's report 
 RESET_WARNING = "this node will be reset"  # begins the earlier line in the guardian's log
 RESET_CANCELLED = "the node is not reset"  # ends a later line, if the reset was not needed
 DRILL_REASON = "hbmgr drill"  # the reason that a drill gives for its moves
+
+
+class UnprovenCheck(NamedTuple):
+    """A required check that has neither passed nor failed on a node."""
+
+    text: str  # the words for people, and for the heartbeat
+    is_pending: bool = False  # True if its first result is due; False if it cannot run, or is late
 
 
 def is_about_check(problem: str) -> bool:
@@ -25,8 +32,13 @@ def id_of_check(failed_check: str) -> str:
     return failed_check.partition(" ")[0]
 
 
-def has_not_run(unproven_check: str) -> bool:
-    return unproven_check.endswith(NO_RESULT)
+def decode_unproven_check(text: str) -> Optional[UnprovenCheck]:
+    """Return what a peer's `Entry.unproven_check` says; None if all of its checks have a result."""
+    return UnprovenCheck(text, is_pending=text.endswith(NO_RESULT)) if text else None
+
+
+def encode_unproven_check(check: Optional[UnprovenCheck]) -> str:
+    return "" if check is None else check.text
 
 
 def is_danger(message: str) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.edge import NO_RESULT
+from opensvc_hb.core.model.edge import NO_RESULT, UnprovenCheck
 from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
 from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT, ActionVerb, Avail, ProbeStatus, State, Verb
@@ -325,15 +325,15 @@ def is_switching(instance: Instance) -> bool:
     return is_stopping or instance.switchover.until is not None
 
 
-def check_without_result(service: Service, instance: Instance) -> str:
-    """Return the first required check that cannot run on this node or has not run; "" for none."""
+def check_without_result(service: Service, instance: Instance) -> Optional[UnprovenCheck]:
+    """Return the first required check that cannot run on this node or has not run."""
     for rid in service.required_checks:
         report = next((report for report in instance.health.checks if report.rid == rid), None)
         if report is None:
-            return f"{rid} {NO_RESULT}"
+            return UnprovenCheck(f"{rid} {NO_RESULT}", is_pending=True)
         if report.status is ProbeStatus.UNKNOWN:
-            return one_line(f"{rid} cannot run ({report.detail})")
-    return ""
+            return UnprovenCheck(one_line(f"{rid} cannot run ({report.detail})"))
+    return None
 
 
 def obstacle(service: Service, instance: Instance) -> str:

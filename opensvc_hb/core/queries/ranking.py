@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from typing import Collection, NamedTuple, Optional
 
-from opensvc_hb.core.model.edge import has_not_run, id_of_check
+from opensvc_hb.core.model.edge import id_of_check
 from opensvc_hb.core.model.instance import is_switching
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import HARD, RelationKind
@@ -118,11 +118,11 @@ def missing_pass(state: NodeState, group: Group, node: str, unfit_member: str = 
     for name in group:
         must_pass = id_of_check(failed_check(state, name, state.config.node)) if name == unfit_member else ""
         failure = failed_check(state, name, node)
-        if failure and is_no_worse(state, name, node, must_pass):
-            failure = ""
-        check = failure or unproven_check(state, name, node)
-        if check:
-            return _about_member(group, name, f"on {node} {check}")
+        if failure and not is_no_worse(state, name, node, must_pass):
+            return _about_member(group, name, f"on {node} {failure}")
+        doubt = unproven_check(state, name, node)
+        if doubt is not None:
+            return _about_member(group, name, f"on {node} {doubt.text}")
     return ""
 
 
@@ -190,7 +190,7 @@ def _fitness(state: NodeState, name: str, node: str) -> Fitness:
     if failed_check(state, name, node):
         return Fitness.UNFIT
     doubt = unproven_check(state, name, node)
-    return Fitness.UNPROVEN if doubt and not has_not_run(doubt) else Fitness.FIT
+    return Fitness.FIT if doubt is None or doubt.is_pending else Fitness.UNPROVEN
 
 
 def _about_member(group: Group, name: str, reason: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model import messages
 from opensvc_hb.core.model.config import Protocol, Service
+from opensvc_hb.core.model.edge import encode_unproven_check
 from opensvc_hb.core.model.instance import Freeze, Instance, check_without_result, is_switching, obstacle
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, PROBING, STAYED, Entry, Table
 from opensvc_hb.core.model.node_state import NodeState
@@ -231,7 +232,9 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         switch_request=stay_reason
         if request is None or request.is_accepted
         else f"{request.epoch} {request.to} {request.who}",
-        unproven_check="" if service is None else check_without_result(service, instance),
+        unproven_check=""
+        if service is None
+        else encode_unproven_check(check_without_result(service, instance)),
         check_request=instance.health.check_round.requested,
         check_answer=instance.health.check_round.answered,
         disk_question=instance.health.disk_question.sent,

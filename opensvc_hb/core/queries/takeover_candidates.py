@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Mapping, Sequence
+from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.config import Config, Service
-from opensvc_hb.core.model.edge import id_of_check
+from opensvc_hb.core.model.edge import UnprovenCheck, decode_unproven_check, id_of_check
 from opensvc_hb.core.model.instance import Instance, check_without_result, obstacle
 from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
@@ -103,18 +103,18 @@ def _known_failures(state: NodeState, name: str, node: str) -> set[str]:
     return {check.rid for check in checks if check.status is ProbeStatus.DOWN and check.rid in required}
 
 
-def unproven_check(state: NodeState, name: str, node: str) -> str:
-    """Return the check that cannot run on a node, has no result, or is late to answer; "" for none."""
+def unproven_check(state: NodeState, name: str, node: str) -> Optional[UnprovenCheck]:
+    """Return the check that cannot run on a node, has no result, or is late to answer."""
     instance = state.instances.get(name)
     if node == state.config.node:
-        return "" if instance is None else check_without_result(state.config.services[name], instance)
+        return None if instance is None else check_without_result(state.config.services[name], instance)
     entry = state.peers[node].table.get(name) if node in state.peers else None
     if entry is None:
-        return ""
+        return None
     is_unanswered = instance is not None and 0 < entry.check_answer < instance.health.check_round.requested
     if is_unanswered and is_check_overdue(state, name):
-        return "its checks give no new result"
-    return entry.unproven_check
+        return UnprovenCheck("its checks give no new result")
+    return decode_unproven_check(entry.unproven_check)
 
 
 def is_check_overdue(state: NodeState, name: str) -> bool:
@@ -252,8 +252,9 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
         )
     if entry.state is State.STOPPED:
         doubt = unproven_check(state, service.name, node)
-        readiness = TakeoverReadiness.UNFIT if doubt else TakeoverReadiness.READY
-        return Candidate(node, readiness, doubt and f"on {node} {doubt}")
+        if doubt is not None:
+            return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {doubt.text}")
+        return Candidate(node, TakeoverReadiness.READY)
     readiness = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
     return Candidate(node, readiness, f"{node} has it {entry.state.name}", remedy_command)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.config import Config
-from opensvc_hb.core.model.edge import has_not_run
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.relations import SOFT, RelationKind
@@ -123,7 +122,8 @@ def _awaits_reports(state: NodeState, name: str) -> bool:
     has_preferences = len(group) > 1 or service.required_checks or state.config.relations.named(name, *SOFT)
     if not has_preferences and not state.instances[name].health.missing_prerequisite:
         return False
-    is_unchecked = any(has_not_run(unproven_check(state, member, state.config.node)) for member in group)
+    doubts = (unproven_check(state, member, state.config.node) for member in group)
+    is_unchecked = any(doubt is not None and doubt.is_pending for doubt in doubts)
     peers = [peer for peer in listed_peers(state, name) if peer.liveness is Liveness.ALIVE]
     if any(name in peer.table and peer.table[name].switchover_to == state.config.node for peer in peers):
         return False

@@ -6,10 +6,11 @@ again, and announces the number that its result answers.
 
 from __future__ import annotations
 
-from typing import Iterable, Optional
+from typing import Iterable, Optional, Sequence
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction
+from opensvc_hb.core.model.edge import id_of_check
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.instance import Instance, Move, check_without_result
 from opensvc_hb.core.model.messages import Entry
@@ -36,7 +37,7 @@ def on_check_results(turn: Turn, event: ResourcesReported) -> None:
     failed = [check for check in event.checks if check.status is ProbeStatus.DOWN and check.rid in required]
     text = health.failed_check
     since = None if failed else health.passing_since or turn.now
-    if failed and not text.startswith(f"{failed[0].rid} "):  # keep the first text, to spare heartbeats
+    if failed and id_of_check(text) != failed[0].rid:  # keep the first text, to spare heartbeats
         text = f"{failed[0].rid} fails ({failed[0].detail})"
     # Clear the failure only if the check passes again in the next interval; half of one allows for jitter.
     interval_s = turn.config.policies.monitor_interval_s if event.checks else 0.0
@@ -60,18 +61,27 @@ def has_checks(state: NodeState, name: str) -> bool:
     return bool(state.config.services[name].required_checks) or any(map(_answers, _entries(state, name)))
 
 
-def refresh_results(turn: Turn, names: Iterable[str], since: float) -> bool:
+def refresh_results(turn: Turn, names: Sequence[str], since: float) -> bool:
     """Have all nodes run these services' checks after `since`; tell whether the wait for that is over."""
-    is_over = True
-    for name in names:
-        if name not in turn.instances or not has_checks(turn.current(), name):
-            continue
+    request_results(turn, names, since)
+    return not awaits_results(turn.current(), names)
+
+
+def request_results(turn: Turn, names: Iterable[str], since: float) -> None:
+    """Have all nodes run these services' checks after `since`, unless that was requested already."""
+    for name in _with_checks(turn.current(), names):
         oldest_at = max(since, turn.now - 2 * turn.config.check_limit_s(name))
         if turn.instances[name].health.check_round.requested_at < oldest_at:
             _request_checks(turn, turn.instances[name])
-        if _awaits_answer(turn.current(), name):
-            is_over = False
-    return is_over
+
+
+def awaits_results(state: NodeState, names: Iterable[str]) -> bool:
+    """Tell whether a node has still to answer `request_results`."""
+    return any(_awaits_answer(state, name) for name in _with_checks(state, names))
+
+
+def _with_checks(state: NodeState, names: Iterable[str]) -> list[str]:
+    return [name for name in names if name in state.instances and has_checks(state, name)]
 
 
 def answer_requests(turn: Turn, name: str) -> None:

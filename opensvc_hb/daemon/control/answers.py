@@ -74,7 +74,7 @@ class Sources:
     ran_elsewhere_at: Callable[[str], Optional[float]] = lambda _name: None
     origins: Callable[[], Mapping[str, Optional[Origin]]] = dict  # returns where each local service came from
     probe_next: Callable[[str], None] = lambda _svcname: None  # requests a status check of a service
-    compare: Callable[[ReplyTo], None] = lambda reply: reply({"ok": True})  # compares the nodes anew
+    compare: Optional[Callable[[ReplyTo], None]] = None  # compares the nodes anew; None if nothing can
     evidence: Callable[[NodeState], Evidence] = lambda _state: Evidence()
     last_verdict: Callable[[], Optional[ClusterVerdict]] = lambda: None  # the verdict that was made last
     acknowledge_crash: Callable[[], None] = lambda: None  # ends the alarm about the previous daemon
@@ -139,6 +139,8 @@ class RequestHandler:
         elif req_type in _QUERY_HANDLERS:
             reply(_QUERY_HANDLERS[req_type](self, self._state(), request))
         elif req_type == "compare":
+            if self._sources.compare is None:
+                raise _Refused(ExitCode.FAILED, "this daemon cannot compare the nodes")
             self._sources.compare(reply)
         elif req_type == JOURNAL_REQUEST:
             self._inbox.put(JournalFlushDue(lambda: reply({"ok": True})))

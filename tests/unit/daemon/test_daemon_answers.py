@@ -135,3 +135,10 @@ def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
     request = {"request": "command", "verb": "on", "services": ["new"]}
     RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
     assert [answer["code"] for answer in replies] == [ExitCode.UNKNOWN]
+
+
+def test_comparison_is_refused_if_nothing_compares():
+    replies = []
+    handler = RequestHandler(None, Sources(None, None, None, None, None, None))
+    handler.handle({"request": "compare"}, PeerCredentials(1, 0, 0), replies.append)
+    assert [(reply["ok"], reply["code"]) for reply in replies] == [(False, ExitCode.FAILED)]

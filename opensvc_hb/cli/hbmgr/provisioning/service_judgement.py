@@ -10,14 +10,13 @@ from pathlib import Path
 from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.adapters.preflight import config_text_findings
-from opensvc_hb.agent.resource import Finding as DriverFinding
 from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import RefusedTextError
 from opensvc_hb.agent.service.prerequisites import provided_by
 from opensvc_hb.agent.service.presence import Provided
 from opensvc_hb.agent.service.relations import ServiceIndex, relation_errors
-from opensvc_hb.agent.support.findings import FindingKind
+from opensvc_hb.agent.support.findings import DriverFinding, FindingKind
 from opensvc_hb.cli.hbmgr.provisioning import containers, installed
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
