@@ -391,6 +391,7 @@ class Components:
         self.board.set_configuration(loaded)
         if not loaded.refused:
             self._file_check.errors = ()
+        self._file_check.recheck_findings()
         self._state_files.use(loaded.files.settings.openha_tree)
         self._notifier.use(loaded.files.settings)
         rights = rights_of(loaded.files.settings.control_group, loaded.files.settings.control_admin_group)
@@ -502,6 +503,7 @@ class Components:
 
     def _recheck_faults(self) -> None:
         """Ask again about all that has an alarm here, because an operator may just have repaired it."""
+        self._file_check.recheck_findings()
         if not all(status.is_healthy for status in self._fences.statuses.values()):
             self._fences.wake()
         verdict = self._reports.verdict
@@ -530,6 +532,7 @@ class Components:
             slow_agent=self._agent.slow_status_text(self._status_cache.common_error),
             store_damage=self._store.damaged,
             services=(*self.board.loaded.problems, *self._file_check.errors),
+            self_check=self._file_check.self_check.findings,
             former_links=self._former,
             processes=self._health.processes,
             journal=backlog_text if journal_stats.is_backlogged else "",

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level, rate_lines, rate_own, with_daemon_findings
+from opensvc_hb.cli.hbmgr.check.report import CheckReport
+from opensvc_hb.cli.hbmgr.check.sources import remarks
 from opensvc_hb.cli.hbmgr.commands.check import _show_check
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
@@ -136,10 +137,12 @@ def test_dead_network_is_one_entry_that_blames_no_unused_interface():
 
 def check_text(world, own, evidence=None, shows_all=False):
     status = status_on(world, "n2", evidence)
-    rated = [*rate_lines(Level.NOTE, ["web has never moved: hbmgr drill web"]), *map(rate_own, own)]
-    rated = with_daemon_findings(rated, list(map(decode_status, status["findings"])), ())
+    own = [*remarks("moves", ["web has never moved: hbmgr drill web"]), *own]
     summary = "n2 with 4 links and 2 services"
-    report = CheckReport("n2", summary, rated, forecast(world.hosts["n2"].config), status["verdict"])
+    report = CheckReport(
+        "n2", summary, own=own, forecast=forecast(world.hosts["n2"].config), verdict=status["verdict"]
+    )
+    report = report.with_daemon_findings(list(map(decode_status, status["findings"])))
     with redirect_stdout(StringIO()) as output, redirect_stderr(output):
         _show_check(Namespace(format="text", all=shows_all, quiet=False), report, "hbmgr check")
     return output.getvalue()

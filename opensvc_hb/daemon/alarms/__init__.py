@@ -58,6 +58,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Finding]]] = (
     service_files.peer_file_alarms,
     daemon_itself.file_problems,
     daemon_itself.delivery_alarms,
+    daemon_itself.self_check_alarms,
     sources.source_alarms,
 )
 

@@ -73,3 +73,9 @@ def delivery_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     if inputs.problems.metrics:
         fix = command("hbmgr", "reload")
         yield Finding.of("metrics-outdated", WARNING, fix, reason=inputs.problems.metrics)
+
+
+def self_check_alarms(inputs: AlarmInput) -> Iterator[Finding]:
+    """Report what the self-check foresees, unless that failure has already happened."""
+    happened = {alarm.key for alarm in delivery_alarms(inputs)}
+    yield from (finding for finding in inputs.problems.self_check if finding.key not in happened)

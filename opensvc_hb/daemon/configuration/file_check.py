@@ -1,7 +1,9 @@
 """Could a new daemon start from the cluster's files as they are now? Changed files are not put in force.
 
 The files are read at intervals: inotify misses a replaced folder, a link's target, and files that hb.conf
-names. Runs in: a thread of its own, because a file system or a name service may hang.
+names. The configuration in force is examined too: see `self_check`.
+
+Runs in: a thread of its own, because a file system or a name service may hang.
 """
 
 from __future__ import annotations
@@ -10,9 +12,11 @@ from opensvc_hb.daemon.configuration.composing import compose_config
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.reloading import ConfigReloader, LostProtectionError, refusal_findings
+from opensvc_hb.daemon.configuration.self_check import SelfCheck
 from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.finding.file_errors import (
     located_errors,
 )
@@ -24,14 +28,20 @@ CHECK_INTERVAL_S = 10.0
 class ConfigFileChecker(Worker):
     """Reports errors of the cluster's files, and reloads services whose change the watch has missed."""
 
-    first_wait_s = CHECK_INTERVAL_S
-
     def __init__(self, configuration: ConfigReloader) -> None:
         super().__init__("file-check")
         self.errors: tuple[Finding, ...] = ()  # only those seen twice in a row: a file may be half written
         self._configuration = configuration
         self._last_errors: tuple[Finding, ...] = ()
         self._last_files_state: object = None
+        self.self_check = SelfCheck(configuration.root)
+        self._due_at = boottime() + CHECK_INTERVAL_S  # the time of the next `check`
+
+    def recheck_findings(self) -> None:
+        """Repeat the self-check now if it has a finding, because a person may just have repaired that."""
+        if self.self_check.findings:
+            self.self_check.forget_schedule()
+            self.wake()
 
     def check(self) -> None:
         root = self._configuration.root
@@ -59,5 +69,9 @@ class ConfigFileChecker(Worker):
         self._last_errors = errors
 
     def work(self) -> float:
-        self.check()
-        return CHECK_INTERVAL_S
+        if boottime() >= self._due_at:  # an earlier round must not confirm the error of a half-written file
+            self.check()
+            self._due_at = boottime() + CHECK_INTERVAL_S
+        loaded = self._configuration.loaded
+        self.self_check.run(loaded.files, loaded.config)
+        return max(self._due_at - boottime(), 0.0)

@@ -3,13 +3,15 @@
 The check writes nothing: does each URL answer, do all belong to one etcd, has each node written its slot
 there, is there room for another year, and would the vote die with one of the nodes?
 
-Runs in: the process of a command.
+Runs in: the process of a command; `local_findings` and `server_expiry` also in the daemon's file-check.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import math
+import socket
 import ssl
 import time
 from datetime import timezone
@@ -22,7 +24,7 @@ from opensvc_hb.links.etcd.carrier import encode_key
 from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError
 from opensvc_hb.links.etcd.credentials import Access
 from opensvc_hb.linux.network.addresses import read_network
-from opensvc_hb.node.finding.record import ADVICE, ERROR, Finding
+from opensvc_hb.node.finding.record import ADVICE, ERROR, WARNING, Finding
 
 DOCS = "docs/witness.md"
 REPLY_TIMEOUT_S = 3.0
@@ -38,33 +40,71 @@ SlotReplies = Mapping[Link, Mapping[str, Any]]  # etcd's reply for each link's k
 
 def check_etcd(links: Sequence[Link], node: str, access: Access, own_ips: Collection[str]) -> list[Finding]:
     """Check every etcd that the monitor file names."""
-    findings: list[Finding] = []
-    for path in filter(None, (access.ca, access.certificate)):
-        findings += _expiry_notes(path, _cert_file_expiry(path))
+    findings = list(local_findings(links, node, access, own_ips))
     etcd_links = [link for link in links if link.type is LinkType.ETCD]
     for urls in dict.fromkeys(link.device for link in etcd_links):
         same_etcd_links = [link for link in etcd_links if link.device == urls]
-        findings += placement_notes(urls.split(","), links, node, access, own_ips)
         findings += _check_members(urls.split(","), same_etcd_links, node, access)
     if len({link.device for link in etcd_links}) > 1:
         findings.append(Finding.of("advice/etcd-several", ADVICE))
     return findings
 
 
+def local_findings(
+    links: Sequence[Link], node: str, access: Access, own_ips: Collection[str]
+) -> Iterator[Finding]:
+    """Report what shows without asking etcd: its place, and the end of this node's certificates."""
+    if access.ca:
+        yield from _authority_findings(access.ca)
+    if access.certificate:
+        yield from expiry_findings(
+            access.certificate, min(_expiries_in(access.certificate), default=math.inf)
+        )
+    for urls in dict.fromkeys(link.device for link in links if link.type is LinkType.ETCD):
+        yield from placement_notes(urls.split(","), links, node, access, own_ips)
+
+
+def server_expiry(url: str, access: Access) -> float:
+    """Return when a member's certificate ends, in seconds since 1970; raises OSError if it shows none."""
+    client = EtcdClient([url], access, REPLY_TIMEOUT_S)
+    try:
+        client.connect()
+        return ssl.cert_time_to_seconds(client.certificate_expiry)
+    except ValueError as error:
+        raise OSError(errno.EPROTO, f"{url} shows no certificate") from error
+    finally:
+        client.close()
+
+
+def _addresses_of(host: str) -> set[str]:
+    """Return the addresses of a name. A node's own name often leads to a loopback, which proves nothing."""
+    try:
+        answers = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):  # the links report a name that has no address
+        return set()
+    addresses = {str(answer[4][0]) for answer in answers}
+    return {address for address in addresses if not address.startswith(_LOOPBACK_PREFIXES)}
+
+
 def placement_notes(
     urls: Sequence[str], links: Sequence[Link], node: str, etcd_access: Access, local_ips: Collection[str]
 ) -> Iterator[Finding]:
-    """Yield warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
+    """Yield warnings if etcd would die with one node, or if its password is sent unencrypted."""
     hosts = [urlsplit(url).hostname or "" for url in urls]
     node_hosts = {link.node for link in links}
     node_hosts |= {link.address for link in links if link.type.is_unicast}
+    names_by_host = {host: {host, *_addresses_of(host)} for host in hosts}
     loopbacks = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK_PREFIXES)]
-    colocated = [host for host in hosts if host in local_ips or host in node_hosts]
+    here = [host for host in hosts if names_by_host[host] & {node, *local_ips}]
+    elsewhere = [host for host in hosts if host not in here and names_by_host[host] & node_hosts]
+    # etcd survives the loss of fewer than half of its members, so each node may have one of three.
+    vital_hosts = [host for host in elsewhere if 2 * hosts.count(host) >= len(hosts)]
     if loopbacks:
         yield Finding.of("advice/etcd-loopback", ADVICE, subject=loopbacks[0])
-    elif colocated and 2 * len(colocated) >= len(hosts):
-        host_text = "this node" if colocated[0] in local_ips or colocated[0] == node else "one of the nodes"
-        yield Finding.of("advice/etcd-on-node", ADVICE, subject=colocated[0], host=host_text)
+    elif 2 * len(here) >= len(hosts):
+        yield Finding.of("witness-on-node", WARNING, subject=here[0]).as_advisory()
+    elif vital_hosts:
+        yield Finding.of("witness-on-node/peer", WARNING, subject=vital_hosts[0]).as_advisory()
     if etcd_access.user and any(url.startswith("http:") for url in urls):
         yield Finding.of("advice/etcd-password", ADVICE)
 
@@ -85,7 +125,7 @@ def _check_members(
                 yield from _report_unwritten_keys(url, slot_replies, node)
             yield from _check_space(url, client.request, slot_replies)
             if client.certificate_expiry:
-                yield from _expiry_notes(url, ssl.cert_time_to_seconds(client.certificate_expiry))
+                yield from expiry_findings(url, ssl.cert_time_to_seconds(client.certificate_expiry))
         except OSError as error:
             cites_manual = isinstance(error, EtcdRefusedError) and error.cites_manual
             yield Finding.of(
@@ -112,8 +152,8 @@ def _check_members(
         yield Finding.of("cannot-start/etcd-independent", ERROR, urls=" and ".join(cluster_ids.values()))
 
 
-def _cert_file_expiry(path: str) -> float:
-    """Return the earliest expiry of the certificates in a file, in seconds since 1970."""
+def _expiries_in(path: str) -> list[float]:
+    """Return the expiries of the certificates in a file, in seconds since 1970."""
     from cryptography import x509
 
     expiries = []
@@ -123,15 +163,30 @@ def _cert_file_expiry(path: str) -> float:
             # From cryptography 42 on, `not_valid_after` is deprecated in favour of this attribute.
             expires_at = getattr(certificate, "not_valid_after_utc", None)
             expiries.append(expires_at or certificate.not_valid_after.replace(tzinfo=timezone.utc))
-    return min((expires_at.timestamp() for expires_at in expiries), default=math.inf)
+    return [expires_at.timestamp() for expires_at in expiries]
 
 
-def _expiry_notes(name: str, expires_at: float) -> list[Finding]:
-    """Return a note if a certificate expires within weeks: both nodes would lose etcd at once."""
-    if expires_at - time.time() > EXPIRY_WARNING_S:
+def _authority_findings(path: str) -> list[Finding]:
+    """Report the end of the authorities in a file. Of several, etcd may need only the one that lasts."""
+    expiries = _expiries_in(path) or [math.inf]
+    if _ends_soon(min(expiries)) and not _ends_soon(max(expiries)):
+        return [Finding.of("advice/etcd-authority", ADVICE, subject=path, date=_date_of(min(expiries)))]
+    return expiry_findings(path, min(expiries))
+
+
+def expiry_findings(name: str, expires_at: float) -> list[Finding]:
+    """Return a warning if a certificate expires within weeks: both nodes would lose etcd at once."""
+    if not _ends_soon(expires_at):
         return []
-    expiry_date = time.strftime("%Y-%m-%d", time.gmtime(expires_at))
-    return [Finding.of("advice/etcd-certificate", ADVICE, subject=name, date=expiry_date)]
+    return [Finding.of("certificate-ends", WARNING, subject=name, date=_date_of(expires_at)).as_advisory()]
+
+
+def _ends_soon(expires_at: float) -> bool:
+    return expires_at - time.time() <= EXPIRY_WARNING_S
+
+
+def _date_of(expires_at: float) -> str:
+    return time.strftime("%Y-%m-%d", time.gmtime(expires_at))
 
 
 def _report_unwritten_keys(url: str, slots: SlotReplies, node: str) -> Iterator[Finding]:

@@ -109,6 +109,10 @@ class EtcdClient:
         certificate: Optional[Mapping[str, Any]] = getattr(sock, "getpeercert", dict)()
         return str((certificate or {}).get("notAfter", ""))
 
+    def connect(self) -> None:
+        """Open a connection without a request, and so without a login; raises OSError."""
+        self._connect(self.clock() + self.timeout_s)
+
     def close(self) -> None:
         """Close the connection; the next request opens a new one."""
         if self._connection is not None:

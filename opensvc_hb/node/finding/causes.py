@@ -112,6 +112,9 @@ class Causes:
         if alarm.id == "link-down" and DEVICES in alarm.facts:
             links = sorted(self._found("", LINK_IDS), key=lambda link: LINK_IDS.index(link.id))
             return [link for link in links if link.facts.get(DEVICES) == alarm.facts[DEVICES]]
+        if alarm.id == "witness-on-node" and alarm.variant == "peer":
+            hosts = [each for each in self._found("", [alarm.id]) if each.variant != "peer"]
+            return [each for each in hosts if each.subject == alarm.subject]
         if alarm.id == "peer-degraded":
             return [fault for fault in self._found("", _NODE_FAULT_IDS) if fault.node == alarm.subject]
         if alarm.id == "cannot-start" and alarm.subject == "file":

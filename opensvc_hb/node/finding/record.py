@@ -74,6 +74,9 @@ class Finding(NamedTuple):
     def with_facts(self, **facts: str) -> Finding:
         return self._replace(facts=MappingProxyType({**self.facts, **facts}))
 
+    def as_advisory(self) -> Finding:
+        return self._replace(is_advisory=True)
+
     @property
     def prevents(self) -> bool:
         """Whether a start would fail because of it, or harm the data."""

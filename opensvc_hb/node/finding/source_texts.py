@@ -10,7 +10,7 @@ SOURCE_EFFECTS = {
     "errands": "no node is fenced from here, and the daemon ignores SIGTERM",
     "failures": "a crash is noticed only at the next periodic check",
     "fences": "the fence devices are not checked",
-    "file-check": "errors in the cluster's files are not noticed",
+    "file-check": "errors in the cluster's files and expiring certificates are not noticed",
     "frozen-flags": "a freeze or thaw by the OpenSVC agent may not be noticed",
     "hangs": "a hung server is not noticed",
     "interfaces": "a pulled cable is noticed only at the next periodic check",

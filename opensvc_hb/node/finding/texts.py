@@ -420,6 +420,9 @@ _COMPARISON = {
 
 _SPARES = "{reasons}<; on {fix_node}:>"
 _NO_LINK = "interface {subject} has no link: check its cable and its switch port; "
+_WITNESS_DIES = (
+    ": if that dies, etcd dies with it, and the other node stops its services. Run etcd on a third machine"
+)
 _ETCD = {
     "cannot-start/etcd-fails": "etcd: {reason}<; what to do: {manual}>",
     "cannot-start/etcd-full": (
@@ -433,9 +436,13 @@ _ETCD = {
         "etcd: {url} has nothing of {subject} ({key}): start its daemon; if that runs, hbmgr check there "
         "tells which etcd it reaches"
     ),
-    "advice/etcd-certificate": (
+    "certificate-ends": (
         "etcd: a certificate of {subject} ends on {date}, and then neither node can use etcd: renew it "
         "(docs/witness.md)"
+    ),
+    "advice/etcd-authority": (
+        "etcd: one of the certificates in {subject} ends on {date}: if it has signed that of etcd, renew "
+        "both (docs/witness.md)"
     ),
     "advice/etcd-history": (
         "etcd: {subject} keeps every beat for ever, until its database is full: start it with "
@@ -448,10 +455,8 @@ _ETCD = {
         "etcd at {subject}: each node asks its own machine, so both must be members of one etcd, with a "
         "third machine"
     ),
-    "advice/etcd-on-node": (
-        "etcd at {subject} runs on {host}: if that dies, etcd dies with it, and the other node stops its "
-        "services. Run etcd on a third machine"
-    ),
+    "witness-on-node": "etcd at {subject} runs on this node" + _WITNESS_DIES,
+    "witness-on-node/peer": "etcd at {subject} runs on one of the nodes" + _WITNESS_DIES,
     "advice/etcd-password": "etcd by http: the password of [etcd] in hb.conf crosses the network in clear",
     "advice/etcd-several": "the etcd lines of monitor do not all name the same URLs: each of them is needed",
     "advice/etcd-slow": (
@@ -536,6 +541,62 @@ _VERDICT = {
     "node-not-reporting/unheard": "the daemon of {subject} has ended, restarts, or was not heard yet",
 }
 
+# The findings of the sources of `hbmgr check`, some of which the daemon runs too.
+_SELF_CHECK = {
+    "advice/disabled": "{subject}: its file disables it, or its heartbeat: it is not taken over here",
+    "advice/no-daemon": "no daemon answers here, so nothing shows that a takeover would work",
+    "advice/readable-secret": (
+        "{place}: {readers} can read {subject}: chown root {subject}; chmod 600 {subject}"
+    ),
+    "advice/remark": "{reason}",
+    "advice/slow-stop": (
+        "its longest stop took {took_s} s. If the lease expires, a stop must succeed within {limit_s} s, or "
+        "this node is reset, because the guardian cannot see the work of {work}. A timeout of {timeout_s} s "
+        "would be enough"
+    ),
+    "advice/timeout-long": (
+        "a timeout of {advised_s} s would be enough, and restore a dead node's services {gain_s} s sooner: "
+        "in {hours} hours no living node was silent for more than {silent_s} s. Check the other nodes, too; "
+        "keep {timeout_s} s if machines are moved or snapshotted while they run"
+    ),
+    "advice/timeout-short": (
+        "a timeout of {timeout_s} s is short for these machines: {silence}, and nothing had failed. With "
+        "{advised_s} s in monitor, on all nodes, such a silence stops no service"
+    ),
+    "advice/writable": "<{place}: >{reason}",
+    "configuration-error/contradiction": "{reason}",
+    "hint/apart": "it stays down if only the node of {subject} is left: see soft_anti_affinity",
+    "hint/follows": "it stays down if {subject} goes to {nodes}",
+    "hint/not-obeyed": "{reason}",
+    "hint/parent": "it stays down if {host} dies, because it needs {subject} there",
+    "metrics-outdated/no-directory": (
+        "hb.conf: hb.metrics_directory: {directory}: there is no such directory: name that of "
+        "node_exporter's --collector.textfile.directory"
+    ),
+    "needs-repair/add-unfinished": "{subject}: hbmgr add has not finished; to continue it:",
+    "needs-repair/cannot-move": "{subject}: it cannot move: {reason}",
+    "needs-repair/degraded": "services may fail to start here: {reason}",
+    "needs-repair/node": "{reason}",
+    "needs-repair/openha-nodes": (
+        "{subject}: DEFAULT.nodes: has {count} nodes, but OpenHA knows {limit} for a service: remove the "
+        "others, or set protocol = native once no node runs OpenHA"
+    ),
+    "needs-repair/peer-degraded": "services may fail to start on {subject}: see hbmgr check there",
+    "needs-repair/replica-nodes": "{subject}: DEFAULT.nodes: {reason}",
+    "needs-repair/unfenced": (
+        "{folder}/hb.conf: no [fence#N] switches {subject} off, only {fenced}: each node needs one"
+    ),
+    "needs-repair/unguarded-replicas": (
+        "{subject}: with networks alone nothing proves that a silent node is off, and its replicated disks "
+        "stay there: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"
+    ),
+    "not-checked/nodes": "the nodes were not compared: {reason}",
+    "notify-fails/missing": (
+        "hb.conf: hb.notify: {program}: there is no such file: nobody is told of a takeover"
+    ),
+    "notify-fails/not-executable": "hb.conf: hb.notify: {program} cannot be run:",
+}
+
 TEXTS = {
     **_RULES,
     **_HANGS,
@@ -546,6 +607,7 @@ TEXTS = {
     **_SERVICE_FILES,
     **_CHECKS,
     **_ETCD,
+    **_SELF_CHECK,
     **_FENCES,
     **_COMPARISON,
     **_VERDICT,

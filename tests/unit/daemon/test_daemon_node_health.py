@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.check.command import degraded_nodes
+from opensvc_hb.cli.hbmgr.check.sources import degraded_nodes
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import MacAddressesSeen, NodeHealthChanged
 from opensvc_hb.core.model.node_state import AcquiredLease, Liveness
@@ -132,8 +132,8 @@ def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
     [here, there] = degraded_nodes(
         place, "n1", {"ails": WHY, "peers": {"n2": {"ails": True}, "n3": {"ails": False}}}
     ).values()
-    assert WHY in here
-    assert "start on n2" in there
+    assert WHY in here.line
+    assert "start on n2" in there.line
 
 
 @pytest.mark.parametrize(

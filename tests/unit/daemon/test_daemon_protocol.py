@@ -261,6 +261,19 @@ def test_broken_cluster_config_is_reported_even_if_nobody_reloads(running, spoil
     assert reload.configuration.loaded is loaded
 
 
+def test_first_round_runs_the_self_check_and_leaves_the_files_for_later(running):
+    reload, _, _ = running
+    program = reload.configuration.root.hb / "tell"
+    reload(f"notify = {program}")
+    (reload.configuration.root.hb / "hb.conf").write_text("[hb]\nnotfy")
+    check = ConfigFileChecker(reload.configuration)
+    check.step()
+    assert [finding.id for finding in check.self_check.findings] == ["notify-fails"]
+    program.touch(0o755)
+    check.step()
+    assert (check.self_check.findings, check.errors) == ((), ())
+
+
 def test_periodic_scan_loads_missed_service_files_but_does_not_apply_cluster_config(running):
     """The watch is blind once /etc/opensvc was replaced."""
     reload, _, inbox = running

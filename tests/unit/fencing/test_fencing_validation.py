@@ -7,9 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.check.command import unfenced_nodes, unguarded_replicas
+from opensvc_hb.cli.hbmgr.check.sources import unguarded_replicas
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, FenceStatus
 from opensvc_hb.daemon.alarms.guards import fence_device_alarms
+from opensvc_hb.daemon.configuration.self_check import unfenced_nodes
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.watchers import fences as fences_module
 from opensvc_hb.fencing import agent_metadata, power
@@ -91,19 +92,19 @@ def test_fence_agent_that_reports_unreachable_node_as_off_is_detected(tmp_path, 
 def test_node_without_fence_device_is_reported(tmp_path):
     settings = SimpleNamespace(fences=devices(tmp_path, "[fence#1]\nnode = n1\ncommand = /off\n"))
     pair = SimpleNamespace(nodes=("n1", "n2"), lease_links={}, services={})
-    (message,) = unfenced_nodes(Root(tmp_path), settings, pair)
-    assert message.endswith("no [fence#N] switches n2 off, only n1: each node needs one")
+    (finding,) = unfenced_nodes(Root(tmp_path), settings, pair)
+    assert finding.line.endswith("no [fence#N] switches n2 off, only n1: each node needs one")
     pair.lease_links = {"n1": None}
-    assert unfenced_nodes(Root(tmp_path), settings, pair) == []
+    assert list(unfenced_nodes(Root(tmp_path), settings, pair)) == []
 
 
 def test_replicated_disk_requires_lease_or_fencing():
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
-    (message,) = unguarded_replicas(config)
-    assert "docs/witness.md" in message
-    assert unguarded_replicas(replace(config, fenced=frozenset({"deb2"}))) == []
-    assert unguarded_replicas(make_config()) == []
+    (finding,) = unguarded_replicas(config)
+    assert "docs/witness.md" in finding.line
+    assert list(unguarded_replicas(replace(config, fenced=frozenset({"deb2"})))) == []
+    assert list(unguarded_replicas(make_config())) == []
 
 
 def test_same_fence_device_for_two_nodes_is_an_error(tmp_path):

@@ -535,6 +535,7 @@ def test_check_warns_about_etcd_running_on_a_cluster_node():
     assert "runs on one of the nodes: if that dies" in notes("192.0.2.2")
     assert "each node asks its own machine" in notes("127.0.0.1")
     assert notes("192.0.2.3") == notes("192.0.2.1", "192.0.2.3", "192.0.2.4") == ""
+    assert notes("192.0.2.1", "192.0.2.2", "192.0.2.3") == "", "two of three members outlive each node"
 
 
 def test_check_warns_about_etcd_without_compaction(monkeypatch):

@@ -11,7 +11,7 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.etcd.carrier import EtcdCarrier
-from opensvc_hb.links.etcd.check import check_etcd
+from opensvc_hb.links.etcd.check import check_etcd, expiry_findings, server_expiry
 from opensvc_hb.links.etcd.client import TIMEOUT_TEXT
 from opensvc_hb.links.etcd.credentials import Access, AccessError
 from tests.certificates import Authority
@@ -129,6 +129,7 @@ def test_etcd_is_reached_by_tls_with_client_certificate(secured, tmp_path):
     assert [name in note for name, note in zip((str(authority.path), str(certificate), etcd.url), soon)] == [
         True
     ] * 3, "all of these last for a day"
+    assert [note.line for note in expiry_findings(etcd.url, server_expiry(etcd.url, access))] == soon[-1:]
     other = Authority(tmp_path, "other")
     assert "its certificate is refused: " in refusal(etcd.url, Access(ca=str(other.path)))
     plain = etcd.url.replace("https", "http")

@@ -12,6 +12,7 @@ from typing import Iterator, Sequence
 
 from opensvc_hb.agent.service.writable_programs import non_root_reader, writable_warning
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.node.finding.record import ADVICE, Finding
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, services_path
 
@@ -19,31 +20,30 @@ from opensvc_hb.node.services_table import ServiceLine, services_path
 _SECRET_FILE_OPTION = re.compile(r"(identity|passw|secret|key|token).*_file$")
 
 
-def permission_warnings(root: Root, settings: Settings, lines: Sequence[ServiceLine]) -> list[str]:
-    """Return all programs and secrets that others can change or read, one line each, with the remedy."""
-    warning_lines = []
-    for source, path in _programs(root, settings):
-        text = writable_warning(path)
-        if text:
-            warning_lines.append(f"{source}: {text}")
-    warning_lines += filter(None, map(writable_warning, _config_files(root)))
-    warning_lines += replaceable_scripts(root, lines)
-    for source, path in _secret_files(settings):
+def permission_warnings(root: Root, settings: Settings, lines: Sequence[ServiceLine]) -> Iterator[Finding]:
+    """Report all programs and secrets that others can change or read, each with the remedy."""
+    for place, path in _programs(root, settings):
+        yield from _if_writable(path, place)
+    for path in _config_files(root):
+        yield from _if_writable(path)
+    yield from replaceable_scripts(root, lines)
+    for place, path in _secret_files(settings):
         readers = non_root_reader(path)
         if readers:
-            warning_lines.append(f"{source}: {readers} can read {path}: chown root {path}; chmod 600 {path}")
-    return list(dict.fromkeys(warning_lines))
+            yield Finding.of("advice/readable-secret", ADVICE, subject=path, place=place, readers=readers)
 
 
-def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> list[str]:
+def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> Iterator[Finding]:
     """Report the scripts in the services file that a user other than root can replace."""
-    warnings = []
     for line in lines:
         for path in (line.script, line.check_script):
-            text = writable_warning(path)
-            if text:
-                warnings.append(f"{services_path(root)}:{line.line}: {line.name}: {text}")
-    return warnings
+            yield from _if_writable(path, f"{services_path(root)}:{line.line}: {line.name}")
+
+
+def _if_writable(path: str, place: str = "") -> Iterator[Finding]:
+    reason = writable_warning(path)
+    if reason:
+        yield Finding.of("advice/writable", ADVICE, subject=path, place=place, reason=reason)
 
 
 def _programs(root: Root, settings: Settings) -> Iterator[tuple[str, str]]:

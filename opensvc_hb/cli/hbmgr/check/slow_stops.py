@@ -17,14 +17,15 @@ from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.process_tags import running_resources
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.finding.record import ADVICE, Finding
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
 _TIME_SHARE = KILL_SHARE - END_SHARE  # the fraction of the timeout left for a stop after the lease expires
 
 
-def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holding]]) -> list[str]:
-    """Return a line for each running service whose stop is so slow that this node would be reset."""
+def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holding]]) -> list[Finding]:
+    """Return advice for each running service whose stop is so slow that this node would be reset."""
     # A service that was never stopped here is omitted, because its stop time is unknown.
     services = [service for service in config.services.values() if is_started(root, service.svcname)]
     up_rids = running_resources(str(root.run)) if services else {}
@@ -35,10 +36,15 @@ def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holdi
     longest_stop_s = longest_stops(root) if any(unseen.values()) else {}
     stop_limit_s = _TIME_SHARE * config.longest_timeout_s
     return [
-        f"{name}: its longest stop took {longest_stop_s[name]:.1f} s. If the lease expires, a stop must "
-        f"succeed within {stop_limit_s:.1f} s, or this node is reset, because the guardian cannot see "
-        f"the work of {work_text}. A timeout of {math.ceil(longest_stop_s[name] / _TIME_SHARE)} s "
-        "would be enough"
+        Finding.of(
+            "advice/slow-stop",
+            ADVICE,
+            service=name,
+            took_s=f"{longest_stop_s[name]:.1f}",
+            limit_s=f"{stop_limit_s:.1f}",
+            work=work_text,
+            timeout_s=math.ceil(longest_stop_s[name] / _TIME_SHARE),
+        )
         for name, work_text in sorted(unseen.items())
         if work_text and longest_stop_s.get(name, 0.0) > stop_limit_s
     ]

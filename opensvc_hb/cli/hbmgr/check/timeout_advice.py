@@ -11,6 +11,7 @@ import time
 from opensvc_hb.cli.hbmgr.check.slow_stops import longest_stops
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.daemon.watchers.silence_history import DISK_AS_NODE, HOUR_S, read_silences, silences_path
+from opensvc_hb.node.finding.record import ADVICE, Finding
 from opensvc_hb.node.paths import Root
 
 # The shortest timeout that we suggest; the second value applies until a week of heartbeat gaps is recorded.
@@ -21,7 +22,7 @@ TIMEOUT_CHOICES_S = (2, 3, 4, 5, 7, 10, 15, 20, 30, 45, 60, 90, 120, 180)
 STOP_SHARE = 0.15  # the fraction of the timeout that an isolated node has for a clean stop (docs/lease.md)
 
 
-def timeout_notes(root: Root, config: Config) -> list[str]:
+def timeout_notes(root: Root, config: Config) -> list[Finding]:
     """Return advice if the timeout is too short for the recorded silences, or needlessly long."""
     hourly_silences = read_silences(silences_path(root))
     timeout_s = config.longest_timeout_s
@@ -34,8 +35,13 @@ def timeout_notes(root: Root, config: Config) -> list[str]:
         summary = f"the shared disk took {max_gap.seconds:.1f} s to write and read a slot on {time_text}"
     if timeout_s < max_gap.timeout_s:
         return [
-            f"a timeout of {timeout_s:g} s is short for these machines: {summary}, and nothing had failed. "
-            f"With {_round_up(max_gap.timeout_s)} s in monitor, on all nodes, such a silence stops no service"
+            Finding.of(
+                "advice/timeout-short",
+                ADVICE,
+                timeout_s=f"{timeout_s:g}",
+                silence=summary,
+                advised_s=_round_up(max_gap.timeout_s),
+            )
         ]
     longest_stop_s = max(longest_stops(root).values(), default=0.0)
     min_timeout_s = MIN_TIMEOUT_S if len(hourly_silences) >= WEEK_HOURS else FIRST_WEEK_MIN_TIMEOUT_S
@@ -44,10 +50,15 @@ def timeout_notes(root: Root, config: Config) -> list[str]:
     if timeout_s < 2 * advised_s or not is_guarded:  # without fencing, a short timeout risks a split brain
         return []
     return [
-        f"a timeout of {advised_s} s would be enough, and restore a dead node's services "
-        f"{timeout_s - advised_s:g} s sooner: in {len(hourly_silences)} hours no living node was silent for "
-        f"more than {max_gap.seconds:.1f} s. Check the other nodes, too; keep {timeout_s:g} s if "
-        "machines are moved or snapshotted while they run"
+        Finding.of(
+            "advice/timeout-long",
+            ADVICE,
+            timeout_s=f"{timeout_s:g}",
+            advised_s=advised_s,
+            gain_s=f"{timeout_s - advised_s:g}",
+            hours=len(hourly_silences),
+            silent_s=f"{max_gap.seconds:.1f}",
+        )
     ]
 
 

@@ -8,7 +8,7 @@ import sys
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
 from opensvc_hb.cli.hbmgr.check.command import check_files
-from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level
+from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.cli.hbmgr.check.screen import entries_by_label, first_line, forecast_lines, omission_lines
 from opensvc_hb.cli.hbmgr.text import remedy_and_effect_lines
 from opensvc_hb.errors import ExitCode
@@ -27,18 +27,19 @@ def _show_check(options: argparse.Namespace, report: CheckReport, command: str) 
         print_json(_document(report))
     else:
         _print_screen(options, report, command)
-    if report.findings(Level.INVALID):
+    if report.file_errors:
         return ExitCode.CONFIGURATION
-    return ExitCode.FAILED if report.findings(Level.OBSTACLE) else ExitCode.DONE
+    return ExitCode.FAILED if report.obstacles else ExitCode.DONE
 
 
 def _document(report: CheckReport) -> dict[str, object]:
-    errors = report.lines(Level.INVALID, Level.OBSTACLE)
+    errors = [*report.errors, *report.lines(report.obstacles)]
+    warnings = report.lines(report.warnings)
     document: dict[str, object] = {
         "ok": not errors,
         "errors": errors,
-        "warnings": report.lines(Level.WARNING),
-        "notes": report.lines(Level.WARNING, Level.HINT, Level.NOTE),
+        "warnings": warnings,
+        "notes": [*warnings, *report.lines(report.notes(shows_all=True))],
     }
     if report.verdict is not None:
         document["verdict"] = report.verdict

@@ -334,13 +334,17 @@ def _validate_files(root: Root, node: str, request: Mapping[str, Any]) -> dict[s
             path.write_bytes(file.text.replace(f"{root.hb}/", f"{staging_root.hb}/").encode("latin-1"))
             path.chmod(file.mode)
         try:
-            errors = _setup_obstacles(root, staging_root, node)
+            errors, warnings = _setup_objections(root, staging_root, node)
         except HbError as error:
-            errors = error.each_line()
-        return {"errors": [line.replace(str(staging_root.hb), str(root.hb)) for line in errors]}
+            errors, warnings = error.each_line(), []
+        return {
+            key: [line.replace(str(staging_root.hb), str(root.hb)) for line in lines]
+            for key, lines in (("errors", errors), ("warnings", warnings))
+        }
 
 
-def _setup_obstacles(root: Root, staging_root: Root, node: str) -> list[str]:
+def _setup_objections(root: Root, staging_root: Root, node: str) -> tuple[list[str], list[str]]:
+    """Return the lines that refuse a setup, and those that only warn."""
     from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
     from opensvc_hb.daemon.configuration.files import read_cluster_files
     from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
@@ -352,7 +356,8 @@ def _setup_obstacles(root: Root, staging_root: Root, node: str) -> list[str]:
     obstacles += disk_obstacles(staging_root, files, node)
     etcd_findings = check_etcd(files.links, node, files.settings.etcd, local_addresses())
     obstacles += [finding.line for finding in etcd_findings if finding.prevents]
-    return obstacles + [line for fence in files.settings.fences for line in config_errors(fence)]
+    obstacles += [line for fence in files.settings.fences for line in config_errors(fence)]
+    return obstacles, [finding.line for finding in etcd_findings if finding.is_advisory]
 
 
 def _write_new_files(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:

@@ -157,8 +157,8 @@ class Setup:
         if cluster.disk:
             self._verify_shared_disk(cluster.disk, own_node, peer_node)
         missing_files = {node: self._missing_files(node, new_files) for node in (peer_node, own_node)}
-        self._validate_files(missing_files)
-        self._show(new_files, ("nodes", "monitor", "conf.d"))
+        warnings = self._validate_files(missing_files)
+        self._show(new_files, ("nodes", "monitor", "conf.d"), warnings)
         return [self._write_step(node, files) for node, files in missing_files.items()]
 
     def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
@@ -201,7 +201,7 @@ class Setup:
         nodes_to_update = [node for node in reversed(self._facts) if new and node != new]
         for node in nodes_to_update:
             self._require_match(node, source, files, may_lack=True)
-        self._validate_files({**absent, **dict.fromkeys(nodes_to_update, changed_files)})
+        warnings = self._validate_files({**absent, **dict.fromkeys(nodes_to_update, changed_files)})
         steps = []
         if is_unconfigured:
             self._verify_slots_visible(source, destination)
@@ -211,7 +211,7 @@ class Setup:
             text = f"add {new} to the files of {node}, and reload them there"
             steps.append(Step(text, self._request(node, "admit", files=changed_files), is_final=True))
             self._next_hint = f"To let {new} run a service, add it to nodes in its file: docs/more-nodes.md"
-        self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"))
+        self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"), warnings)
         return steps
 
     def _joining_node(self, source: str, destination: str) -> str:
@@ -323,7 +323,7 @@ class Setup:
             self._next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         return steps
 
-    def _show(self, files: Sequence[File], shown_names: Sequence[str]) -> None:
+    def _show(self, files: Sequence[File], shown_names: Sequence[str], warnings: Sequence[str]) -> None:
         """Show the generated files; list other files only by name, as they may contain passwords."""
         folder = next(iter(self._facts.values()))["folder"]
         for file in files:
@@ -332,6 +332,8 @@ class Setup:
             if is_generated:
                 self._report(file.text.rstrip("\n"))
         self._report("")
+        for warning in warnings:  # after the files, so that they stand next to the question
+            self._report(warning)
 
     # -- checks ---------------------------------------------------------------------------------
 
@@ -363,14 +365,17 @@ class Setup:
                 if is_on_node and not self._clients[model_node](request)["is_there"]:
                     raise SetupRefused(f"{row[2]}: {model_node} and {node} {_NOT_SHARED_TEXT}")
 
-    def _validate_files(self, missing_files: FilesByNode) -> None:
-        """Validate the planned files on each node."""
+    def _validate_files(self, missing_files: FilesByNode) -> list[str]:
+        """Validate the planned files on each node; return the warnings."""
         errors = []
+        warnings = []
         for node, files in missing_files.items():
-            for error in self._request(node, "judge", files=files)()["errors"]:
-                errors.append(f"{node}: {error}")
+            reply = self._request(node, "judge", files=files)()
+            errors += [f"{node}: {error}" for error in reply["errors"]]
+            warnings += [f"warning: {node}: {warning}" for warning in reply.get("warnings", ())]
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
+        return warnings
 
     def _check_nodes(self, *nodes: str) -> None:
         for node in nodes:

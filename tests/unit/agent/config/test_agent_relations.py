@@ -2,7 +2,8 @@
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.check.command import local_declarations, relation_warnings
+from opensvc_hb.cli.hbmgr.check.command import local_declarations
+from opensvc_hb.cli.hbmgr.check.sources import relation_warnings
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.relations import Relation, RelationKind, make_graph
 from opensvc_hb.node.paths import Root
@@ -71,5 +72,5 @@ def test_dependency_names_are_resolved_and_only_circular_dependencies_are_droppe
 def test_check_command_warns_of_dependencies_that_would_keep_a_service_down(kind, nodes, message):
     web = Service("web", "web", ("deb1", "deb2"), relations=(Relation(kind, "db"),))
     config = Config("deb1", make_config().nodes, (), {"web": web, "db": Service("db", "db", nodes)})
-    warnings = list(relation_warnings(config))
+    warnings = [f"{finding.service}: {finding.line}" for finding in relation_warnings(config)]
     assert [message in warning for warning in warnings] == ([True] if message else [])

@@ -7,7 +7,6 @@ import pytest
 from opensvc_hb.agent.adapters.no_agent import NoAgentError
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.check.command import check_files
-from opensvc_hb.cli.hbmgr.check.report import Level
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 
@@ -36,7 +35,8 @@ def checked(top, version, text):
     (root.etc / "web.conf").write_text(text)
     found = check_files(root, "n1", check_machine=False)
     return found, [
-        hint.partition("web.conf:")[2].partition(": not obeyed")[0] for hint in found.lines(Level.HINT)
+        hint.partition("web.conf:")[2].partition(": not obeyed")[0]
+        for hint in found.lines(found.notes(shows_all=False))
     ]
 
 

@@ -87,7 +87,7 @@ def test_service_check_warns_of_writable_start_script_trigger_and_service_file(t
     (warning,) = replaceable_scripts(
         site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)]
     )
-    assert warning.startswith(f"{site.root.hb}/services:3: web: {what}")
+    assert warning.line.startswith(f"{site.root.hb}/services:3: web: {what}")
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def exposed(open_folder):
         path.chmod(mode)
         if owner:
             os.chown(path, owner, -1)
-        return permission_warnings(root, read_settings(root.hb), ())
+        return [finding.line for finding in permission_warnings(root, read_settings(root.hb), ())]
 
     return warnings_of
 

@@ -12,7 +12,8 @@ from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import check_files
-from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level, fails_check, rate_lines
+from opensvc_hb.cli.hbmgr.check.report import CheckReport, fails_check
+from opensvc_hb.cli.hbmgr.check.sources import faults, remarks
 from opensvc_hb.cli.hbmgr.commands.check import _show_check
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
@@ -20,6 +21,7 @@ from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.node.finding.checks import without_fix
 from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.file_errors import file_error
 from opensvc_hb.node.paths import Root
 from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 from tests.unit.agent_site import BASE, Site
@@ -144,13 +146,12 @@ def test_check_reports_service_that_no_other_node_could_take_over(own, theirs, f
 def test_check_without_a_daemon_has_an_unknown_verdict(tmp_path):
     report = check_files(Root(tmp_path), "n1", check_machine=True)
     assert report.verdict["level"] == "unknown"
-    assert report.lines(Level.NOTE)[-1].startswith("no daemon answers here")
+    assert report.notes(shows_all=True)[-1].variant == "no-daemon"
 
 
 def test_check_shows_escape_codes_as_text(capsys):
     """A check's output must not drive the terminal."""
-    rated = rate_lines(Level.NOTE, ["\x1b[31mnote"]) + rate_lines(Level.OBSTACLE, ["\x1b[31merror"])
-    report = CheckReport("n1", "n1", rated)
+    report = CheckReport("n1", "n1", own=remarks("a", ["\x1b[31mnote"]) + faults("b", ["\x1b[31merror"]))
     _show_check(Namespace(format="text", quiet=False, all=True), report, "hbmgr check")
     assert "".join(capsys.readouterr()).count("\\x1b[31m") == 2
 
@@ -159,9 +160,9 @@ def test_check_shows_escape_codes_as_text(capsys):
     ("errors", "obstacles", "code"), [((), (), 0), ((), ("no disk",), 1), (("line 3",), ("no disk",), 6)]
 )
 def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, code, capsys):
-    rated = rate_lines(Level.INVALID, errors) + rate_lines(Level.OBSTACLE, obstacles)
-    rated += rate_lines(Level.NOTE, ["advice"])
-    findings = CheckReport("n1", "n1", rated, verdict={"level": "well", "text": "all is well"})
+    file_errors = [file_error("monitor", error) for error in errors]
+    own = faults("disks", obstacles) + remarks("settings", ["advice"])
+    findings = CheckReport("n1", "n1", file_errors, own, verdict={"level": "well", "text": "all is well"})
     text, document = (Namespace(format=format_, quiet=False, all=False) for format_ in ("text", "json"))
     assert _show_check(text, findings, "hbmgr check") == code
     output = capsys.readouterr()

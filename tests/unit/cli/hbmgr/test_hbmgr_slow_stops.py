@@ -38,6 +38,6 @@ def test_check_warns_if_service_stop_takes_too_long_for_heartbeat_timeout(tmp_pa
     notes = slow_stops(place, Config("n1", ("n1", "n2"), (), {"web": service}), {service.svcname: held})
     assert len(notes) == (timeout_s is not None)
     for note in notes:
-        assert "its longest stop took 8.1 s" in note
-        assert "a stop must succeed within 1.5 s" in note
-        assert f"A timeout of {timeout_s} s would be enough" in note
+        assert "its longest stop took 8.1 s" in note.line
+        assert "a stop must succeed within 1.5 s" in note.line
+        assert f"A timeout of {timeout_s} s would be enough" in note.line

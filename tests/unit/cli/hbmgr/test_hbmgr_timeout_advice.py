@@ -58,7 +58,7 @@ def test_lease_renewal_time_on_disk_is_included_in_recommended_timeout(tmp_path)
     silences_path(root).parent.mkdir(parents=True)
     silences_path(root).write_text("7 1.7 n2\n" * 24 + "9 1.6 /disk\n")
     links = tuple(replace(link, timeout_s=5.0) for link in state.config.links)
-    (line,) = timeout_notes(root, replace(state.config, links=links))
+    (line,) = [note.line for note in timeout_notes(root, replace(state.config, links=links))]
     assert "the shared disk took 1.6 s" in line
     assert "With 7 s in monitor" in line
 
@@ -99,6 +99,7 @@ def test_recommended_timeout_is_derived_from_observed_heartbeat_gaps(
     config = make_config()
     links = tuple(replace(link, timeout_s=timeout_s) for link in config.links)
     config = replace(config, links=links)
-    lines = timeout_notes(root, replace(config, fenced=frozenset(config.peers)))
-    assert [line.startswith(message) for line in lines] == [True] * bool(message)
-    assert timeout_notes(root, config) == [line for line in lines if "is short" in line], "it might run twice"
+    notes = timeout_notes(root, replace(config, fenced=frozenset(config.peers)))
+    assert [note.line.startswith(message) for note in notes] == [True] * bool(message)
+    too_short = [note for note in notes if note.variant == "timeout-short"]
+    assert timeout_notes(root, config) == too_short, "it might run twice"

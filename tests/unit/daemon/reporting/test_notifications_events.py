@@ -12,13 +12,14 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.cli.hbmgr.check.sources import missing_metrics_directory
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.daemon_itself import delivery_alarms
+from opensvc_hb.daemon.configuration.self_check import notify_findings
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 from opensvc_hb.daemon.notifications.changes import FindingChanges
-from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.notifications.events import (
     ALARM,
     ALARM_OVER_EVENT,
@@ -233,6 +234,10 @@ def test_failed_notification_delivery_raises_alarm_with_remedy():
     assert not list(
         delivery_alarms(AlarmInput(None, 0.0, DaemonProblems(notify={**reported, "problem": ""})))
     )
+
+
+def notification_problems(settings):
+    return [finding.line for finding in (*notify_findings(settings), *missing_metrics_directory(settings))]
 
 
 def test_check_reports_missing_notify_command_and_metrics_directory(tmp_path):

@@ -292,6 +292,14 @@ def test_setup_proposes_networks_and_disks_that_both_nodes_have():
     assert shared_disks(disks, others) == [("/dev/disk/by-id/1", 100)]
 
 
+def test_setup_warns_of_a_witness_on_a_node_before_it_writes(pair, monkeypatch):
+    monkeypatch.setattr("opensvc_hb.links.etcd.check._check_members", lambda *_arguments: ())
+    monkeypatch.setattr("opensvc_hb.links.etcd.check._addresses_of", lambda _host: set())
+    code, output = pair.set_up("--etcd", "http://n1:2379", "--dry-run")
+    assert code is ExitCode.DONE
+    assert "warning: n1: etcd at n1 runs on this node" in output
+
+
 def test_setup_copies_etcd_and_bmc_passwords_to_both_nodes(pair, tmp_path):
     (tmp_path / "secret").write_text("s3cret of etcd\n")
     (tmp_path / "card").write_text("s3cret of the card\n")

@@ -18,7 +18,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.sync import SyncCommand
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.check.report import rate_own, with_daemon_findings
+from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning import node_steps
 from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
@@ -505,5 +505,5 @@ def test_missing_image_names_the_sync_only_if_the_running_node_has_it():
     assert with_sync_fix(finding, "web", []).line.endswith(": hbmgr sync web")
     assert with_sync_fix(finding, "web", [finding]).command == "podman pull a"
     of_daemon = decode_status(encode_status(with_sync_fix(finding, "web", [])))
-    (shown_by_check,) = with_daemon_findings([rate_own(finding)], [of_daemon], ())
-    assert shown_by_check.finding.command == "hbmgr sync web"
+    (shown_by_check,) = CheckReport("n1", "n1", own=[finding]).with_daemon_findings([of_daemon]).findings
+    assert shown_by_check.command == "hbmgr sync web"

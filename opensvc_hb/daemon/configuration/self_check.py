@@ -1,0 +1,121 @@
+"""What is wrong with a configuration that a daemon accepts? Sources of findings for it and `hbmgr check`.
+
+The daemon reports each of them as advisory, because the cluster still works. No program is run.
+
+Runs in: the thread file-check, or the process of a command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Callable, Iterator, Optional
+
+from opensvc_hb.core.model.config import Config, LinkType, Protocol
+from opensvc_hb.daemon.configuration.files import ClusterFiles
+from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.service_limits import OPENHA_NODES_MAX, replica_nodes_problem
+
+WITNESS_INTERVAL_S = 3600.0
+WITNESS_RETRY_S = 60.0  # the interval while the witness has a finding, or a member has not answered
+
+
+def notify_findings(settings: Settings) -> Iterator[Finding]:
+    """Report a `notify` command that could not be run."""
+    program = settings.notify
+    if program is None:
+        return
+    if not os.path.isfile(program):  # noqa: PTH113  # unlike Path.is_file, it never raises
+        yield Finding.of("notify-fails/missing", WARNING, program=program)
+    elif not os.access(program, os.X_OK):
+        fix = command("chmod", "+x", str(program))
+        yield Finding.of("notify-fails/not-executable", WARNING, fix, program=program)
+
+
+def unfenced_nodes(root: Root, settings: Settings, config: Config) -> Iterator[Finding]:
+    """Report nodes without a fence device in hb.conf, if others have one and no other guard exists."""
+    fenced_nodes = {fence.node for fence in settings.fences}
+    unfenced = [node for node in config.nodes if node not in fenced_nodes]
+    has_service_fences = any(service.fences for service in config.services.values())
+    if fenced_nodes and unfenced and not config.lease_links and not has_service_fences:
+        yield Finding.of(
+            "needs-repair/unfenced",
+            WARNING,
+            subject=" and ".join(unfenced),
+            folder=root.hb,
+            fenced=" and ".join(sorted(fenced_nodes)),
+        )
+
+
+def exceeded_node_limits(config: Config) -> Iterator[Finding]:
+    """Report each service that has too many nodes for DRBD, or for a node that may run OpenHA."""
+    for name in config.replicated:
+        service = config.services[name]
+        problem = replica_nodes_problem(service.nodes)
+        if problem is not None:
+            yield Finding.of("needs-repair/replica-nodes", WARNING, subject=service.svcname, reason=problem)
+    if config.protocol is Protocol.NATIVE:
+        return
+    for service in config.services.values():
+        if len(service.nodes) > OPENHA_NODES_MAX:
+            yield Finding.of(
+                "needs-repair/openha-nodes",
+                WARNING,
+                subject=service.svcname,
+                count=len(service.nodes),
+                limit=OPENHA_NODES_MAX,
+            )
+
+
+class SelfCheck:
+    """Runs the sources for the daemon. The witness is examined seldom, because that needs the network."""
+
+    def __init__(self, root: Root, clock: Callable[[], float] = boottime) -> None:
+        self.findings: tuple[Finding, ...] = ()
+        self._root = root
+        self._clock = clock
+        self._of_witness: tuple[Finding, ...] = ()
+        self._witness_due_at = 0.0
+        self._examined_files: Optional[ClusterFiles] = None
+        # The last known end of each member's certificate. A member that is down keeps its finding.
+        self._expiries: dict[str, float] = {}
+
+    def forget_schedule(self) -> None:
+        """Have the next run examine the witness too; any thread may call this."""
+        self._witness_due_at = 0.0
+
+    def run(self, files: ClusterFiles, config: Config) -> None:
+        if files != self._examined_files or self._clock() >= self._witness_due_at:
+            self._examine_witness(files, config.node)
+            self._examined_files = files
+        found = (
+            *self._of_witness,
+            *notify_findings(files.settings),
+            *unfenced_nodes(self._root, files.settings, config),
+            *exceeded_node_limits(config),
+        )
+        self.findings = tuple(finding.as_advisory() for finding in found)
+
+    def _examine_witness(self, files: ClusterFiles, node: str) -> None:
+        self._witness_due_at = self._clock() + WITNESS_INTERVAL_S
+        devices = [link.device for link in files.links if link.type is LinkType.ETCD]
+        if not devices:
+            self._of_witness = ()
+            return
+        from opensvc_hb.links.etcd import check  # imported late: most clusters need no TLS and no HTTP
+
+        access = files.settings.etcd
+        found = list(check.local_findings(files.links, node, access, check.local_addresses()))
+        unanswered = {url for device in devices for url in device.split(",") if url.startswith("https:")}
+        for url in sorted(unanswered):
+            with contextlib.suppress(OSError):  # the links report a member that does not answer
+                self._expiries[url] = check.server_expiry(url, access)
+                unanswered.remove(url)
+            if url in self._expiries:
+                found += check.expiry_findings(url, self._expiries[url])
+        self._of_witness = tuple(finding for finding in found if finding.severity is WARNING)
+        if self._of_witness or unanswered:
+            self._witness_due_at = min(self._witness_due_at, self._clock() + WITNESS_RETRY_S)
