@@ -80,3 +80,19 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     assert "\nopensvc_hb_written_timestamp_seconds " in kept.read_text()
     gone = n2.hbmgr("metrics")
     assert (gone.status, gone.out.splitlines()[-1]) == (3, "opensvc_hb_up 0")
+
+
+def test_missing_notify_program_is_advice_on_each_node_until_it_is_installed(lab):
+    lab.configure(8.0, [])
+    n1, n2 = lab.nodes
+    n1.write("etc/opensvc/hb/conf.d/notify.conf", f"[hb]\nnotify = {n1.root}/tell\n")
+    lab.start_daemons()
+
+    def found():
+        findings = n2.status()["findings"]
+        return [(each["node"], each["advisory"]) for each in findings if each["id"] == "notify-fails"]
+
+    lab.wait(lambda: found() == [("n1", True)], "n2 knows of the missing program")
+    assert n1.hbmgr("check").status == 1
+    n1.write("tell", "#!/bin/sh\n", 0o755)
+    lab.wait(lambda: found() == [], "the finding ends")
