@@ -19,6 +19,7 @@ from tests.bench.control_socket import longest_gap_while_asked_s
 from tests.bench.database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
 from tests.bench.false_takeovers import watch_under_load
 from tests.bench.faults.table import measure_faults
+from tests.bench.faults.week import measure_week
 from tests.bench.figures import NO_CLUSTER, OURS, Target
 from tests.bench.growth.computation import SimulatedCluster, allocated_kib, processor_s
 from tests.bench.growth.real_nodes import SizedCluster
@@ -30,7 +31,6 @@ from tests.bench.plan import Plan, column_of
 from tests.bench.references.earlier_release import EarlierRelease
 from tests.bench.references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
 from tests.bench.takeover import PowerCut, cold_start, cut_power, halt, planned_switch
-from tests.bench.week import measure_week
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
 SAMPLES = 5
