@@ -65,7 +65,8 @@ def _within_limits(state: NodeState, instance: Instance, move: Move, now: float)
         used = max(used, len(failback.recent_failbacks(state, instance, now)))
     moves_max = state.config.services[instance.service].monitoring.moves_max
     if used >= moves_max:
-        command = f"hbmgr {'giveback' if is_failback else 'switch'} {instance.service}"
+        name = instance.service
+        command = f"hbmgr giveback {name}" if is_failback else f"hbmgr switch {name} --to {move.to}"
         text = f"{move.text}: it stays, because max_moves is used up; by hand: {command}"
         return Move("A1", text, is_alarm=not is_failback, is_over_limit=True)
     return move
