@@ -46,6 +46,7 @@ from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
 from opensvc_hb.core.rules.monitor_table import (
+    MONITOR_RULES,
     MonitorRule,
     MonitorSituation,
     MonitorVerdict,
@@ -64,6 +65,7 @@ FROZEN_BY_MONITOR = "resource monitor"
 RESTART_PAUSE_S = 1.0  # the pause between two restarts of a resource, the same as in the OpenSVC agent
 
 _RESTART_RULE = "M4"
+_STAY_RULES = frozenset(rule.id for rule in MONITOR_RULES if rule.verdict is MonitorVerdict.STAY)
 
 PRE_ACTION_LIMIT_S = 60.0  # seconds that `pre_monitor_action` may take
 
@@ -253,6 +255,10 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     matches = matched_rules(state, instance, turn.now)
     if not matches:
         return
+    doubted = _doubt_old_probes(instance, matches)
+    if doubted is not instance:
+        instance = turn.put_quiet(doubted)
+        matches = matched_rules(turn.current(), instance, turn.now)
     for resource, rule in matches:
         instance = _journal_new_rule(turn, instance, resource, rule)
     culprit, rule = max(matches, key=lambda match: _precedence(instance, *match))
@@ -260,6 +266,17 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
         _retry_here(turn, instance, matches)
     elif rule.verdict in _VERDICT_HANDLERS:
         _VERDICT_HANDLERS[rule.verdict](turn, instance, culprit, rule)
+
+
+def _doubt_old_probes(instance: Instance, matches: list[tuple[Monitored, MonitorRule]]) -> Instance:
+    """If a service may move after it had to stay, probe it first: somebody may have repaired it meanwhile."""
+    for resource, rule in matches:
+        record = instance.monitored.resource(resource.rid)
+        has_stayed = record.rule_id in _STAY_RULES and record.cause not in NODE_FAULTS
+        if has_stayed and rule.verdict >= MonitorVerdict.PREPARE:
+            monitored = instance.monitored.with_resource(replace(record, downs_count=1))
+            instance = replace(instance, monitored=monitored)
+    return instance
 
 
 def _probe(turn: Turn, instance: Instance) -> None:

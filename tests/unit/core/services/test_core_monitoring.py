@@ -394,7 +394,9 @@ def test_failed_service_stays_until_peer_can_take_it():
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M9"]
     peer = replace(state.peers["deb2"], table={"svc1": make_entry(State.STOPPED, sequence=2)})
     state, effects = tell(replace(state, peers={"deb2": peer}), DOWN)
-    assert actions(effects) == [ActionVerb.STOP]
+    assert (actions(effects), len(only(effects, fx.ProbeService))) == ([], 1)
+    assert actions(tell(state, UP)[1]) == []  # somebody has repaired it meanwhile
+    assert actions(tell(state, DOWN)[1]) == [ActionVerb.STOP]
 
 
 # -- moves ------------------------------------------------------------------------------------------
