@@ -12,7 +12,11 @@ from typing import Any, Optional
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
 from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
-from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources, mark_unhealthy_containers
+from opensvc_hb.agent.monitoring.hung_resources import (
+    mark_hung_resources,
+    mark_stopped_programs,
+    mark_unhealthy_containers,
+)
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
     is_svc_busy,
@@ -56,6 +60,7 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     if runs_here and not is_locked:
+        mark_stopped_programs(document, service)
         excuse_failed_checks(document, service)
     complete_status(document, loader, service, is_idle, shared)
     return document

@@ -17,6 +17,7 @@ from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers, includes, is_one_off
 from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.hangs.activity import is_stopped
 from opensvc_hb.linux.hangs.record import RESTART_TAG, read_hangs
 from opensvc_hb.linux.managers.unit_groups import processes_of, units_of
 from opensvc_hb.linux.process.table import Process
@@ -35,6 +36,22 @@ def mark_hung_resources(document: Mapping[str, Any], root: Root, service: Servic
         for rid in rids:
             problem = f"it hangs: process {hang.server.pid} accepts no client on port {hang.port}"
             _mark_down(document, rid, problem)
+
+
+def mark_stopped_programs(document: Mapping[str, Any], service: Service) -> None:
+    """If a check fails, blame the programs that a signal has stopped; one may have no port of its own."""
+    failing = [member.rid for member in service.enabled if member.resource.check_failure is not None]
+    if not failing:
+        return
+    for member in service.enabled:
+        if RESTART_TAG not in member.tags or member.rid in failing:
+            continue
+        try:
+            processes = resource_processes(member.resource)
+        except HbError:
+            continue  # the status reports a silent manager
+        if processes and all(map(is_stopped, processes)):
+            _mark_down(document, member.rid, f"a signal has stopped it, and the check of {failing[0]} fails")
 
 
 def mark_unhealthy_containers(document: Mapping[str, Any], service: Service) -> None:

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.config.keywords import command
-from opensvc_hb.agent.monitoring import failing_checks
+from opensvc_hb.agent.monitoring import failing_checks, hung_resources
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s
 from opensvc_hb.agent.resource import Status
@@ -218,6 +218,23 @@ def test_only_a_program_that_runs_has_the_patience_of_the_tag(site, script, tags
     (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
     assert report.status is status
     assert report.detail.endswith(Excuse.RECENT.value) is (status is ProbeStatus.UNKNOWN)
+
+
+@pytest.mark.parametrize(("is_stopped", "status"), [(False, ProbeStatus.UP), (True, ProbeStatus.DOWN)])
+def test_failing_check_blames_a_neighbour_that_a_signal_has_stopped(
+    site, server, monkeypatch, is_stopped, status
+):
+    common = "script = /bin/true\nstart = 1\nmonitor = true\n"
+    backend = f"[app#1]\n{common}check = 1\ntags = restart_on_hang\n"
+    site.service("svc", f"{BASE}{backend}[app#2]\n{common}check = /bin/false\ntags = patient_check\n")
+    monkeypatch.setattr(
+        hung_resources, "resource_processes", lambda _resource: [read_pid(server.process.pid)]
+    )
+    if is_stopped:
+        server.process.send_signal(signal.SIGSTOP)
+        server.wait_for_state("T")
+    reports = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
+    assert [report.status for report in reports] == [status, ProbeStatus.UNKNOWN]
 
 
 def test_pipeline_whose_first_program_is_missing_says_nothing_of_the_application(site):
