@@ -117,6 +117,7 @@ def test_service_moves_as_soon_as_a_node_can_take_it():
     node.fail_each_start(15.0)
     node.peer_state = State.STOPPED
     node.see(DOWN)
+    node.see(DOWN)  # the answer to the probe before the move
     assert node.verbs[-1] is ActionVerb.STOP
 
 
