@@ -403,7 +403,7 @@ _UNLIKE = (
 )
 _BY_SYNC = ". To give {subject} the files and images of {peer}:"
 BY_FETCH = (
-    ". If the service has failed on {subject}, the newer version may be the cause: mend it first. "
+    ". If the service has failed on {subject}, the newer version may be the cause: repair it first. "
     "If {peer} is right, leave out --fetch-from. To give {peer} what is newer on {subject}:"
 )
 _COMPARISON = {

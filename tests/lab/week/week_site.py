@@ -45,10 +45,9 @@ for folder in /var/log /var/tmp /var/lib/opensvc; do
 done
 """
 # With a writable /sys, networkd would wait for udev, which these nodes lack.
+PROTECT_SYS = "mount -o remount,bind,ro /sys\n"
 PREPARATION = f"""
 apt-get update -qq; {REINSTALL} --download-only {SERVERS} {PYTHON}
-mkdir -p /etc/systemd/system/systemd-networkd.service.d
-printf '[Service]\\nReadOnlyPaths=/sys\\n' >/etc/systemd/system/systemd-networkd.service.d/lab.conf
 systemctl enable systemd-networkd; systemctl mask systemd-networkd-wait-online
 """
 NETWORK = "[Match]\nName=eth0\n[Network]\nAddress=192.0.2.{number}/24\n"
@@ -82,7 +81,7 @@ class WeekServer(Server):
         super().__init__(*arguments)
         root = self.system.root
         with (root / "etc/hardware").open("a") as hardware:
-            hardware.write(MOUNT_LOCAL_DISK)
+            hardware.write(MOUNT_LOCAL_DISK + PROTECT_SYS)
         (root / "etc/systemd/network/eth0.network").write_text(NETWORK.format(number=self.name[1:]))
 
     def resets(self) -> list[str]:

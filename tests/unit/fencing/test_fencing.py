@@ -214,7 +214,7 @@ def test_fence_agent_that_leaves_node_powered_on_is_refused(tmp_path):
     (problem,) = option_errors(
         card(tmp_path), parse_metadata("fence_card", ABOUT.replace('<action name="status"/>', ""))
     )
-    assert "knows no status" in problem
+    assert "lacks status" in problem
     (problem,) = option_errors(card(tmp_path, "verbose = 1\n"), parse_metadata("fence_card", ABOUT))
     assert problem.endswith("verbose is not for hb.conf: leave it out")
 
