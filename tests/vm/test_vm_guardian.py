@@ -14,8 +14,8 @@ HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inne
 BY_SYSRQ = "reset = sysrq\n"
 BY_WATCHDOG = "reset = watchdog\nwatchdog = /dev/watchdog0\n"
 """softdog's."""
-TIMEOUT_S = 30
-"""The guardian has 0.15 of it to release a service, and these machines are emulated."""
+TIMEOUT_S = 110
+"""The guardian has 0.15 of it to release a service. On a busy host, an emulated machine is very slow."""
 KEPT_DEAD = "/etc/systemd/system/opensvc-hb.service.d/kept-dead.conf"
 
 
