@@ -48,6 +48,7 @@ class Event(NamedTuple):
     name: str
     act: Callable[[Week], None]  # it ends the fault too, as the world or an administrator would
     outcome: Outcome
+    is_compared: bool = True  # False if the plain server is left out, because it would never recover
 
 
 class Observation(NamedTuple):
@@ -304,7 +305,6 @@ def crash_database(week: Week) -> None:
 
 
 def hang_database(week: Week) -> None:
-    """Only the cluster notices it, so the plain server is left out."""
     week.active.run(f"systemctl kill --signal STOP {DATABASE_UNIT}")
     week.wait_until_served()
 
@@ -372,9 +372,9 @@ ROUTINE_EVENTS = (
 )
 FAILURE_EVENTS = (
     Event("the database crashes", crash_database, Outcome.STAYS),
-    Event("the database hangs", hang_database, Outcome.STAYS),
+    Event("the database hangs", hang_database, Outcome.STAYS, is_compared=False),
     Event("the cable is pulled", pull_cable, Outcome.MAY_MOVE),
-    Event("the data disk fails", fail_data_disk, Outcome.MAY_MOVE),
+    Event("the data disk fails", fail_data_disk, Outcome.MAY_MOVE, is_compared=False),
     Event("the active node pauses for 10 s", pause_active_node, Outcome.MAY_RESET),
     Event("a power cut", cut_power, Outcome.MAY_MOVE),
     Event("a power cut of all nodes", cut_all_power, Outcome.MAY_MOVE),
