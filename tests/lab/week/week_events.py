@@ -375,9 +375,10 @@ FAILURE_EVENTS = (
     Event("the database hangs", hang_database, Outcome.STAYS, is_compared=False),
     Event("the cable is pulled", pull_cable, Outcome.MAY_MOVE),
     Event("the data disk fails", fail_data_disk, Outcome.MAY_MOVE, is_compared=False),
-    Event("the active node pauses for 10 s", pause_active_node, Outcome.MAY_RESET),
     Event("a power cut", cut_power, Outcome.MAY_MOVE),
     Event("a power cut of all nodes", cut_all_power, Outcome.MAY_MOVE),
     Event("the nodes' own disks turn read-only, and all boot", break_own_disks, Outcome.MAY_MOVE),
+    # This comes last, because a write of the waking node can damage the data on a disk without a reservation.
+    Event("the active node pauses for 10 s", pause_active_node, Outcome.MAY_RESET),
 )
 EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *FAILURE_EVENTS)
