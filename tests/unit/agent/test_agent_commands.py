@@ -70,8 +70,15 @@ def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
     assert svcmgr(site, "-s", "web", "boot").returncode == 0
 
 
-@pytest.mark.parametrize(("action", "verb"), [("start", "start"), ("stop", "stop"), ("stopapp", "stop")])
-def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, action, verb):
+@pytest.mark.parametrize(
+    ("action", "message"),
+    [
+        ("start", "launcher start timed out after 1 s"),
+        ("stop", "has not ended in its time (stop_timeout): killed"),
+        ("stopapp", "has not ended in its time (stop_timeout): killed"),
+    ],
+)
+def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, action, message):
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexec sleep 300\n")
     launcher.chmod(0o755)
@@ -79,7 +86,7 @@ def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, 
     site.service("web", f"{BASE}start_timeout = 1\nstop_timeout = 1\n[app#1]\n{keywords}")
     done = svcmgr(site, "-s", "web", action)
     assert done.returncode == 1
-    assert f"{launcher} {verb} timed out after 1 s" in done.stderr
+    assert message in done.stderr
 
 
 def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
