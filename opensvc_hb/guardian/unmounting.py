@@ -17,6 +17,7 @@ import os
 import signal
 import struct
 import threading
+from collections import Counter
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -105,9 +106,12 @@ class Unmounting:
             ):
                 libc().mount(None, os.fsencode(mount.mount_point), None, _MS_RECURSIVE_PRIVATE, None)
         errors = []
+        counts = Counter(mount.mount_point for mount in mounts)
         for mount in ordered_mounts:
+            # With dozens of containers, a new table for each mount would use up the time of the release.
+            is_alone = counts[mount.mount_point] == 1 and hidden_by(mounts, mount) is None
             try:
-                self._unmount(mount, read_mounts())
+                self._unmount(mount, [mount] if is_alone else read_mounts())
             except OSError as error:
                 errors.append(f"umount {mount.mount_point}: {error.strerror}")
                 if with_force and error.errno == errno.EBUSY:
