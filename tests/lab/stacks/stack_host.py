@@ -32,8 +32,8 @@ class StackHost:
         self.folders: dict[str, list[str]] = {}  # the folders in the answer of each host behind the proxy
         self.words: dict[str, list[str]] = {}  # the words that each host has acknowledged
 
-    def set_up(self, options: str = f"--timeout {TIMEOUT_S}") -> None:
-        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb {options}", LIMIT_S)
+    def set_up(self) -> None:
+        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb --timeout {TIMEOUT_S}", LIMIT_S)
         write_files(self.n1.system.root, PROGRAMS, 0o755)
         self.n1.run(PREPARE_IMAGES, LIMIT_S)
 

@@ -1,4 +1,4 @@
-"""With 3 and with 30 stacks, each check ends with a result, and the default timeout resets no isolated node.
+"""With 3 and with 30 stacks, each check ends with a result, and an isolated node is not reset.
 
 The test prints the times of a check, a stop and two starts, and judges none: `pytest -s` shows them.
 """
@@ -39,7 +39,7 @@ class ManyStacks(StackHost):
     """A proxy and its applications; each third one has a database and a network of its own."""
 
     def prepare(self, count: int) -> None:
-        self.set_up(options="")
+        self.set_up()
         self.deploy(self.n1, {"proxy": PROXY}, {})
         names = [f"app{number}" for number in range(1, count)]
         stacks = {name: (small_stack if index % 3 else plain_stack)(name) for index, name in enumerate(names)}
