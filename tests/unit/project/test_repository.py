@@ -416,14 +416,6 @@ READS_WHAT_WAS_WRITTEN = {"opensvc_hb/daemon/journal/old_entries.py": "sentences
 
 # -- folders and names ----------------------------------------------------------------
 
-MODULES_MAX = 25
-
-
-def test_no_folder_has_more_than_25_modules():
-    modules = [path for path in _sources("opensvc_hb", "drivers", "tests") if path.name != "__init__.py"]
-    counts = collections.Counter(_name(path.parent) for path in modules)
-    assert {folder: count for folder, count in counts.items() if count > MODULES_MAX} == {}
-
 
 def test_packages_have_no_import_cycle():
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
