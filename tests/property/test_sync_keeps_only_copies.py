@@ -44,7 +44,7 @@ class History:
         self.random.choice((self.cluster.compare, self.cluster.sync))()
         self.note_holders()
 
-    def _engine(self, argv):
+    def _engine(self, argv, _limit_s):
         image = self.images[os.environ["NODE"]]
         answers = {
             "--format={{.Id}}": image,

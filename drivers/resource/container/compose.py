@@ -67,6 +67,7 @@ class ComposeProject(ExternallyManagedResource):
     type_name = "container.compose"
     types = ("compose",)
     sections = ("container",)
+    is_stack = True
     query_limit_s = 5 * QUERY_S + LIMIT_S
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("compose",)),

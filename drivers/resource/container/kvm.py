@@ -321,7 +321,7 @@ class KvmMachine(ExternallyManagedResource):
             return super().named_by(keyword)
         definition = text_of(self.managed.definition) or self._definition()
         return [
-            *(Named(Names.FILE, path, keyword.name) for path in disk_files(definition)),
+            *(Named(Names.FILE, path, keyword.name, is_data=True) for path in disk_files(definition)),
             *(Named(Names.DEVICE, path, keyword.name) for path in disk_devices(definition)),
             *(Named(Names.INTERFACE, bridge, keyword.name) for bridge in bridges(definition)),
         ]

@@ -35,6 +35,7 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
+from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.containers.docker_engine import restart_warning
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
@@ -101,6 +102,7 @@ class ManagedContainer(ExternallyManaged):
         self._digest = hashlib.sha256(json.dumps([*options, *args]).encode()).hexdigest()[:16]
         self._always_recreate = always_recreate
         self._context = context
+        self._podman = PodmanClient(context.run, COMMAND_LIMIT_S)
         self._records_dir = container_notes(context.runtime, context.svcname)
         self._container_id = ""
         self._signalled_start: Optional[str] = None  # the start time of the run that has had its stop signal
@@ -108,18 +110,15 @@ class ManagedContainer(ExternallyManaged):
 
     def inspect(self) -> Optional[_Inspection]:
         """Return podman's record of the container, None if there is none; raises ActionError."""
-        result = self._context.run(["podman", "container", "inspect", self.name], QUERY_LIMIT_S)
-        if result.status != 0 and "no such container" in result.stderr.lower():
+        record = PodmanClient(self._context.run, QUERY_LIMIT_S).inspect(self.name)
+        if record is None:
             return None
         try:
-            inspect_json: Mapping[str, Any] = json.loads(result.stdout)[0]
-            if inspect_json["Name"] != self.name:
-                return None  # another container: podman also matches a name against the beginning of an id
-            self._container_id = str(inspect_json["Id"])
-            self.restart_warning = _restart_warning(inspect_json)
-            return _decode_inspection(inspect_json)
+            self._container_id = str(record["Id"])
+            self.restart_warning = _restart_warning(record)
+            return _decode_inspection(record)
         except (LookupError, TypeError, ValueError):
-            raise ActionError(f"podman does not tell of {self.name}: {result.error_text}") from None
+            raise ActionError(f"podman does not tell of {self.name}: its record is incomplete") from None
 
     def query(self) -> ManagerReply:
         """Return podman's state of the container; without processes it counts as down."""
@@ -150,7 +149,7 @@ class ManagedContainer(ExternallyManaged):
         if found and found.state not in _STARTABLE_STATES:
             recreate_reason = f"podman calls it {found.state}"
             # Remove twice (again by --replace): if conmon was killed, podman's first removal fails.
-            self._context.run(["podman", "rm", "--force", self.name], COMMAND_LIMIT_S)
+            self._podman.remove(self.name)
         elif found and found.labels.get(DIGEST_LABEL, self._digest) != self._digest:
             recreate_reason = "its section has changed"
         if recreate_reason or not found:
@@ -159,11 +158,11 @@ class ManagedContainer(ExternallyManaged):
             label_option = f"--label={DIGEST_LABEL}={self._digest}"
             volumes = _kept_volumes(found, (*self._options, *self._args)) if found else ()
             options, env_vars = split_env_values(self._options)
-            argv = ("podman", "create", "--replace", label_option, *volumes, *options, *self._args)
+            argv = self._podman.command("create", "--replace", label_option, *volumes, *options, *self._args)
             run_ok(self._context, argv, limit_s, environment=env_vars, masked=without_quotations)
             self.inspect()
         self.record()
-        run_ok(self._context, ("podman", "start", self.name), limit_s, masked=without_quotations)
+        run_ok(self._context, self._podman.start_command(self.name), limit_s, masked=without_quotations)
 
     def order_stop(self) -> None:
         """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""
@@ -172,12 +171,13 @@ class ManagedContainer(ExternallyManaged):
         if started_at == self._signalled_start:  # after a second signal a program may not save
             return
         if found and found.state == "paused":  # a paused container would not get the signal
-            self._context.run(["podman", "unpause", self.name], COMMAND_LIMIT_S)
-        signal = found.stop_signal if found else "TERM"
-        args = ("stop", "--time", str(STOP_GRACE_S)) if self.restart_warning else ("kill", "--signal", signal)
-        result = self._context.run(["podman", *args, self.name], COMMAND_LIMIT_S)
+            self._podman.unpause(self.name)
+        if self.restart_warning:
+            result = self._podman.stop(self.name, STOP_GRACE_S)
+        else:
+            result = self._podman.send_signal(self.name, found.stop_signal if found else "TERM")
         if result.status != 0:
-            raise ManagerError(f"podman {args[0]} {self.name}: {result.error_text}")
+            raise ManagerError(f"podman {result.argv[1]} {self.name}: {result.error_text}")
         self._signalled_start = started_at
 
     def record(self) -> None:

@@ -13,11 +13,14 @@ from typing import Callable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Names, Occasion, absolute_path
 from opensvc_hb.linux import safe_paths
+from opensvc_hb.linux.containers.clients import CLIENTS, Client
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, volume_of
 
 from .._commands import os_errors_as, run_ok
 from ._file_system import FileSystem, fs_keywords
+
+_ENGINE_LIMIT_S = 300.0  # the first question may start the engine
 
 
 class FsBind(FileSystem):
@@ -30,9 +33,10 @@ class FsBind(FileSystem):
     def make_mount_point(self) -> None:
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
         if volume_of(self.mnt) and not Path(self.mnt).exists():
-            for engine in (engine for engine, folder in self._engines() if is_below(self.mnt, [folder])):
-                argv = [engine, "volume", "create", volume_of(self.mnt)]
-                run_ok(self.context, argv, self.context.limit_s("start"))
+            for client, data_root in self._engines():
+                if is_below(self.mnt, [data_root]):
+                    argv = client.create_volume_command(volume_of(self.mnt))
+                    run_ok(self.context, argv, self.context.limit_s("start"))
         super().make_mount_point()
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
@@ -46,7 +50,7 @@ class FsBind(FileSystem):
             problem = f"this node keeps its volumes below {places}, so it would not use {self.mnt}"
             yield Finding(f"{problem}: give the engine the same data directory on all nodes", keyword="mnt")
 
-    def _engines(self) -> Sequence[tuple[str, str]]:
+    def _engines(self) -> Sequence[tuple[Client, str]]:
         return _engines_of(self.context.service_resources, self.context.run)
 
     def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
@@ -80,12 +84,13 @@ class FsBind(FileSystem):
 
 
 @functools.lru_cache(maxsize=1)
-def _engines_of(_service: object, run: Callable[..., CommandResult]) -> Sequence[tuple[str, str]]:
+def _engines_of(_service: object, run: Callable[..., CommandResult]) -> Sequence[tuple[Client, str]]:
     """Return each container engine that answers, with its data directory; one service asks only once."""
     engines = []
-    for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
+    for client_class in CLIENTS.values():
+        client = client_class(run, _ENGINE_LIMIT_S)
         with contextlib.suppress(ActionError):
-            result = run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
-            if result.status == 0 and result.stdout.startswith("/"):
-                engines.append((engine, os.path.realpath(result.stdout.strip())))
+            data_root = client.data_root()
+            if data_root is not None:
+                engines.append((client, os.path.realpath(data_root)))
     return engines

@@ -7,11 +7,13 @@ there proves that it has arrived; an exit status does not.
 
 from __future__ import annotations
 
+import functools
 import subprocess
 from typing import TYPE_CHECKING, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
-from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
+from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
+from opensvc_hb.linux.containers.clients import DockerClient
+from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 
 from ._rsync import RsyncCopy
@@ -51,19 +53,19 @@ class DockerImages(Rsync):
     def send(self, peer: Peer) -> str:
         sent_images = []
         for image, container in self._by_image().items():
-            local_image_id = self._image_id(container.client_command(_inspect_args(image)))
-            if not local_image_id:
+            program = container.client_command(())
+            here = DockerClient(self.context.run, remote.ANSWER_LIMIT_S, program)
+            there = DockerClient(functools.partial(self._run_on, peer), remote.ANSWER_LIMIT_S, program[:1])
+            image_id = here.image_id(image)
+            if image_id is None:
                 raise ActionError(f"there is no image {image} here")
-            client_program = container.client_command(())[0]
-            remote_argv = remote.ssh_argv(peer.node, (client_program, *_inspect_args(image)))
-            if self._image_id(remote_argv) == local_image_id:
+            if there.image_id(image) == image_id:
                 continue
-            load_argv = remote.ssh_argv(peer.node, (client_program, "load"))
-            save_argv = container.client_command(("save", name_to_save(image, local_image_id)))
-            stderr = self._pipe_image(save_argv, load_argv)
-            if self._image_id(remote_argv) != local_image_id:
+            load_argv = remote.ssh_argv(peer.node, there.load_command())
+            stderr = self._pipe_image(here.save_command(image, image_id), load_argv)
+            if there.image_id(image) != image_id:
                 if is_pinned(image) and not stderr:
-                    stderr = f"a copy lacks the digest; on {peer.node}: {client_program} pull {image}"
+                    stderr = f"a copy lacks the digest; on {peer.node}: {' '.join(there.pull_command(image))}"
                 raise ActionError(f"{image} has not arrived: {stderr or 'docker load gives no reason'}")
             sent_images.append(image)
         return f"{' '.join(sent_images)} sent to {peer.node}" if sent_images else ""
@@ -78,13 +80,11 @@ class DockerImages(Rsync):
             if isinstance(sibling, DockerContainer) and sibling.daemon is None
         }
 
-    def _image_id(self, argv: Sequence[str]) -> str:
-        """Run a local or remote `docker image inspect`; return the image's id, "" if there is none."""
-        result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
+    def _run_on(self, peer: Peer, argv: Sequence[str], limit_s: float) -> CommandResult:
+        result = self.context.run(list(remote.ssh_argv(peer.node, argv)), limit_s)
         if result.status == remote.SSH_FAILED:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
-        output_words = result.stdout.split()
-        return output_words[-1] if result.status == 0 and output_words else ""
+        return result
 
     def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
         """Pipe `save_argv` into `load_argv`; return their error output."""
@@ -97,7 +97,3 @@ class DockerImages(Rsync):
         except OSError as error:
             raise ActionError(f"{error.filename}: {error.strerror}") from None
         return remote.reason_of(errors) if errors.strip() else ""
-
-
-def _inspect_args(image: str) -> tuple[str, ...]:
-    return ("image", "inspect", "--format", "{{.Id}}", image)

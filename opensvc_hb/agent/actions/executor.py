@@ -293,7 +293,7 @@ class ActionExecutor:
         stacks = [
             member
             for member in members
-            if member.resource.type_name == "container.compose" and not (member.triggers or member.standby)
+            if member.resource.is_stack and not (member.triggers or member.standby)
         ]
         if len(stacks) < 2 or self.options.dry_run:
             return set()

@@ -5,10 +5,11 @@ from __future__ import annotations
 import shlex
 
 from opensvc_hb.agent.service.exclusions import is_node_identity
+from opensvc_hb.linux.containers.clients import CLIENTS
 from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.node.comparison_records import DescribedFact
 
-ENGINE_BY_KIND = {"docker image": "docker", "podman image": "podman"}
+ENGINE_BY_KIND = {f"{engine} image": engine for engine in CLIENTS}  # the kinds of facts about images
 # In the order of their repair: a package may bring its accounts, and a user needs its groups.
 REQUIREMENT_KINDS = ("package of", "gid of", "group", "uid of", "user", "groups of")
 # Where an account has files on a spare node. In /var/lib its number may stand for a container's user.

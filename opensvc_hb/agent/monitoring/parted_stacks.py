@@ -28,7 +28,7 @@ from opensvc_hb.node.paths import Root, node_name
 
 def projects_of(service: Service) -> dict[str, str]:
     """Return the section of each compose project of a service."""
-    stacks = [member for member in service.enabled if member.resource.type_name == "container.compose"]
+    stacks = [member for member in service.enabled if member.resource.is_stack]
     return {member.resource.label: member.rid for member in stacks}
 
 

@@ -96,7 +96,7 @@ def auto_restart_resources(service: Service) -> Iterator[ServiceResource]:
         if member.monitor or member.restarts_in_place or member.disable or "noaction" in member.tags:
             continue
         has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
-        if member.resource.type_name == "container.compose" or has_containers:
+        if member.resource.is_stack or has_containers:
             yield member
 
 

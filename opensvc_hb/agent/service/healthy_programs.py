@@ -20,7 +20,7 @@ def patient_rids(service: Service, failed_rids: Collection[str]) -> frozenset[st
     rids = set()
     for member in service.of_group("app", "container"):
         # A compose project has failed if one container has. Each container has a grace period of its own.
-        has_healthy_parts = member.rid not in failed_rids or member.resource.type_name == "container.compose"
+        has_healthy_parts = member.rid not in failed_rids or member.resource.is_stack
         has_time = any(is_stated(config, section, "stop_timeout") for section in (DEFAULT, member.rid))
         if has_healthy_parts and has_time:
             rids.add(member.rid)

@@ -16,8 +16,9 @@ from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.declared import Containers
-from opensvc_hb.linux.containers.docker_engine import QUERY_S
+from opensvc_hb.linux.containers.docker_engine import QUERY_S, SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.tracking import observed
@@ -151,11 +152,10 @@ class Observer:
 
 def _container_name(place: Place) -> str:
     """Ask the engine for a container's name; without an answer, return its short ID."""
-    name = ""
+    name = None
     with contextlib.suppress(ActionError):
-        argv = [place.engine, "container", "inspect", "--format", "{{.Name}}", place.container_id]
-        name = run(argv, QUERY_S).stdout.strip().lstrip("/")
-    return name or place.container_id[:12]
+        name = client_of(place.engine, run, QUERY_S).container_name(place.container_id)
+    return name or place.container_id[:SHORT_ID_DIGITS]
 
 
 def _warning(stranger: Stranger, name: str, declared: Declared) -> str:

@@ -48,7 +48,7 @@ def provided_by(resources: Sequence[Resource]) -> Provided:
 
 
 def named_by_resource(resource: Resource) -> Iterator[Named]:
-    has_data = resource.group not in ("app", "container") or resource.type_name == "container.kvm"
+    has_data = resource.group not in ("app", "container")
     for keyword in resource.keywords:
         for named in resource.named_by(keyword):
             yield named._replace(is_data=True) if has_data and named.kind is Names.FILE else named

@@ -19,6 +19,7 @@ from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 from opensvc_hb.agent.resource import ActionError, CommandResult, Named, Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import tool_environment
 from opensvc_hb.agent.support.findings import DriverFinding
+from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import systemd_unit
@@ -182,12 +183,10 @@ class Presence:
 
     def _image(self, named: Named) -> Optional[DriverFinding]:
         """A start fetches a missing image, and nobody knows whether its registry answers then."""
-        result = self._run([named.engine, "image", "inspect", "--format={{.Id}}", named.name], QUERY_LIMIT_S)
-        if result.status == 0:
+        client = client_of(named.engine, self._run, QUERY_LIMIT_S)
+        if client.image_id(named.name) is not None:
             return None
-        if not re.search("no such|not known", result.stderr, re.IGNORECASE):
-            raise ActionError(result.error_text)
-        fix = shlex.join([named.engine, "pull", named.name])
+        fix = shlex.join(client.pull_command(named.name))
         cause = f"image {named.name} is not on this node"
         return DriverFinding(cause, fix, Severity.UNKNOWN, is_sendable=not is_pinned(named.name))
 

@@ -18,6 +18,7 @@ from typing import Any, Collection, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, QUERY_S, Container, Engine, parse_entry
 from opensvc_hb.linux.containers.restart_policies import STABLE_S, RestartPolicies
@@ -139,6 +140,7 @@ class Containers(ExternallyManaged):
         self._declarations = holdings
         self._run = run
         self._docker = Engine(socket)
+        self._podman = PodmanClient(run, QUERY_S)
         self._policies = RestartPolicies(var_dir)
         self.was_stopped = False  # True if the last query found no crashed container, or no docker daemon
         self._docker_error = ""  # why the docker daemon could not be queried
@@ -194,18 +196,14 @@ class Containers(ExternallyManaged):
         if not names or not shutil.which("podman"):
             return
         for name in names:
-            inspection = self._run(["podman", "container", "inspect", name], QUERY_S)
-            if inspection.status != 0 and "no such container" not in inspection.stderr.lower():
-                raise ActionError(f"podman does not tell of {name}: {inspection.error_text}")
+            record = self._podman.inspect(name)
+            if record is None:
+                continue
             with parsing_docker_reply():
-                inspect_json = json.loads(inspection.stdout or "[]")
-                containers = [replace(parse_entry(container), engine="podman") for container in inspect_json]
-            for container in containers:
-                if container.name != name:  # `podman inspect` also accepts the prefix of an id
-                    continue
-                # Podman has no daemon, and keeps reporting a killed container as "running".
-                died_unnoticed = container.is_alive and not processes_of({container.id})
-                yield replace(container, state="dead") if died_unnoticed else container
+                container = replace(parse_entry(record), engine="podman")
+            # Podman has no daemon, and keeps reporting a killed container as "running".
+            died_unnoticed = container.is_alive and not processes_of({container.id})
+            yield replace(container, state="dead") if died_unnoticed else container
 
     def query(self, since: float = 0.0) -> ManagerReply:
         """Report up if a container runs and none has failed since a wall time; some may have finished."""
@@ -250,7 +248,7 @@ class Containers(ExternallyManaged):
                 with contextlib.suppress(EngineDownError):  # the next start or stop will remove the container
                     self._docker.clear_restart_policy(container)
             elif container.restart_policy != "no":  # podman before 5.1 rejects this, so the alarm stays
-                self._run(["podman", "update", "--restart=no", container.id], QUERY_S)
+                self._podman.clear_restart_policy(container.id)
         return containers
 
     def restart_failed(self, limit_s: float, log: LogLine) -> None:
@@ -330,7 +328,7 @@ class Containers(ExternallyManaged):
         if container.engine == "docker":
             self._docker.start(container.id, ACT_LIMIT_S)
             return
-        result = self._run(["podman", "start", container.id], ACT_LIMIT_S)
+        result = PodmanClient(self._run, ACT_LIMIT_S).start(container.id)
         if result.status != 0:
             raise ActionError(f"podman start {container.name}: {result.error_text}")
 
@@ -362,8 +360,7 @@ class Containers(ExternallyManaged):
     def _send_stop_signal(self, container: Container) -> bool:
         """Tell whether the container has its signal now. `docker stop` would also kill it after 10 s."""
         if container.engine == "podman":
-            argv = ["podman", "kill", "--signal", container.stop_signal, container.id]
-            return self._run(argv, QUERY_S).status == 0
+            return self._podman.send_signal(container.id, container.stop_signal).status == 0
         with contextlib.suppress(ActionError):  # without the events, a second signal is better than none
             # The application's own stop, or an earlier stop of ours, may have sent the signal.
             if container.state != "paused" and self._docker.has_sent_stop_signal(container):

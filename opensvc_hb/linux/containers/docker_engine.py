@@ -123,6 +123,15 @@ class Snapshot:
         return self.images.get(image_name)
 
 
+@dataclass(frozen=True)
+class FullRecords:
+    """All that a daemon knows of a container, in its own format; it tells the options of `docker run`."""
+
+    container: Mapping[str, Any]
+    image: Mapping[str, Any]
+    daemon: Mapping[str, Any]
+
+
 class Engine:
     """One docker daemon. Every request may raise the errors of `docker_api`."""
 
@@ -191,6 +200,19 @@ class Engine:
         inspect_json = session.request("GET", f"/containers/{container_id}/json")
         with parsing_docker_reply():
             return None if inspect_json is None else parse_entry(inspect_json)
+
+    def full_records(self, container: Container) -> FullRecords:
+        session = self._connect(self._query_limit_s)
+        return FullRecords(
+            session.request("GET", f"/containers/{container.id}/json"),
+            session.request("GET", f"/images/{container.image_id}/json"),
+            session.request("GET", "/info"),
+        )
+
+    def data_root(self) -> str:
+        """Return the directory with the daemon's images and volumes."""
+        with parsing_docker_reply():
+            return str(self._connect(self._query_limit_s).request("GET", "/info")["DockerRootDir"])
 
     def volume_path(self, name: str) -> str:
         """Return the directory of a volume; "" if the volume does not exist."""

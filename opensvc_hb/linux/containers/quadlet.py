@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit, unit_text
 
 _QUADLET_SECTION = "[X-Container]"  # Quadlet copies the section [Container] into its unit under this name
@@ -20,4 +21,4 @@ def remove_dead_container(unit: str, run: Run) -> None:
     if _QUADLET_SECTION not in unit_text(unit).splitlines() or not Unit(unit, run).has_ended():
         return
     with contextlib.suppress(HbError):  # the unit's start reports a podman that does not work
-        run(["podman", "rm", "--force", f"--filter=label=PODMAN_SYSTEMD_UNIT={unit}"], _REMOVAL_LIMIT_S)
+        PodmanClient(run, _REMOVAL_LIMIT_S).remove_of_unit(unit)

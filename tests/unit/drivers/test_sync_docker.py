@@ -11,12 +11,12 @@ from opensvc_hb.agent.run_tool import run
 from tests.unit.driver_loader import Recorder, context, converted, driver
 
 DOCKER = """#!/bin/sh
-# docker [-H URL] image inspect --format F IMAGE | save IMAGE | load
+# docker [-H URL] image inspect --format=F -- IMAGE | save -- IMAGE | load
 [ "$1" = -H ] && shift 2
 cd {top}/${NODE:-n1}
 case $1 in
 image) cat "$5" 2>/dev/null ;;
-save) echo "$2 $(cat "$2")" ;;
+save) echo "$3 $(cat "$3")" ;;
 load) read -r name id; [ -e full ] && echo "no space left on device" >&2 || echo "$id" >"$name" ;;
 esac
 """

@@ -289,8 +289,7 @@ class ServiceFacts:
         return DescribedFact(origin, fact.kind, fact.name, value, fact.fix, fact.must_exist, fact.must_match)
 
     def _port_facts(self) -> Iterator[DescribedFact]:
-        # Docker's driver checks the ports that its section publishes.
-        has_own_check = any(resource.type_name == "container.docker" for resource in self._resources)
+        has_own_check = any(resource.checks_published_ports for resource in self._resources)
         for listener in self._ports.needed(with_published=not has_own_check):
             yield DescribedFact(
                 ADDRESS_ORIGIN + listener.address, "port", listener.name, "free", must_match=True
@@ -307,7 +306,9 @@ class ServiceFacts:
         facts += set(self._port_facts())
         facts += map(stack_fact, self.stacks)
         for name in {fact.name for fact in facts if fact.kind == "docker image" and fact.value}:
-            facts.append(DescribedFact(CONTENT_ORIGIN, "image content", name, image_content("docker", name)))
+            content = image_content("docker", name)
+            if content is not None:
+                facts.append(DescribedFact(CONTENT_ORIGIN, "image content", name, content))
         endpoints = [endpoint for endpoint in self._ports.endpoints() if not self._is_accepted(endpoint.port)]
         return Description(sorted(facts), endpoints, guesses=self._guesses(general))
 

@@ -4,30 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import grp
-import hashlib
-import json
 import os
 import pwd
 import re
 import shutil
-from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Fact
+from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND
+from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support.last_equal import SMALL_BYTES_MAX
+from opensvc_hb.linux.containers.clients import client_of
+from opensvc_hb.linux.containers.docker_engine import SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.safe_paths import open_regular
-
-_IMAGE_SETTINGS = (
-    *("Cmd", "Entrypoint", "Env", "User", "WorkingDir", "Volumes"),
-    *("ExposedPorts", "Healthcheck", "Labels", "StopSignal"),
-)
-_CREATED = re.compile(r"(?P<second>[\d-]{10}T[\d:]{8})(\.(?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:\d\d)")
-_FIRST_IMAGE_YEAR = 2000  # a reproducible build has a fixed, earlier date
-RunTool = Callable[[Sequence[str]], CommandResult]
 
 
 def _file_head(*paths: str) -> bytes:
@@ -67,40 +59,16 @@ def package_version(path: str) -> str:
 
 
 def image_id(engine: str, name: str) -> str:
-    """Return the ID of the image that a start would use; "" if it is missing."""
-    result = run((engine, "image", "inspect", "--format={{.Id}}", "--", name))
-    if result.status == 0:
-        return result.stdout.strip().removeprefix("sha256:")[:12]
-    # Unlike `inspect`, a list does not fail for a missing image. But it has all tags of a name without one.
-    if run((engine, "images", "--quiet", "--", name)).status != 0:
-        raise ActionError(f"{engine} does not answer: start it")
-    return ""
+    """Return the value of an image's fact: the short ID of the image that a start would use, or ""."""
+    return (client_of(engine, run).image_id(name) or "")[:SHORT_ID_DIGITS]
 
 
-def image_content(engine: str, name: str) -> str:
-    """Return a digest of an image's layers and settings; "" if it is unknown.
-
-    Docker's two image stores give one image different IDs. Only older versions list empty settings.
-    """
-    result = run((engine, "image", "inspect", "--", name))
-    try:
-        (image,) = json.loads(result.stdout)
-        settings = {key: value for key, value in image["Config"].items() if key in _IMAGE_SETTINGS and value}
-        content = json.dumps([image["RootFS"]["Layers"], image["Architecture"], settings], sort_keys=True)
-    except (ValueError, LookupError, TypeError, AttributeError):
-        return ""
-    return hashlib.sha256(content.encode()).hexdigest()[:16]
+def image_content(engine: str, name: str) -> Optional[str]:
+    return client_of(engine, run).image_content(name)
 
 
 def image_created_ns(engine: str, name: str) -> Optional[int]:
-    """Return when an image was built; None if that is unknown."""
-    result = run((engine, "image", "inspect", "--format={{json .Created}}", "--", name))
-    created = _CREATED.search(result.stdout)
-    if created is None:
-        return None
-    moment = datetime.fromisoformat(created["second"] + created["zone"].replace("Z", "+00:00"))
-    created_ns = int(moment.timestamp()) * 10**9 + int((created["fraction"] or "").ljust(9, "0"))
-    return created_ns if moment.year >= _FIRST_IMAGE_YEAR else None
+    return client_of(engine, run).image_created_ns(name)
 
 
 def has_image_content(engine: str, name: str, content: str) -> bool:
@@ -137,8 +105,7 @@ KINDS: Mapping[str, Callable[[str], object]] = {
     "uid of": lambda name: str(pwd.getpwnam(name).pw_uid),
     "gid of": lambda name: str(grp.getgrnam(name).gr_gid),
     "package of": package_version,
-    "docker image": partial(image_id, "docker"),
-    "podman image": partial(image_id, "podman"),
+    **{kind: partial(image_id, engine) for kind, engine in ENGINE_BY_KIND.items()},
 }
 
 

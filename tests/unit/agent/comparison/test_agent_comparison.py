@@ -213,22 +213,22 @@ def test_compose_project_images_are_compared_between_nodes_without_compose_file(
 ):
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
     monkeypatch.setattr(Containers, "existing", lambda _self: [running])
-    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
+    patch_comparison(monkeypatch, "run", lambda argv, *_: CommandResult(argv, 0, "abc", ""))
     nodes.describe()
-    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, status, image, ""))
+    patch_comparison(monkeypatch, "run", lambda argv, *_: CommandResult(argv, status, image, ""))
     assert text in nodes.compare()[kind]
 
 
 def docker_with(image_id, layers, **settings):
     """Return a function that answers as docker's client does for one image."""
     image = {"RootFS": {"Layers": layers}, "Architecture": "amd64", "Config": {"Cmd": ["shop"], **settings}}
-    return lambda argv: CommandResult(
+    return lambda argv, *_: CommandResult(
         argv, 0, image_id if "--format={{.Id}}" in argv else json.dumps([image]), ""
     )
 
 
 def test_image_without_a_tag_is_not_known_by_the_youngest_tag_of_its_repository(monkeypatch):
-    def docker(argv):
+    def docker(argv, _limit_s):
         return CommandResult(argv, 0, "sha256:latest" if "inspect" in argv else "alpine\nlatest", "")
 
     monkeypatch.setattr(probes, "run", docker)
@@ -248,7 +248,7 @@ def test_missing_image_that_a_digest_pins_is_to_be_pulled(nodes, monkeypatch):
     monkeypatch.setattr(Containers, "existing", lambda _self: [running])
     patch_comparison(monkeypatch, "run", docker_with("abc", ["1"]))
     nodes.describe()
-    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, int("inspect" in argv), "", ""))
+    patch_comparison(monkeypatch, "run", lambda argv, *_: CommandResult(argv, int("inspect" in argv), "", ""))
     assert nodes.compare()["errors"].endswith("is missing (n1: abc): docker pull shop:3@sha256:12")
 
 
@@ -283,7 +283,7 @@ def test_spare_node_keeps_the_description_of_a_stack_and_compares_what_it_names(
     nodes.describe()
     assert KeptStacks(str(nodes.root.var)).all() == [shop]
     settings.write_text("2")
-    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, 0, "", ""))
+    patch_comparison(monkeypatch, "run", lambda argv, *_: CommandResult(argv, 0, "", ""))
     differences_here = nodes.compare()
     assert "docker image migrations is missing" in differences_here["errors"]
     assert f"file {settings} differs" in differences_here["warnings"]

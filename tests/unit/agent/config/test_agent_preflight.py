@@ -239,7 +239,7 @@ def test_running_daemon_whose_unit_is_disabled_is_reported(state, fixes):
 def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):
     """`docker images` lists nothing for that name, so it would be missing alike on all nodes."""
 
-    def docker(argv):
+    def docker(argv, _limit_s):
         return CommandResult(argv, 0, "sha256:0123456789abcdef\n" if "inspect" in argv else "", "")
 
     monkeypatch.setattr(probes, "run", docker)
