@@ -17,7 +17,7 @@ import os
 import signal
 import struct
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -27,9 +27,10 @@ from opensvc_hb.guardian.stops import fork
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.libc import last_error, libc
+from opensvc_hb.linux.process.priority import make_process_urgent
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.device_use import is_on
-from opensvc_hb.linux.storage.mount_namespaces import Namespace, ids_with_copies, other_namespaces
+from opensvc_hb.linux.storage.mount_namespaces import Namespace, ids_with_copies_in, other_namespaces
 from opensvc_hb.linux.storage.mount_users import (
     Holder,
     HolderTest,
@@ -50,6 +51,7 @@ _THAW = 0xC0045878
 _SHUT_DOWN = 0x8004587D
 _WITHOUT_FLUSH = struct.pack("I", 2)
 _TYPES_WITH_SHUTDOWN = ("ext4", "xfs")
+_EXIT_WAIT_S = 0.05  # a killed process holds its files until it has exited
 
 
 @dataclass(frozen=True)
@@ -90,7 +92,7 @@ class Unmounting:
         return True
 
     def unmount_all(self, with_force: bool) -> list[str]:
-        """Try each unmount once, and return the errors. `with_force` first ends all other uses."""
+        """Unmount everything, and return the errors. `with_force` first ends all uses of the devices."""
         if with_force:
             self._end_uses_of_devices()
         mounts = read_mounts()
@@ -105,7 +107,15 @@ class Unmounting:
                 and not hidden_by(mounts, mount)
             ):
                 libc().mount(None, os.fsencode(mount.mount_point), None, _MS_RECURSIVE_PRIVATE, None)
-        errors = []
+        errors = self._unmount_each(ordered_mounts, mounts)
+        busy_mounts = [mount for mount, error in errors.items() if error.errno == errno.EBUSY]
+        if busy_mounts:
+            self._kill_users_of(busy_mounts)
+            errors = self._unmount_each(list(errors), read_mounts())
+        return [f"umount {mount.mount_point}: {error.strerror}" for mount, error in errors.items()]
+
+    def _unmount_each(self, ordered_mounts: Sequence[Mount], mounts: Sequence[Mount]) -> dict[Mount, OSError]:
+        errors = {}
         counts = Counter(mount.mount_point for mount in mounts)
         for mount in ordered_mounts:
             # With dozens of containers, a new table for each mount would use up the time of the release.
@@ -113,10 +123,17 @@ class Unmounting:
             try:
                 self._unmount(mount, [mount] if is_alone else read_mounts())
             except OSError as error:
-                errors.append(f"umount {mount.mount_point}: {error.strerror}")
-                if with_force and error.errno == errno.EBUSY:
-                    self._kill_users(mount_user_test(ids_with_copies(mount, _PROC), mount.device))
+                errors[mount] = error
         return errors
+
+    def _kill_users_of(self, mounts: Sequence[Mount]) -> None:
+        """Search the processes once for each device, however many of its mounts are busy."""
+        namespaces = other_namespaces(_PROC)
+        ids_by_device: dict[str, frozenset[int]] = defaultdict(frozenset)
+        for mount in mounts:
+            ids_by_device[mount.device] |= ids_with_copies_in(mount, namespaces)
+        for device, mount_ids in ids_by_device.items():
+            self._kill_users(mount_user_test(mount_ids, device))
 
     def _is_ours(self, mount: Mount) -> bool:
         is_declared = mount.mount_point in self.mount_points and mount.mount_point != "/"
@@ -165,7 +182,9 @@ class Unmounting:
     def _kill_users(self, is_holder: HolderTest) -> None:
         holders = [holder for holder in find_holders(is_holder, _PROC) if _may_kill(holder)]
         if holders and self.may_write():
-            signal_holders(holders, signal.SIGKILL, 0.0, is_holder, _PROC)
+            for holder in holders:
+                make_process_urgent(holder.pid)  # a killed process needs a processor to exit
+            signal_holders(holders, signal.SIGKILL, _EXIT_WAIT_S, is_holder, _PROC)
             self.note(f"killed {holders_text(holders)}, which used its storage")
 
 

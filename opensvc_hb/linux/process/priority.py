@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
-from opensvc_hb.linux.kernel_files import write_to
+from opensvc_hb.linux.kernel_files import names_in, write_to
 from opensvc_hb.linux.process.memlock import lock_all
 
 # Our real-time priority: above the lowest ones, far below the kernel's threads (50) and watchdogs (99).
@@ -64,6 +64,11 @@ def make_urgent(thread_id: int) -> None:
     """Let a short-lived thread, and all that it starts, run before each ordinary one, if that is granted."""
     with contextlib.suppress(OSError):
         os.sched_setscheduler(thread_id, os.SCHED_RR, os.sched_param(1))
+
+
+def make_process_urgent(pid: int) -> None:
+    for thread_id in names_in(f"/proc/{pid}/task"):
+        make_urgent(int(thread_id))
 
 
 def set_priority(nice_value: int, process_id: int = 0) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Sequence
 
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
 
@@ -45,9 +45,13 @@ def namespace_of(pid_dir: Path) -> int:
 
 def ids_with_copies(mount: Mount, proc_path: Path) -> frozenset[int]:
     """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
+    return ids_with_copies_in(mount, other_namespaces(proc_path))
+
+
+def ids_with_copies_in(mount: Mount, namespaces: Sequence[Namespace]) -> frozenset[int]:
     mount_key = (mount.device, mount.root, mount.mount_point)
     ids = {mount.mount_id}
-    for namespace in other_namespaces(proc_path):
+    for namespace in namespaces:
         for other in namespace.mounts:
             if (other.device, other.root, other.mount_point) == mount_key:
                 ids.add(other.mount_id)

@@ -114,7 +114,7 @@ def scenario_bind_mount_of_the_node(work):
 
 
 def scenario_many_mounts(work):
-    """Thirty compose stacks have sixty mounts."""
+    """Thirty compose stacks have sixty mounts, and a call of compose may still use one."""
     with disk(image(work)) as device:
         holdings = mount_new(device, work / "data")
         for number in range(60):
@@ -122,7 +122,9 @@ def scenario_many_mounts(work):
                 folder.mkdir()
             sh("mount", "--bind", str(work / f"data/{number}"), str(work / str(number)))
             holdings += (mount_point(work / str(number)),)
-        print(release(work, holdings))
+        with idle(cwd=work / "14") as user:
+            print(release(work, holdings))
+            assert user.wait() == -signal.SIGKILL
         assert not is_claimed(device)
 
 

@@ -12,7 +12,6 @@ PACKAGES = "iptables docker.io docker-cli docker-compose busybox-static"
 SERVICE = "stacks"
 ADDRESS = "192.0.2.10"
 LIMIT_S = 600.0
-TIMEOUT_S = 20
 
 
 def docker_site() -> Site:
@@ -33,7 +32,7 @@ class StackHost:
         self.words: dict[str, list[str]] = {}  # the words that each host has acknowledged
 
     def set_up(self) -> None:
-        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb --timeout {TIMEOUT_S}", LIMIT_S)
+        self.n1.run("hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb", LIMIT_S)
         write_files(self.n1.system.root, PROGRAMS, 0o755)
         self.n1.run(PREPARE_IMAGES, LIMIT_S)
 
