@@ -43,6 +43,12 @@ class HbError(Exception):
         return str(self).splitlines()
 
 
+class WrongInvocation(HbError):
+    """The words of the command line do not fit together."""
+
+    exit_code = ExitCode.USAGE
+
+
 class ActionError(HbError):
     """An action on a resource failed; the text is the ERROR line under the resource's name."""
 

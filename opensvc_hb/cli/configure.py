@@ -6,7 +6,6 @@ judged. The words of a refusal are the agents'.
 
 from __future__ import annotations
 
-import shutil
 import sys
 from functools import partial
 from pathlib import Path
@@ -18,12 +17,12 @@ from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS, section_name_error
 from opensvc_hb.agent.service import change as file_change
+from opensvc_hb.agent.service.change import link_svcmgr_command
 from opensvc_hb.agent.service.declared_keywords import find_keyword
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.relations import ServiceIndex, unknown_service_notices
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
-from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, parse, section_name
 from opensvc_hb.parsing.text_file import MAX_BYTES, check_size, decode
 from opensvc_hb.parsing.values import parse_value, quote_for_file
@@ -252,14 +251,6 @@ class _ConfigActions:
         if unknown_rids:
             raise _RefusedError(f"no section and no family {', '.join(unknown_rids)} in this file")
         return [section for section in all_rids if any(section in sections for sections in by_rid.values())]
-
-
-def link_svcmgr_command(root: Root, svcname: str) -> None:
-    """Create the link `etc/opensvc/SVC` to svcmgr, if svcmgr exists and the name is free."""
-    svcmgr_path = shutil.which("svcmgr")
-    link_path = root.etc / svcname
-    if svcmgr_path is not None and not link_path.exists() and not link_path.is_symlink():
-        link_path.symlink_to(svcmgr_path)
 
 
 def _rid_matches(rid: str, section: str) -> bool:

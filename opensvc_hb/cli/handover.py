@@ -106,7 +106,7 @@ class Handover:
         return int(ExitCode.DONE)
 
     def _require_current_daemon(self) -> None:
-        from opensvc_hb.cli.hbmgr.asking import stale_daemon_text
+        from opensvc_hb.node.daemon_queries import stale_daemon_text
 
         status = self._request({"request": "status"}).get("status")
         stale_text = stale_daemon_text(self.loader.root, status) if status else ""

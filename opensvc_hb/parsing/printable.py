@@ -9,7 +9,7 @@ Pure.
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import Any, Optional
 
 DEFAULT_MAX_CHARS = 300  # the default length limit of a quoted value or a reason
 _HARMFUL_CHARS = re.compile(
@@ -47,6 +47,17 @@ def escape_document(json_value: Any) -> Any:
     if isinstance(json_value, (list, tuple)):
         return [escape_document(item) for item in json_value]
     return json_value
+
+
+def duration_text(seconds: Optional[float]) -> str:
+    """Return a duration for people: `0.3 s`, `4 min`, `3 h`, `12 d`; `never` for None."""
+    if seconds is None:
+        return "never"
+    if seconds < 100:
+        return f"{seconds:.1f} s"
+    if seconds < 100 * 60:
+        return f"{seconds / 60:.0f} min"
+    return f"{seconds / 3600:.0f} h" if seconds < 48 * 3600 else f"{seconds / 86400:.0f} d"
 
 
 def size_text(size_bytes: int) -> str:

@@ -15,7 +15,7 @@ from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
-from opensvc_hb.cli.hbmgr.text import duration_text, events_text, links_text, services_lines
+from opensvc_hb.cli.hbmgr.text import events_text, links_text, services_lines
 from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, Verb
@@ -28,6 +28,7 @@ from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
 from opensvc_hb.node.finding.edge import finding_of_error_line
 from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.parsing.printable import duration_text
 from opensvc_hb.sim.cluster.world import World
 from tests.verdict_builders import evidence_of
 

@@ -11,6 +11,7 @@ Called by the commands. The daemon notices the new file by itself.
 
 from __future__ import annotations
 
+import shutil
 import stat
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,6 +28,7 @@ from opensvc_hb.agent.service.writable_programs import find_password
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, parse, section_name
 from opensvc_hb.parsing.text_file import TextFile, check_size, read
 
@@ -184,3 +186,11 @@ def split_parameter(parameter: str) -> tuple[str, str]:
 
 def _config_lock(loader: Loader, svcname: str) -> ContextManager[int]:
     return service_lock(loader.root, f"{svcname}.config", LOCK_WAIT_S)
+
+
+def link_svcmgr_command(root: Root, svcname: str) -> None:
+    """Create the link `etc/opensvc/SVC` to svcmgr, if svcmgr exists and the name is free."""
+    svcmgr_path = shutil.which("svcmgr")
+    link_path = root.etc / svcname
+    if svcmgr_path is not None and not link_path.exists() and not link_path.is_symlink():
+        link_path.symlink_to(svcmgr_path)

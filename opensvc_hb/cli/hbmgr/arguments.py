@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import Any, Callable, Collection, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb import __version__
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command_list import MAIN_GROUPS, OTHER_GROUPS, Groups, all_entries
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.node.paths import Root
 
 HELP_EPILOGUE = """\

@@ -13,9 +13,10 @@ from typing import NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.cli.hbmgr.arguments import load_command, make_parser, reorder_arguments
-from opensvc_hb.cli.hbmgr.asking import NO_CLUSTER_TEXT, NoCluster, is_unconfigured, print_json
+from opensvc_hb.cli.hbmgr.asking import NoCluster, print_json
 from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.daemon_queries import NO_CLUSTER_TEXT, is_unconfigured
 from opensvc_hb.node.paths import root
 
 

@@ -24,10 +24,10 @@ import time
 from typing import Any, Callable
 
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.client import DaemonError
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node.daemon_queries import query, query_daemon
 from opensvc_hb.node.paths import Root
 
 DAEMON_POLL_S = 0.2

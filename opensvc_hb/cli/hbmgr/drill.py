@@ -16,13 +16,6 @@ from typing import Callable, Mapping, Sequence
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
-from opensvc_hb.cli.hbmgr.asking import (
-    COMMAND_LIMIT_S,
-    WrongInvocation,
-    query,
-    query_status,
-    require_current_daemon,
-)
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
 from opensvc_hb.cli.hbmgr.history.move_outcome import (
     POLL_S,
@@ -39,16 +32,17 @@ from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
-from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.edge import DRILL_REASON, is_of_drill
 from opensvc_hb.core.reporting.history import Outage
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query, query_status, require_current_daemon
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, states_of
+from opensvc_hb.parsing.printable import duration_text
 
 BACK_WITHIN_S = 30.0  # a move back within this time counts as part of the same drill
 PORTS_LIMIT_S = 30.0

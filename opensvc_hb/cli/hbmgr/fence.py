@@ -14,9 +14,8 @@ from typing import Callable, Optional, Sequence, TypedDict
 
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
-from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.cli.hbmgr.asking import print_text
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.fencing.agent_metadata import INSTALL_HINT, RESERVED, Description, describe, installed_agents
 from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device
 from opensvc_hb.fencing.power import PowerState, off_action_limit_s, with_limits
@@ -26,6 +25,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.parsing.printable import duration_text
 
 
 class NoFenceDevice(HbError):

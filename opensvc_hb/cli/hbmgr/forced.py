@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.asking import query_daemon
 from opensvc_hb.errors import HbError
+from opensvc_hb.node.daemon_queries import query_daemon
 from opensvc_hb.node.paths import Root
 
 FORCED_VERBS = ("force-start", "force-stop")

@@ -19,7 +19,6 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, has_package, query_status
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
@@ -28,6 +27,7 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.started_flag import started_services
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, has_package, query_status
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
 

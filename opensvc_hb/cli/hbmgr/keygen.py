@@ -6,10 +6,11 @@ import argparse
 from pathlib import Path
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
-from opensvc_hb.cli.hbmgr.asking import print_result, query_status
+from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.key_rotation import rotation_refusal
 from opensvc_hb.node.paths import Root
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import print_result, query_status
+from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.client import DaemonForbidden
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.model.states import ActionVerb
@@ -14,6 +14,7 @@ from opensvc_hb.daemon.journal.format import format_wall_time
 from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
 from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.findings import (
     WELL,
     HealthScope,

@@ -15,7 +15,7 @@ from opensvc_hb.core.model.states import FROZEN_BY_AGENT
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.finding.entries import Entry
 from opensvc_hb.node.findings import WELL, entries_of, verdict_of
-from opensvc_hb.parsing.printable import escape_document
+from opensvc_hb.parsing.printable import duration_text, escape_document
 
 if TYPE_CHECKING:  # importing this at run time would slow down `hbmgr status`
     from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -102,17 +102,6 @@ def wrap_lines(line_prefix: str, indent: int, text: str) -> list[str]:
 def colour_state(padded_state: str, colours: bool) -> str:
     colour_by_status = {"up": _GREEN, "stdby up": _GREEN, "down": _RED, "warn": _YELLOW}
     return _colourize(padded_state, colour_by_status.get(padded_state.strip(), ""), colours)
-
-
-def duration_text(seconds: Optional[float]) -> str:
-    """Return a duration for people: `0.3 s`, `4 min`, `3 h`, `12 d`; `never` for None."""
-    if seconds is None:
-        return "never"
-    if seconds < 100:
-        return f"{seconds:.1f} s"
-    if seconds < 100 * 60:
-        return f"{seconds / 60:.0f} min"
-    return f"{seconds / 3600:.0f} h" if seconds < 48 * 3600 else f"{seconds / 86400:.0f} d"
 
 
 def _node_line(document: st.NodeStatus) -> str:

@@ -10,7 +10,7 @@ from typing import Iterator
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
+from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.hangs.record import PATIENT_TAG, RESTART_TAG
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.parsing.ini import parse

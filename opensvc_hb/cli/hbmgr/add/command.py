@@ -32,7 +32,7 @@ from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest, values_of
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
+from opensvc_hb.cli.hbmgr.asking import print_text
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import installed
 from opensvc_hb.cli.hbmgr.provisioning.application import describe_stacks
@@ -47,7 +47,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
 )
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import quoted
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.containers.stack import decode_stack
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.unit_triggers import Trigger, binding_commands, undoing_commands
@@ -56,6 +56,7 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query
 from opensvc_hb.node.installed_agent import InstalledAgent, choose_agent
 from opensvc_hb.node.paths import Root
 

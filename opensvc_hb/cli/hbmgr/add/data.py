@@ -10,8 +10,7 @@ from typing import Collection, Mapping, NamedTuple
 
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.parsing.printable import size_text
+from opensvc_hb.parsing.printable import duration_text, size_text
 
 DISK = "disk"  # the name of the shared disk in lists that otherwise hold node names
 

@@ -34,7 +34,6 @@ from opensvc_hb.cli.hbmgr.add.stack_change import StackChange, StackPlan
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest, with_keywords
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.application import describe_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import state_file
@@ -44,6 +43,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import nodes_running
 from opensvc_hb.cli.hbmgr.provisioning.stack_sections import Keywords, section_of, with_stacks
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query
 from opensvc_hb.parsing.ini import DEFAULT, parse
 
 

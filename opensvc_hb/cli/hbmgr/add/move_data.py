@@ -30,7 +30,6 @@ from opensvc_hb.cli.hbmgr.add.rearrangement import (
 )
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_single, add_value
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import (
     LAYOUT_NOTE,
@@ -43,8 +42,9 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import parse_mounts, with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import contains, is_below
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on
 

@@ -9,7 +9,6 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts, refusal_text
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
@@ -19,7 +18,7 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     Placements,
     SyncRequest,
 )
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.node.paths import Root
 
 EARLIER_SYNC_S = 600.0  # how long a sync waits for another one; two renewals may end at the same time

@@ -18,7 +18,6 @@ from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, pla
 from opensvc_hb.cli.hbmgr.add.node_calls import query_node
 from opensvc_hb.cli.hbmgr.add.shared_disk import disk_errors
 from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning import inventory
 from opensvc_hb.cli.hbmgr.provisioning.gateway_check import with_gateway_checks
@@ -38,6 +37,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     quoted,
 )
 from opensvc_hb.cli.hbmgr.provisioning.stack_sections import ENGINE_CHECK, Keywords, with_stacks
+from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, is_node_folder, volume_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import parse

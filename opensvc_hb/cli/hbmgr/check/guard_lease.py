@@ -14,7 +14,6 @@ import struct
 import time
 from typing import NamedTuple, Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.lease.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
 from opensvc_hb.core.model.config import Config, Link
 from opensvc_hb.core.model.messages import link_tag
@@ -29,6 +28,7 @@ from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal
 from opensvc_hb.links.wire.slot_format import SlotProblem
 from opensvc_hb.node.status_types import LinkStatus, NodeStatus
+from opensvc_hb.parsing.printable import duration_text
 
 _BLKROGET = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
 

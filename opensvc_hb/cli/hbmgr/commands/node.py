@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, send_order
+from opensvc_hb.cli.hbmgr.asking import send_order
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
     order_progress,
@@ -13,7 +13,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
     warn_of_downtime,
 )
 from opensvc_hb.cli.hbmgr.daemon import run_daemon
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.node.paths import Root, node_name
 
 

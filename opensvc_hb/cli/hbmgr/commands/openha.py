@@ -8,13 +8,7 @@ import sys
 from pathlib import Path
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
-from opensvc_hb.cli.hbmgr.asking import (
-    COMMAND_LIMIT_S,
-    WrongInvocation,
-    print_json,
-    print_result,
-    query_daemon,
-)
+from opensvc_hb.cli.hbmgr.asking import print_json, print_result
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, migrate_from_openha
 from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
@@ -22,7 +16,8 @@ from opensvc_hb.cli.hbmgr.importing.source import find_openha_setup
 from opensvc_hb.cli.openha import compat as openha_compat
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.daemon.openha.beside import running_daemons
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon
 from opensvc_hb.node.paths import Root, node_name
 
 

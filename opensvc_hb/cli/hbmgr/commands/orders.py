@@ -9,16 +9,11 @@ import sys
 import time
 from typing import Any, Iterator, Mapping, Optional
 
-from opensvc_hb.cli.hbmgr.asking import (
-    DaemonRefused,
-    print_text,
-    query_daemon,
-    query_status,
-    require_current_daemon,
-)
+from opensvc_hb.cli.hbmgr.asking import print_text
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status, require_current_daemon
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import FindingStatus

@@ -7,13 +7,7 @@ import sys
 from typing import Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import (
-    DaemonRefused,
-    WrongInvocation,
-    query_status,
-    send_order,
-    service_names,
-)
+from opensvc_hb.cli.hbmgr.asking import send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
     order_progress,
@@ -21,8 +15,9 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
     warn_of_downtime,
     warn_of_unstarted_stacks,
 )
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
+from opensvc_hb.node.daemon_queries import DaemonRefused, query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 

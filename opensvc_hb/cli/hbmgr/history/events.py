@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value, as_count
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query_daemon, query_status
+from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
 from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
+from opensvc_hb.node.daemon_queries import query_daemon, query_status
 from opensvc_hb.node.paths import Root
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ import textwrap
 from datetime import datetime, timezone, tzinfo
 from typing import Iterator, NamedTuple, Optional
 
-from opensvc_hb.cli.hbmgr.text import MAX_COLS, duration_text
+from opensvc_hb.cli.hbmgr.text import MAX_COLS
 from opensvc_hb.core.reporting.history import History, Moment, Outage
-from opensvc_hb.parsing.printable import sanitize
+from opensvc_hb.parsing.printable import duration_text, sanitize
 
 _MIN_TEXT_WIDTH = 20
 

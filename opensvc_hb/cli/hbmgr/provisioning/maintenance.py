@@ -16,13 +16,13 @@ from opensvc_hb.agent.service.early_processes import DATA_GROUPS
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import frozen, saved_config
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import LAYOUT_NOTE, StepFailed, state_file
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on
 

@@ -30,7 +30,6 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.cli.hbmgr.asking import DaemonRefused, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import discovery
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, File, FoundWatchdog
 from opensvc_hb.cli.hbmgr.provisioning.joining import parse_rows
@@ -43,6 +42,7 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import DaemonRefused, query, query_daemon
 from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root, node_name

@@ -18,9 +18,8 @@ from opensvc_hb.agent.config import names as service_names
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.agent.service.change import BadNameError, link_svcmgr_command
 from opensvc_hb.agent.support.remote import ANSWER_LIMIT_S, reason_of
-from opensvc_hb.cli.configure import link_svcmgr_command
 from opensvc_hb.cli.hbmgr.provisioning.installed import make_links
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in

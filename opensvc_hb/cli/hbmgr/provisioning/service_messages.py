@@ -10,12 +10,12 @@ import json
 from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.linux.json_records import to_json_value
 from opensvc_hb.linux.managers.unit_triggers import Trigger
 from opensvc_hb.linux.tracking.data_paths import DataPlace
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
 
 Commands = tuple[tuple[str, ...], ...]
 

@@ -26,7 +26,6 @@ from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, create_file, require_unused_name
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import directories, installed, inventory, maintenance
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
 from opensvc_hb.cli.hbmgr.provisioning.data_survey import DataSurvey
@@ -66,6 +65,7 @@ from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import CLUSTER_SUFFIX
@@ -263,7 +263,7 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
 
 def _write_service(root: Root, node: str, request: Request) -> Done:
     """Write the file with its links, and have the daemon read it."""
-    from opensvc_hb.cli.configure import link_svcmgr_command
+    from opensvc_hb.agent.service.change import link_svcmgr_command
 
     service = NewService(root, node, request)
     file_path = _service_file(root, request.service)

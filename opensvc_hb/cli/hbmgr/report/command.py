@@ -7,15 +7,16 @@ import sys
 from datetime import datetime
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query_status
+from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.history.events import NoJournalEntry, flush_journal, parse_since_option
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.journal.format import wall_clock_s
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
+from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 

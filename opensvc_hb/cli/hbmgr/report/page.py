@@ -12,10 +12,9 @@ from typing import Iterable, Optional, Sequence, Union
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
-from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.reporting.history import History, Outage, UpPeriod
 from opensvc_hb.core.reporting.journal_merge import TimedRecord
-from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.printable import duration_text, printable
 
 PAGE_CSS = Path(__file__).with_name("style.css").read_text(encoding="utf-8")
 ROWS_MAX = 200  # a table shows only this many of its newest rows, to stay readable

@@ -12,11 +12,10 @@ from codecs import BOM_UTF8
 from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, questions
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, BmcConfig, Etcd, File, SharedNet
 from opensvc_hb.cli.hbmgr.provisioning.joining import NETWORK_TYPES, parse_rows
-from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.errors import ConfigurationError, WrongInvocation
 from opensvc_hb.parsing.text_file import MAX_BYTES
 
 GUARD_OPTIONS = ("disk", "etcd", "card", "networks_alone")

@@ -24,7 +24,6 @@ from opensvc_hb.cli.hbmgr.arguments import (
     add_value,
     as_seconds,
 )
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query_status
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
@@ -46,10 +45,11 @@ from opensvc_hb.cli.hbmgr.setup.options import (
 )
 from opensvc_hb.cli.hbmgr.setup.timeout import propose_timeout
 from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog, require_watchdog
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.paths import Root, node_name
 
 LINK_POLL_S = 0.5

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
     WATCHDOG_DEVICE,
     FoundWatchdog,
     WantedCluster,
 )
+from opensvc_hb.errors import WrongInvocation
 
 Watchdogs = Mapping[str, Optional[FoundWatchdog]]  # by node; None if the node has none that is free
 

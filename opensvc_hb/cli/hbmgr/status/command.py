@@ -10,18 +10,11 @@ import sys
 from typing import Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_value, as_seconds
-from opensvc_hb.cli.hbmgr.asking import (
-    WrongInvocation,
-    print_json,
-    print_result,
-    query_daemon,
-    query_status,
-    service_names,
-    stale_daemon_text,
-)
+from opensvc_hb.cli.hbmgr.asking import print_json, print_result, service_names
 from opensvc_hb.cli.hbmgr.text import use_colours, wrap_lines
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
+from opensvc_hb.node.daemon_queries import query_daemon, query_status, stale_daemon_text
 from opensvc_hb.node.findings import findings_of, is_fault
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus

@@ -8,7 +8,6 @@ from typing import Any, Mapping, Optional, Sequence
 from opensvc_hb.cli.hbmgr.text import (
     MAX_COLS,
     colour_state,
-    duration_text,
     findings_lines,
     links_lines,
     node_lines,
@@ -16,7 +15,7 @@ from opensvc_hb.cli.hbmgr.text import (
     wrap_lines,
 )
 from opensvc_hb.node.status_types import NodeStatus
-from opensvc_hb.parsing.printable import escape_document
+from opensvc_hb.parsing.printable import duration_text, escape_document
 
 MAX_EVENTS = 5
 

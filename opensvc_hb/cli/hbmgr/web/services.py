@@ -6,10 +6,11 @@ from html import escape
 from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import local_moment
-from opensvc_hb.cli.hbmgr.text import detail_texts, duration_text
+from opensvc_hb.cli.hbmgr.text import detail_texts
 from opensvc_hb.core.reporting.history import History, Moment
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
+from opensvc_hb.parsing.printable import duration_text
 
 # The label and the CSS class for each state. Any other state is shown by its name, as a warning.
 _STATE_CELLS = {

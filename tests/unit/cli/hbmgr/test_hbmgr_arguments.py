@@ -13,7 +13,6 @@ from queue import SimpleQueue
 import pytest
 
 from opensvc_hb.cli.hbmgr.arguments import load_command, make_parser
-from opensvc_hb.cli.hbmgr.asking import DaemonRefused
 from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.status.command import mount_notes
 from opensvc_hb.daemon.configuration.composing import Loaded
@@ -21,6 +20,7 @@ from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount
+from opensvc_hb.node.daemon_queries import DaemonRefused
 from opensvc_hb.node.finding.file_errors import (
     file_error,
 )

@@ -12,7 +12,6 @@ import pytest
 
 from opensvc_hb.cli.folding import fold_table
 from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.commands import services as service_orders
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.status.live import truncate
@@ -24,6 +23,7 @@ from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 from opensvc_hb.daemon.journal.origins import ServiceOrigins
 from opensvc_hb.daemon.journal.writer import JournalWriter
+from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.file_errors import file_error, service_error

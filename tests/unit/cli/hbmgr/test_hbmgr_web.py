@@ -9,12 +9,11 @@ import threading
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.web import server as web_server
 from opensvc_hb.cli.hbmgr.web.command import _read_password, _tls_context, build_pages, parse_address
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
-from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.errors import ConfigurationError, HbError, WrongInvocation
 from opensvc_hb.node.paths import Root
 from tests.certificates import Authority
 from tests.waiting import wait_for

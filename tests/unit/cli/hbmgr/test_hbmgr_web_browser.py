@@ -57,7 +57,7 @@ def browser():
 @pytest.fixture
 def site(tmp_path, monkeypatch, browser):
     site = Site(tmp_path)
-    monkeypatch.setattr("opensvc_hb.cli.hbmgr.asking.query", site.query)
+    monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", site.query)
     monkeypatch.setattr(command, "query_daemon", site.query)
     monkeypatch.setattr(command, "local_histories", lambda *_: site.cluster.histories("n1"))
     yield site

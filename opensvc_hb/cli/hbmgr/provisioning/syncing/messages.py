@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from typing import Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.support.last_equal import LastEqual, Newer, link_version
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.node.comparison_records import DescribedFact
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
 
 _EMPTY_DIGEST = hashlib.sha256().hexdigest()
 

@@ -18,7 +18,6 @@ from opensvc_hb.agent.support.last_equal import remember
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed, run_ok
 from opensvc_hb.cli.hbmgr.provisioning.service_files import make_command_links
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import encoded
@@ -35,6 +34,7 @@ from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.safe_paths import pinned
 from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on, states_of
 

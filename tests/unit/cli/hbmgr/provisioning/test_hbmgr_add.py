@@ -12,7 +12,6 @@ import pytest
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.add import app_check, command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import gateway_check, node_steps, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
@@ -24,7 +23,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     interfaces_of,
     shared_networks,
 )
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.network import gateways
 from opensvc_hb.node.paths import Root
 

@@ -90,7 +90,7 @@ class Daemon:
     def __init__(self, monkeypatch, there="STOPPED", fails=""):
         self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
         monkeypatch.setattr(drill, "query", self.answer)
-        monkeypatch.setattr("opensvc_hb.cli.hbmgr.asking.query", self.answer)
+        monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", self.answer)
         monkeypatch.setattr(drill, "flush_journal", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
         self.findings = []

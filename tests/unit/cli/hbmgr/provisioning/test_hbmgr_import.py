@@ -13,7 +13,6 @@ import pytest
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr import command as hbmgr
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.convert import with_both_protocols
 from opensvc_hb.cli.hbmgr.importing.plan import make_plan
@@ -32,7 +31,7 @@ from opensvc_hb.daemon.openha.beside import has_executable_daemon
 from opensvc_hb.daemon.process import daemon_lock
 from opensvc_hb.daemon.store.spare import STORE_NAME
 from opensvc_hb.daemon.store.store_file import Store
-from opensvc_hb.errors import ConfigurationError, ExitCode
+from opensvc_hb.errors import ConfigurationError, ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 from tests.unit.openha_field import MONITOR, Field

@@ -12,7 +12,6 @@ import pytest
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_files
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
@@ -29,7 +28,7 @@ from opensvc_hb.cli.hbmgr.setup.run import Setup
 from opensvc_hb.cli.hbmgr.setup.timeout import propose_timeout
 from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog
 from opensvc_hb.daemon.configuration.files import read_cluster_files
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.paths import Root
