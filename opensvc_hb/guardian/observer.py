@@ -70,9 +70,7 @@ class Observer:
 
     def observe_patiently(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
         """Scan the services, and wait a moment for those of which only harmless remains are left."""
-        give_up_at = now + schedule.POLL_MAX_S
-        if now < order.at(schedule.DEVICE_ANSWER_SHARE):  # otherwise the node was paused past all deadlines
-            give_up_at = min(give_up_at, order.at(schedule.DEVICE_ANSWER_SHARE))
+        give_up_at = order.patience_ends_at(now)
         observations = self.observe(order, now)
         # The wait must not delay the reset for another service.
         while (

@@ -91,6 +91,12 @@ class GuardOrder:
         """Return the name and the svcname of each of the services that is in `names`."""
         return [(service, svcname) for service, svcname in self.services if service in names]
 
+    def patience_ends_at(self, now: float) -> float:
+        """Return until when a reset that is due `now` waits for remains that are harmless, and are going."""
+        if now < self.at(DEVICE_ANSWER_SHARE):
+            return min(now + POLL_MAX_S, self.at(DEVICE_ANSWER_SHARE))
+        return now + POLL_MAX_S  # the node was paused past all deadlines, or the lease has ended long ago
+
     def next_deadline(self, now: float) -> float:
         """Return when the guardian must next kill, announce or reset; `now` if all of that is past."""
         deadlines = map(self.at, (KILL_SHARE, NOTICE_SHARE, ABORT_SHARE, RESET_SHARE))

@@ -20,6 +20,7 @@ from opensvc_hb.sim.cluster.timeline import Timeline
 GUARD_ACTION_ID = 0  # the ID of the guardian's actions; no daemon uses this ID
 
 STOP_LIMIT_S = 15.0  # the time limit of the guardian's stop actions; a kill usually comes first
+RESCAN_S = 0.005  # the pause between two scans for a killed stop action
 ROUNDING_S = 1e-9  # added to timers, since converting between clocks may round a time down
 
 
@@ -53,6 +54,7 @@ class Guardian:
         self._unsent_reports: list[GuardianActed] = []
         # by service, the number of its stop that is announced, and has not begun
         self._launching_stops: dict[str, int] = {}
+        self._patience_ends_at: Optional[float] = None
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last check
 
     def order(self, guard: ArmGuardian) -> bool:
@@ -156,6 +158,9 @@ class Guardian:
         until = self.memory.order.until
         scan_at = self.memory.order.at(schedule.SCAN_SHARE)
         observations = {name: self.runner.observe_service(name) for name, _ in self.memory.order.services}
+        if self._waits_for_killed_stops(self.memory.order, observations):
+            self.timeline.timer(self.timeline.now + RESCAN_S, self._on_check_due, self._timer_number)
+            return
         self.memory, actions, next_check_at = schedule.next_actions(
             self.memory, observations, self.clock(), self.has_daemon()
         )
@@ -183,6 +188,23 @@ class Guardian:
             check_due_at = max(self.true_time(next_check_at), self.timeline.now) + ROUNDING_S
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
         self._report_gone(observations)
+
+    def _waits_for_killed_stops(
+        self, order: schedule.GuardOrder, observations: Mapping[str, schedule.Observation]
+    ) -> bool:
+        """Like the real guardian, wait a moment if only killed stop actions are left of the services."""
+        unproven = observations.keys() - schedule.proven_stopped(self.memory, observations)
+        are_fading = all(
+            self.memory.level_of(name) is schedule.Level.ABORTED
+            and observations[name].is_stopping
+            and not (observations[name].has_processes or observations[name].has_holdings)
+            for name in unproven
+        )
+        if not unproven or not are_fading:
+            self._patience_ends_at = None
+            return False
+        self._patience_ends_at = self._patience_ends_at or order.patience_ends_at(self.clock())
+        return self.clock() < self._patience_ends_at
 
     def _freeze(self, services: frozenset[str]) -> None:
         """Have exactly these services frozen."""
