@@ -107,6 +107,7 @@ class Week(Site):
     def begin(self, workdir: Path) -> None:
         self.boot(workdir, SERVICES)
         self.active, self.spare, self.plain = self.nodes
+        self.push(self._report_failure)
         self.active.run("hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb", LIMIT_S)
         nodes_by_prompt = {"both": self.nodes, "n1": (self.active, self.plain)}
         for name in SERVICES:
@@ -182,6 +183,11 @@ class Week(Site):
     def report(self) -> str:
         command = "hbmgr status; hbmgr events | tail -n 40"
         return "\n".join(f"{node.name}: {node.status(command)}" for node in self.pair)
+
+    def _report_failure(self, error_type: object, *_details: object) -> None:
+        """The journals are on the nodes' own disks, so the test's evidence lacks them."""
+        if error_type is not None:
+            print(self.report())
 
     def services_on(self, node: Server) -> set[str]:
         """Ask the kernel, because the node's daemon may be away."""
