@@ -175,7 +175,7 @@ done
 
 %post
 # An old daemon may fail to take a service over until the old package restarts it. So only the daemon's modules are compiled here.
-python3 -m compileall -q -j 0 -x '/opensvc_hb/(cli|sim|drivers/inspection)/' %{modules} || :
+python3 -m compileall -q -j 0 -x '/opensvc_hb/(admin|cli|sim|drivers/inspection)/' %{modules} || :
 systemd-sysusers opensvc-hb.conf >/dev/null 2>&1 || :
 systemd-tmpfiles --create opensvc-hb.conf >/dev/null 2>&1 || :
 if [ -d /run/systemd/system ]; then

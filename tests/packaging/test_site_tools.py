@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import PORT
+from opensvc_hb.admin.cluster.files import PORT
 from tests.debian_tools import folders_of
 from tests.packaging.test_alert_rules import promtool
 

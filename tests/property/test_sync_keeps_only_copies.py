@@ -10,10 +10,10 @@ import shutil
 
 import pytest
 
+from opensvc_hb.admin.sync import requests, users
+from opensvc_hb.admin.sync.steps import SendImage
 from opensvc_hb.agent.adapters.comparison import facts, probes
 from opensvc_hb.agent.resource import CommandResult, Fact
-from opensvc_hb.cli.hbmgr.add.sync_run import SyncRun
-from opensvc_hb.cli.hbmgr.provisioning.syncing import steps, users
 from opensvc_hb.errors import ExitCode
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
 
@@ -37,8 +37,8 @@ class History:
         for module in (probes, users):
             monkeypatch.setattr(module, "run", self._engine)
         monkeypatch.setattr(facts, "log_facts", lambda _uids: [Fact("podman image", IMAGE)])
-        monkeypatch.setattr(steps, "_send_files", self._copy_files)
-        monkeypatch.setattr(SyncRun, "_copy_image", self._copy_image)
+        monkeypatch.setattr(requests, "_send_files", self._copy_files)
+        monkeypatch.setattr(SendImage, "_copy", lambda work, _session: self._copy_image(work.delivery))
         for node in NODES:
             self.cluster.write(node, FILES[0], "first")
         self.random.choice((self.cluster.compare, self.cluster.sync))()
@@ -52,11 +52,11 @@ class History:
         }
         return CommandResult(argv, 0, answers.get(argv[3], ""), "")
 
-    def _copy_files(self, path_by_digest, request):
+    def _copy_files(self, path_by_digest, destination):
         for digest, path in path_by_digest.items():
-            shutil.copyfile(path, f"{request.folder}/{digest}")
+            shutil.copyfile(path, destination.partition(":")[2] + digest)
 
-    def _copy_image(self, delivery, _image):
+    def _copy_image(self, delivery):
         self.images[delivery.node] = self.images[delivery.source]
         return ""
 

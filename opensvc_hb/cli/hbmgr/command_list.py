@@ -22,8 +22,8 @@ Groups = Mapping[str, Sequence[Entry]]  # the commands by their heading in the h
 MAIN_GROUPS: Groups = {
     "first steps": [
         Entry("demo", "demo", "watch a takeover between two temporary nodes on this machine"),
-        Entry("setup", "setup.run", "make two nodes a cluster, or add a node to one"),
-        Entry("add", "add.command", "make an application a service of the cluster; asks for details"),
+        Entry("setup", "changes.setup", "make two nodes a cluster, or add a node to one"),
+        Entry("add", "changes.add", "make an application a service of the cluster; asks for details"),
     ],
     "see what happens": [
         Entry("status", "status.command", "show alarms, peers, links and services"),
@@ -31,7 +31,7 @@ MAIN_GROUPS: Groups = {
         Entry("events", "history.events", "show when a service moved, and why; without SVC, all decisions"),
     ],
     "daily work": [
-        Entry("sync", "add.sync", "give the other nodes the running node's files and images"),
+        Entry("sync", "changes.services", "give the other nodes the running node's files and images"),
         Entry("switch", "commands.services", "move a service to another node; --to NODE chooses that node"),
         Entry("off", "commands.services", "stop a service wherever it runs, and keep it off on all nodes"),
         Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
@@ -44,9 +44,9 @@ OTHER_GROUPS: Groups = {
     "work on a service": [
         Entry("hold", "commands.services", "maintenance mode: leave a service as it is on all nodes"),
         Entry("retry", "commands.services", "try again what failed to start or stop, after its repair"),
-        Entry("drill", "drill", "move a service to another node and back, and time its outage"),
+        Entry("drill", "changes.drill", "move a service to another node and back, and time its outage"),
         Entry("giveback", "commands.services", "move a service to the first of its nodes that can take it"),
-        Entry("remove", "add.remove", "stop a service on all nodes and remove its file; its data stay"),
+        Entry("remove", "changes.services", "stop a service on all nodes and remove its file; its data stay"),
     ],
     "show more": [
         Entry("links", "status.command", "show each line of the monitor file, with counters"),
@@ -70,9 +70,9 @@ OTHER_GROUPS: Groups = {
         Entry("unfreeze", "commands.services", "give a frozen service back to the heartbeat"),
     ],
     "work on a service's data": [
-        Entry("move-data", "add.move_data", "move further directories to the disk of a service"),
-        Entry("mount", "add.mount", "mount the disks of a service that is off, on this node only"),
-        Entry("unmount", "add.mount", "unmount them, so that the service can start again"),
+        Entry("move-data", "changes.services", "move further directories to the disk of a service"),
+        Entry("mount", "changes.services", "mount the disks of a service that is off, on this node only"),
+        Entry("unmount", "changes.services", "unmount them, so that the service can start again"),
     ],
     "after a repair by hand": [
         Entry(
@@ -88,7 +88,7 @@ OTHER_GROUPS: Groups = {
     "set up and inspect": [
         Entry("keygen", "keygen", "make the cluster's key, or take the next step of its rotation"),
         Entry("config", "commands.check", "check nodes, monitor, key, hb.conf and the services' files"),
-        Entry("clear-disk", "provisioning.heartbeat_disks", "erase a disk that the heartbeat will use"),
+        Entry("clear-disk", "changes.clear_disk", "erase a disk that the heartbeat will use"),
         Entry("agent", "agent", "tell which OpenSVC agent starts and stops the services"),
     ],
     "install with pip": [

@@ -13,11 +13,13 @@ from functools import partial
 from itertools import groupby
 from pathlib import Path
 
+from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.session import Session
 from opensvc_hb.cli.folding import fold_table
 from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import line_width
 from opensvc_hb.cli.hbmgr.installation import HBMGR, SHIPPED, SITE_FOLDER
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.clock import wait_until
@@ -28,6 +30,7 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.linux.process.table import SYSTEM_PATH, list_processes, signal_process
+from opensvc_hb.node.paths import Root
 
 WAIT_LIMIT_S = 60.0
 # Root may signal any process. In a PID namespace, a node of the demo cannot see those of real services.
@@ -38,36 +41,39 @@ INTRODUCTION = "They are real daemons in a temporary folder. A real cluster is n
 
 
 def run_demo(options: argparse.Namespace, _root: object) -> ExitCode:
-    procedure = Procedure(options)
+    terminal = Terminal(options)
     with tempfile.TemporaryDirectory(prefix="hbmgr-demo-") as folder:
-        return procedure.run(lambda: _play(Path(folder), procedure))
+        return terminal.run(lambda: _play(Path(folder), terminal))
 
 
-def _play(folder: Path, procedure: Procedure) -> ExitCode:
+def _play(folder: Path, terminal: Terminal) -> ExitCode:
     if not (SITE_FOLDER / "opensvc_hb/drivers/resource/app/simple.py").exists():
         raise HbError("the demo needs the package opensvc-hb-agent; or type make demo in a clone")
-    kill_nodes = partial(_kill, f"{folder}/")
+
+    def kill_nodes(_session: Session) -> None:
+        _kill(f"{folder}/")
+
     steps = [
-        Step("start the nodes n1 and n2", partial(_start_nodes, folder, procedure), kill_nodes),
+        Step("start the nodes n1 and n2", partial(_start_nodes, folder), kill_nodes),
         Step(
             "start the service web on n1; its resource hb#0 is the heartbeat",
-            partial(_start_service, folder, procedure),
+            partial(_start_service, folder),
         ),
-        Step("n1 loses power, and n2 takes over", partial(_take_over, folder, procedure)),
+        Step("n1 loses power, and n2 takes over", partial(_take_over, folder)),
         Step("end the demo, and remove its files", kill_nodes),
     ]
-    procedure.run_steps(steps)
+    terminal.run_local_steps(Root(folder), steps)
     return ExitCode.DONE
 
 
-def _start_nodes(folder: Path, procedure: Procedure) -> None:
+def _start_nodes(folder: Path, session: Session) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as first, socket.socket(type=socket.SOCK_DGRAM) as second:
         first.bind(("127.0.0.1", 0))
         second.bind(("127.0.0.1", 0))
         ports = (first.getsockname()[1], second.getsockname()[1])
     (folder / "disk").write_bytes(bytes(1 << 20))
     key = keyring.generate()
-    procedure.report(INTRODUCTION)
+    session.report(INTRODUCTION)
     can_isolate = _program_on(folder / "n1", "env", *ISOLATED).run(NO_TIME_LIMIT).status == 0
     prefix = ISOLATED if can_isolate else ()
     for node in (folder / "n1", folder / "n2"):
@@ -80,27 +86,27 @@ def _start_nodes(folder: Path, procedure: Procedure) -> None:
             _program_on(node, *prefix, *HBMGR, "daemon", output=log.fileno()).start()
 
 
-def _start_service(folder: Path, procedure: Procedure) -> None:
+def _start_service(folder: Path, session: Session) -> None:
     n1 = folder / "n1"
     _wait_for_states(n1, "FROZEN_STOP +FROZEN_STOP")
     _transcript(n1, "hbmgr on web")  # if it fails, the wait below shows the status
     _wait_for_states(n1, "(?s)all is well.*STARTED +STOPPED")
     for command in STATUS_COMMANDS:
-        procedure.report(_transcript(n1, command))
+        session.report(_transcript(n1, command))
 
 
-def _take_over(folder: Path, procedure: Procedure) -> None:
+def _take_over(folder: Path, session: Session) -> None:
     n2 = folder / "n2"
     journal_copy = n2 / "var/log/opensvc/hb.n1.journal"  # `hbmgr events` reads it below
     wait_until(lambda: "-> STARTED" in text_of(journal_copy), WAIT_LIMIT_S)
     _kill(f"{folder}/n1")
     _wait_for_states(n2, "UNKNOWN +STARTED")
     for command in (*STATUS_COMMANDS, "hbmgr events web"):
-        procedure.report(_transcript(n2, command))
+        session.report(_transcript(n2, command))
     nodes = [node for node, _lines in groupby(text_of(folder / "web.log").split())]
     if nodes != ["n1", "n2"]:
         raise HbError(f"this was no takeover: the service's own log names {', '.join(nodes)}")
-    procedure.report("The service's own log shows that it ran on n1, then on n2. Never two at once.")
+    session.report("The service's own log shows that it ran on n1, then on n2. Never two at once.")
 
 
 def _wait_for_states(node: Path, states: str) -> None:

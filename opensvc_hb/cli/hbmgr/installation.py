@@ -15,13 +15,15 @@ import sys
 from pathlib import Path
 from typing import Iterator, Mapping, Union
 
+from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.client import is_locked
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.kernel_files import text_of
@@ -103,7 +105,7 @@ class Installation:
             yield from [_tool_step(f"systemctl start {TIMER}")] if has_new_timer else ()
         if self.is_due:
             record = {root.top / RECORD: f"{self._record}\n".encode()}
-            yield Step(f"list the installed files in /{RECORD}", lambda: _write(root, record))
+            yield Step(f"list the installed files in /{RECORD}", lambda _session: _write(root, record))
         if self._choice.active and (self.is_due or not has_our_driver(self._choice.active, root)):
             yield _tool_step("hbmgr agent install")
 
@@ -154,7 +156,7 @@ class Installation:
 
 
 def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
-    procedure = Procedure(options)
+    terminal = Terminal(options)
     is_install = options.command == "install"
 
     def check_and_act() -> ExitCode:
@@ -164,7 +166,9 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
         os.umask(0o022)
         os.chdir("/")  # in a clone, `python -m` would run the clone's program
         service_units = sorted(path.parent.stem for path in (root.top / UNITS).glob(_SERVICE_DROP_INS))
-        procedure.run_steps([*(installation.install_steps() if is_install else installation.removal_steps())])
+        terminal.run_local_steps(
+            root, [*(installation.install_steps() if is_install else installation.removal_steps())]
+        )
         warnings = [f"{path} was changed here, and is kept" for path in installation.edited]
         warnings += [*incomplete_units(root), writable_warning(str(SHIPPED))] if is_install else []
         if service_units and not is_install and not has_package(root):
@@ -174,13 +178,13 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
                 "They would lack their services' disks and addresses, and may start on empty directories. "
                 "To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
             )
-        if procedure.changed and is_locked(str(root.lock)) and not has_systemd(root):
+        if terminal.changed and is_locked(str(root.lock)) and not has_systemd(root):
             warnings.append("the daemon still runs the previous program: restart it now")
         lines = [f"warning: {warning}" for warning in warnings if warning]
-        procedure.report("\n".join([*lines, "done" if procedure.changed else "nothing to do"]))
+        terminal.report("\n".join([*lines, "done" if terminal.changed else "nothing to do"]))
         return ExitCode.DONE
 
-    return procedure.run(check_and_act)
+    return terminal.run(check_and_act)
 
 
 def outdated_installation(root: Root) -> Iterator[str]:
@@ -231,7 +235,7 @@ def _tool_step(command: str, is_final: bool = True) -> Step:
     program, *arguments = command.split()
     argv = HBMGR if program == "hbmgr" else (program,)
 
-    def run_tool() -> None:
+    def run_tool(_session: Session) -> None:
         result = run((*argv, *arguments), COMMAND_LIMIT_S)
         if result.status != 0:
             raise HbError(f"{command}: {result.error_text or result.stdout.strip()}")
@@ -246,7 +250,11 @@ def _file_steps(root: Root, contents: Mapping[Path, Content]) -> Iterator[Step]:
     if before:
         names = (f"\n    {'write' if contents[path] else 'remove'} {path}" for path in shown)
         text = f"change files: {len(before) - len(shown)} in /{SHARE}, {len(shown)} elsewhere"
-        yield Step(text + "".join(names), lambda: _write(root, contents), lambda: _write(root, before))
+        yield Step(
+            text + "".join(names),
+            lambda _session: _write(root, contents),
+            lambda _session: _write(root, before),
+        )
 
 
 def _read(path: Path) -> Content:

@@ -18,6 +18,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.finding.record import WARNING, Finding, command
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.service_limits import OPENHA_NODES_MAX, replica_nodes_problem
+from opensvc_hb.node.stored_plans import unfinished_commands
 
 WITNESS_INTERVAL_S = 3600.0
 WITNESS_RETRY_S = 60.0  # the interval while the witness has a finding, or a member has not answered
@@ -96,6 +97,7 @@ class SelfCheck:
             *notify_findings(files.settings),
             *unfenced_nodes(self._root, files.settings, config),
             *exceeded_node_limits(config),
+            *unfinished_commands(self._root),
         )
         self.findings = tuple(finding.as_advisory() for finding in found)
 

@@ -95,6 +95,10 @@ class Client:
         result = self._call("container", "inspect", "--format", "{{.Name}}", container_id)
         return result.stdout.strip().lstrip("/") or None
 
+    def containers_of_image(self, image_id: str) -> list[str]:
+        """Return the names of the running containers that were made from an image."""
+        return self._call("ps", f"--filter=ancestor={image_id}", "--format={{.Names}}").stdout.split()
+
     def data_root(self) -> Optional[str]:
         """Return the directory with the engine's images and volumes; None if the engine does not tell it."""
         result = self._call("info", "--format", "{{." + self._data_root_field + "}}")
@@ -115,6 +119,9 @@ class Client:
 
     def start_command(self, container: str) -> Command:
         return self.command("start", container)
+
+    def stop_command(self, container: str) -> Command:
+        return self.command("stop", container)
 
     def restart_policy_command(self, container: str, policy: str) -> Command:
         return self.command("update", f"--restart={policy}", container)

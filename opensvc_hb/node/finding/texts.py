@@ -573,7 +573,6 @@ _SELF_CHECK = {
         "hb.conf: hb.metrics_directory: {directory}: there is no such directory: name that of "
         "node_exporter's --collector.textfile.directory"
     ),
-    "needs-repair/add-unfinished": "{subject}: hbmgr add has not finished; to continue it:",
     "needs-repair/cannot-move": "{subject}: it cannot move: {reason}",
     "needs-repair/degraded": "services may fail to start here: {reason}",
     "needs-repair/node": "{reason}",
@@ -586,6 +585,10 @@ _SELF_CHECK = {
     "needs-repair/unfenced": (
         "{folder}/hb.conf: no [fence#N] switches {subject} off, only {fenced}: each node needs one"
     ),
+    "needs-repair/unfinished": (
+        "{name}: hbmgr {verb} has not finished; to give it up, delete {path}; to continue it:"
+    ),
+    "needs-repair/unfinished-change": "{name}: hbmgr {verb} has not finished; to continue it:",
     "needs-repair/unguarded-replicas": (
         "{subject}: with networks alone nothing proves that a silent node is off, and its replicated disks "
         "stay there: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"

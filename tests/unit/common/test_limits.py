@@ -9,6 +9,9 @@ import os
 
 import pytest
 
+from opensvc_hb.admin.cluster.requests import RunCheck
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.nodes.transport import ssh_client
 from opensvc_hb.agent.adapters.declaration import read_timeout_s
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
@@ -16,7 +19,6 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.cli import svcmgr
 from opensvc_hb.cli.hbmgr.check.command import check_files, local_declarations
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused, ssh_client
 from opensvc_hb.daemon.advice.settings import service_count_notes
 from opensvc_hb.daemon.configuration.composing import combine, protocol_errors
 from opensvc_hb.daemon.configuration.files import read_cluster_files
@@ -224,14 +226,15 @@ def ssh(tmp_path, monkeypatch):
 @pytest.mark.nightly
 def test_answer_by_ssh_may_have_32_mib(ssh, excess):
     ssh.write_text(f"#!/bin/sh\nprintf '{{%{32 * MIB + excess - 2}s}}' ''\n")
-    with refused_if(excess, SetupRefused, "n2: answers with more than 32 MiB"):
-        assert ssh_client("n2")({"do": "nothing"}) == {}
+    with refused_if(excess, Refused, "n2: answers with more than 32 MiB"):
+        assert ssh_client("n2")(RunCheck()) == {}
 
 
-def test_answer_by_ssh_has_a_time_limit(ssh):
+def test_answer_by_ssh_has_a_time_limit(ssh, monkeypatch):
+    monkeypatch.setattr(RunCheck, "limit_s", 0.05)
     ssh.write_text("#!/bin/sh\nexec sleep 60\n")
-    with pytest.raises(SetupRefused, match="n2: has not answered within"):
-        ssh_client("n2")({"do": "nothing", "limit_s": 0.05})
+    with pytest.raises(Refused, match="n2: has not answered within"):
+        ssh_client("n2")(RunCheck())
 
 
 def test_validation_reads_each_file_equally_often_however_many_services_are_related(root, monkeypatch):

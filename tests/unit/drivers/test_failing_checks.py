@@ -13,13 +13,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.services.app_check import command_line
 from opensvc_hb.agent.config.keywords import command
 from opensvc_hb.agent.monitoring import failing_checks, hung_resources
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.cli.hbmgr.add.app_check import command_line
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.clock import boottime

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.cluster.files import TIMEOUT_S
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.history.events import SHOWN_COUNT
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import TIMEOUT_S
 from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, RESET_SHARE
 from tests import released
 from tests.documented import PAGES, TOP, sections

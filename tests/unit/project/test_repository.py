@@ -152,7 +152,7 @@ WALL_CLOCK = {
 }
 
 WHERE_PEOPLE_READ_IT = {
-    "opensvc_hb/cli/hbmgr/add/transfer.py": "the age of data, for the operator who chooses them",
+    "opensvc_hb/admin/data/judging.py": "the age of data, for the operator who chooses them",
     "opensvc_hb/daemon/journal/format.py": "the time of an entry",
     "opensvc_hb/agent/support/log.py": "the time of a line",
     "opensvc_hb/daemon/watchers/silence_history.py": "the hour of a silence",
@@ -172,7 +172,9 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/cli/svcmon.py": "the time of a status document",
     "opensvc_hb/links/etcd/check.py": "a certificate has the date of its end",
     "opensvc_hb/cli/hbmgr/web/command.py": "the page says when it was made",
-    "opensvc_hb/cli/hbmgr/drill.py": "when a service moved",
+    "opensvc_hb/cli/hbmgr/history/moves.py": "when a service moved",
+    "opensvc_hb/cli/hbmgr/changes/drill.py": "how long a service was away",
+    "opensvc_hb/admin/services/drill.py": "which entries of the journal are shown as this drill's",
     "opensvc_hb/links/network/datagram.py": "the kernel stamps datagrams by it, trusted to 20 ms",
     "opensvc_hb/links/openha/host.py": "the sender's clock in the C program's structure: the format wants it",
     "drivers/legacy/opensvc_hb_daemon.py": "Python 2 has no other clock; a wrong wait costs half a second",
@@ -289,7 +291,7 @@ def test_relative_links_in_documentation_point_to_existing_files():
 
 def test_files_mentioned_in_architecture_document_exist():
     text = (TOP / "ARCHITECTURE.md").read_text(encoding="utf-8")
-    rooms = "core|links|daemon|runner|guardian|agent|linux|cli|drivers"
+    rooms = "core|links|daemon|runner|guardian|agent|linux|admin|cli|drivers"
     named = set(re.findall(rf"`((?:{rooms})/[\w/]+\.py)`", text))
     assert len(named) > 15, "the way of a beat is no longer found in the text"
     missing = sorted(
@@ -520,7 +522,6 @@ NO_MESSAGES_OF_OURS = {
     "hbmgr replica": "a command in DRBD's configuration",
     "mounted on ": "the format of a flag file",
     "permission denied": "etcd's words",
-    "service sync ": "the name of a request",
     "the mount point": "a key of a dictionary",
     "write exclusive, registrants only": "sg_persist's words",
 }

@@ -6,6 +6,7 @@ import time
 from dataclasses import replace
 from typing import Iterable, Iterator, Optional, Sequence
 
+from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
 from opensvc_hb.agent.config.names import misnamed_files
@@ -15,8 +16,7 @@ from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.report import NO_DAEMON, CheckReport
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
-from opensvc_hb.cli.hbmgr.drill import last_moves
-from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
+from opensvc_hb.cli.hbmgr.history.moves import last_moves
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.core.queries.fence_turns import takes_turns
@@ -44,6 +44,7 @@ from opensvc_hb.node.findings import WELL, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.stored_plans import unfinished_commands
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
 ERRORS_PER_FILE = 10
@@ -199,7 +200,7 @@ class _ConfigChecker:
             self._add([finding._replace(service=hb_names.get(finding.service, finding.service))])
         self._add(sources.disabled_services(declarations.disabled))
         self._add(openha_warnings(self._root, running_daemons(), is_locked(str(self._root.lock))))
-        self._add(sources.unfinished_adds(self._root))
+        self._add(unfinished_commands(self._root))
         self._add(sources.stop_obstacles(self._root, self._node, declarations.services))
         self._add(sources.installation_findings(self._root))
 

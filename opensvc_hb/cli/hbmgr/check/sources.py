@@ -16,7 +16,7 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding, command
+from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing import text_file
@@ -70,12 +70,6 @@ def missing_metrics_directory(settings: Settings) -> Iterator[Finding]:
     directory = settings.metrics_directory
     if directory is not None and not directory.is_dir():
         yield Finding.of("metrics-outdated/no-directory", WARNING, directory=directory)
-
-
-def unfinished_adds(root: Root) -> Iterator[Finding]:
-    for plan_path in root.var.glob("hb/adding/*.plan"):
-        fix = command("hbmgr", "add", plan_path.stem)
-        yield Finding.of("needs-repair/add-unfinished", WARNING, fix, subject=plan_path.stem)
 
 
 def installation_findings(root: Root) -> list[Finding]:

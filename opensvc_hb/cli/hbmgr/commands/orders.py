@@ -64,7 +64,7 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
 
 def _matters_after_move(finding: FindingStatus) -> bool:
-    from opensvc_hb.cli.hbmgr.history.move_outcome import is_bad_compose_file
+    from opensvc_hb.admin.services.move_outcome import is_bad_compose_file
 
     is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
     return is_local_data or is_bad_compose_file(finding) or finding["id"] == "node-unlike"
@@ -104,7 +104,7 @@ def explain_failed_move(options: argparse.Namespace, root: Root, services: Optio
     """After a move that has failed, print why a start failed, and where the service runs now."""
     if options.format == "json":
         return
-    from opensvc_hb.cli.hbmgr.history.move_outcome import failed_start_lines
+    from opensvc_hb.admin.services.move_outcome import failed_start_lines
 
     with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
         for line in failed_start_lines(lambda: query_status(root), services):
@@ -115,7 +115,7 @@ def warn_of_unstarted_stacks(options: argparse.Namespace, root: Root, services: 
     """After a move, print the stacks without which the service has started."""
     if options.format == "json":
         return
-    from opensvc_hb.cli.hbmgr.history.move_outcome import unstarted_stack_lines
+    from opensvc_hb.admin.services.move_outcome import unstarted_stack_lines
 
     with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
         for line in unstarted_stack_lines(root, lambda: query_status(root), services or ()):

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.cluster.heartbeat_disks import NotCleared, disk_obstacles
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import NotCleared, disk_obstacles
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode

@@ -1,7 +1,6 @@
 """`hbmgr add`: a service's file comes to all nodes, or to none."""
 
 import io
-import json
 import re
 import shlex
 import socket
@@ -9,23 +8,26 @@ import sys
 
 import pytest
 
+from opensvc_hb.admin.data import service_file
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.kinds.container import ContainerKind
+from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
+from opensvc_hb.admin.kinds.unit import UnitKind
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.plan import StepsFailed
+from opensvc_hb.admin.services import add, app_check, gateway_check
+from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.node_facts import NodeFacts, interfaces_of, shared_networks
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.cli.hbmgr.add import app_check, command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import gateway_check, node_steps, service_steps
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts
-from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
-    PROGRAM_KINDS,
-    ServiceSpec,
-    file_text,
-    interfaces_of,
-    shared_networks,
-)
+from opensvc_hb.cli.hbmgr.changes import services
+from opensvc_hb.cli.hbmgr.changes.add import AddDialogue, wanted_service
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.network import gateways
+from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.paths import Root
+from tests.unit.cli.hbmgr.provisioning.fake_nodes import message_of, reply_of
 
 NODES = {"n1": [("eth0", "10.0.0.1", 24, False)], "n2": [("eth5", "10.0.0.2", 24, False)]}
 FILE = """\
@@ -73,24 +75,24 @@ class Cluster:
         self.script.write_text("#!/bin/sh\ntest $1 != status\n")
         self.script.chmod(0o755)
         monkeypatch.chdir(folder)
-        monkeypatch.setattr(command, "nodes_running", lambda *_: ["n1"] * self.is_started)
-        monkeypatch.setattr(command, "is_at_rest", lambda *_: not self.is_started)
-        monkeypatch.setattr(command.AddCommand, "_start", lambda _: setattr(self, "is_started", True))
+        monkeypatch.setattr(add, "nodes_running", lambda *_: ["n1"] * self.is_started)
+        monkeypatch.setattr(add, "is_at_rest", lambda *_: not self.is_started)
+        monkeypatch.setattr(add.StartNewService, "__call__", lambda *_: setattr(self, "is_started", True))
 
     def ask(self, name):
-        ask = node_steps.local_client(self.roots[name], name)
-
         def asked(request):
+            request = message_of(request)
             seen = {
                 "service probe": {"errors": []},
+                "service gateway": {"check": self.seen[name].get("gateway_check")},
                 **self.seen[name],
             }  # no test may ask this machine's network
             answer = seen.get(request["do"])
             if answer is True:
-                raise SetupRefused(f"{name}: no space left on device")
+                raise Refused(f"{name}: no space left on device")
             if answer is not None:
                 return answer(request) if callable(answer) else answer
-            reply = json.loads(json.dumps(ask(request)))
+            reply = reply_of(self.roots[name], name, request)
             if request["do"] == "service look":
                 reply = {**reply, "addresses": NODES[name]}
                 reply.update({key: value for key, value in seen.items() if not key.startswith("service ")})
@@ -102,13 +104,22 @@ class Cluster:
 
         return asked
 
+    def session(self, options, node="n1"):
+        self.run = Terminal(options)
+        return self.run.session(self.roots[node], Nodes({name: self.ask(name) for name in (node, *NODES)}))
+
+    def type(self, command, *words, node="n1", form="json"):
+        """Run a command about `web`, and let its errors through; return its terminal."""
+        options = make_parser([command]).parse_args([command, "web", *map(str, words), "--format", form])
+        session = self.session(options, node)
+        if command == "add":
+            add.add_service(session, wanted_service(options), AddDialogue())
+        else:
+            getattr(services, f"_{command.replace('-', '_')}")(session, options)
+        return self.run
+
     def add(self, *words, form="json"):
-        options = make_parser().parse_args(["add", "web", "--format", form, *map(str, words)])
-        self.run = Procedure(options)
-        code = command.AddCommand(
-            options, self.roots["n1"], self.run, {name: self.ask(name) for name in NODES}
-        ).execute()
-        return code, "\n".join(self.run.output)
+        return ExitCode.DONE, "\n".join(self.type("add", *words, form=form).output)
 
     def files(self):
         return {name: [path.name for path in root.etc.glob("web*")] for name, root in self.roots.items()}
@@ -140,10 +151,10 @@ def test_after_option_writes_parent_services_and_refuses_circular_dependency(clu
     """The cycle may be closed by a file that only another node has."""
     other = cluster.roots["n2"].etc / "db.env"
     other.write_text("[DEFAULT]\nservice_type = TST\nhard_affinity = web\n")
-    with pytest.raises(SetupRefused, match="is a cycle"):
+    with pytest.raises(Refused, match="is a cycle"):
         cluster.add("--script", cluster.script, "--kw", "DEFAULT.parents=db")
     other.unlink()
-    with pytest.raises(SetupRefused, match="add --after db: no such service here"):
+    with pytest.raises(Refused, match="add --after db: no such service here"):
         cluster.add("--script", cluster.script, "--after", "db")
     for name in ("db", "ldap"):
         (cluster.roots["n1"].etc / f"{name}.env").write_text("[DEFAULT]\nservice_type = TST\n")
@@ -209,9 +220,9 @@ def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypa
     """The daemon answers each reload with that error; what counts is whether it has the new service."""
     services = {}
     monkeypatch.setattr(
-        service_steps, "query_daemon", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"}
+        service_file, "query_daemon", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"}
     )
-    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": services}})
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": services}})
     with pytest.raises(StepsFailed, match=r"the daemon does not take the service: old\.env:3"):
         cluster.add("--script", cluster.script)
     assert cluster.files() == {"n1": [], "n2": []}
@@ -229,7 +240,7 @@ def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
     (cluster.roots["n2"].etc / "web.env").unlink()
     cluster.add(*words)
     assert cluster.run.result["plan"] == ["write the service's file on n2", "start web"]
-    with pytest.raises(SetupRefused, match="web exists on n1, with other settings"):
+    with pytest.raises(Refused, match="web exists on n1, with other settings"):
         cluster.add("--script", cluster.script, "--ip", "10.0.0.6")
 
 
@@ -238,14 +249,14 @@ def test_add_detects_ip_address_already_in_use_before_stopping_application(clust
     for name in NODES:
         cluster.seen[name] = {"judged": {"runs": True}, "service stop": True}
     cluster.seen["n1"]["service probe"] = {"errors": ["10.0.0.5 is already up on another host"]}
-    with pytest.raises(SetupRefused, match="already up on another host\nnothing was written"):
+    with pytest.raises(Refused, match="already up on another host\nnothing was written"):
         cluster.add("--script", cluster.script, "--ip", "10.0.0.5", "--start")
 
 
 def test_add_sets_stop_timeout_above_that_of_systemd_unit():
     """A program gets nine tenths of the limit of its service."""
     assert "\nstop_timeout = 4020\n" in file_text(
-        ServiceSpec(("n1",), "TST", "unit", "db", stop_limit_s=3600.0)
+        ServiceSpec(("n1",), "TST", UnitKind(), ["db"], stop_limit_s=3600.0)
     )
 
 
@@ -253,11 +264,11 @@ def test_add_sets_stop_timeout_above_that_of_systemd_unit():
 def test_add_preserves_name_of_existing_docker_container(dialect, keyword):
     """Under another name the service would start a second container."""
     known = {"type": "docker", "container_name": "shop"}
-    text = file_text(ServiceSpec(("n1",), "TST", "container", "shop", known, dialect=dialect))
+    text = file_text(ServiceSpec(("n1",), "TST", ContainerKind(), ["shop"], known, dialect=dialect))
     assert [line for line in text.splitlines() if line.endswith("shop")] == [f"{keyword} = shop"]
 
 
-class Terminal(io.StringIO):
+class Keyboard(io.StringIO):
     """What a person types."""
 
     def isatty(self):
@@ -297,16 +308,20 @@ class Terminal(io.StringIO):
 def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, seen, message):
     cluster.seen["n1"] = {"disk": EXT4}
     cluster.seen["n2"] = {**cluster.seen["n1"], **seen}
-    with pytest.raises((SetupRefused, WrongInvocation)) as refused:
+    with pytest.raises((Refused, WrongInvocation)) as refused:
         cluster.add(*words)
     assert message in str(refused.value)
     assert cluster.files() == {"n1": [], "n2": []}
 
 
-@pytest.mark.parametrize("kind", PROGRAM_KINDS)
+@pytest.mark.parametrize("kind", APPLICATION_KINDS)
 def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
-    loader = node_steps.local_client(cluster.roots["n1"], "n1")
-    text = file_text(ServiceSpec(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
+    loader = cluster.ask("n1")
+    text = file_text(
+        ServiceSpec(
+            ("n1", "n2"), "TST", APPLICATION_KINDS[kind], ["/srv/a.yaml" if kind == "compose" else "shop"]
+        )
+    )
     reply = loader({"do": "service judge", "service": "web", "text": text, "definition": "", "starts": True})
     assert not [line for line in reply["errors"] if "unknown" in line or "neither" in line]
 
@@ -328,14 +343,16 @@ def test_add_proposes_only_networks_shared_by_all_nodes():
 @pytest.mark.slow
 def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
-    command._sync_to_peers("web")
+    add.sync_to_peers(
+        Terminal(make_parser(["add"]).parse_args(["add", "web"])).session(Root(tmp_path), Nodes({})), "web"
+    )
     assert capsys.readouterr().err == (
         "web: its files were not copied to the other nodes; to see why: svcmgr -s web syncnodes --force\n"
     )
 
 
 def test_each_unit_gets_its_own_section_in_the_given_order():
-    spec = ServiceSpec(("n1",), "TST", "unit", "a", further_units=["b"])
+    spec = ServiceSpec(("n1",), "TST", UnitKind(), ["a", "b"])
     assert "[app#2]\nunit = b\nmonitor = true\n" in file_text(spec)
     installed = file_text(spec._replace(dialect="2.1"))
     assert "a.service\nstart = 10\nstop = 11\n" in installed
@@ -389,4 +406,11 @@ def test_gateway_of_the_default_route_counts_if_it_answers(
     (tmp_path / "ipv6_route").write_text(f"{0:032} 00 {0:032} 00 fe80{1:028} 00000400 1 0 3 eth1\n")
     monkeypatch.setattr(gateways, "ROUTE_TABLES", tmp_path)
     monkeypatch.setattr(gateway_check.shutil, "which", lambda *_, **__: f"/bin/{program}")
-    assert gateway_check.passing_check(interface).rpartition(" ")[2] == gateway
+    assert (gateway_check.passing_check(interface) or "").rpartition(" ")[2] == gateway
+
+
+@pytest.mark.slow
+def test_yes_agrees_to_the_plan_with_its_start_and_puts_no_question(cluster, monkeypatch):
+    monkeypatch.setattr("sys.stdin", Keyboard(""))
+    cluster.add("--script", cluster.script, "--yes", form="text")
+    assert cluster.is_started

@@ -5,12 +5,15 @@ import shlex
 
 import pytest
 
+from opensvc_hb.admin.host import engines
+from opensvc_hb.admin.kinds import compose as compose_kind
+from opensvc_hb.admin.kinds.compose import ComposeKind, compose_differences
+from opensvc_hb.admin.kinds.container import ContainerKind
+from opensvc_hb.admin.kinds.run_options import docker_keywords, podman_keywords
+from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.cli.hbmgr.provisioning import containers
-from opensvc_hb.cli.hbmgr.provisioning.run_options import docker_keywords, podman_keywords
-from opensvc_hb.cli.hbmgr.provisioning.service_plan import ServiceSpec, file_text
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -55,9 +58,8 @@ class Node:
 def node(monkeypatch):
     with short_directory() as top:
         made = Node(top)
-        monkeypatch.setattr(containers, "SYSTEM_SOCKET", str(made.engine.path))
-        monkeypatch.setattr(containers, "run", made.run)
-        monkeypatch.setattr(containers, "_podman", lambda *_: "")
+        monkeypatch.setattr(engines, "SYSTEM_SOCKET", str(made.engine.path))
+        monkeypatch.setattr(compose_kind, "run", made.run)
         yield made
         made.engine.close()
 
@@ -66,7 +68,7 @@ def test_compose_project_name_is_asked_from_compose_when_no_containers_exist(nod
     """Under another name the project would get empty volumes. Files that compose finds itself are named."""
     for name in ("compose.override.yaml", ".env"):
         (node.top / name).touch()
-    assert containers.container_keywords("compose", node.file) == {
+    assert ComposeKind().existing(node.file) == {
         "file": node.file,
         "project": "written",
         "overrides": "compose.override.yaml",
@@ -78,8 +80,8 @@ def test_compose_project_name_is_asked_from_compose_when_no_containers_exist(nod
 def test_compose_arguments_are_derived_from_existing_containers(node, state):
     labels = {"project.working_dir": "/srv", "project.environment_file": "/srv/prod.env"}
     node.add("db", files=f"{node.file},/etc/prod.yaml", labels=labels, state=state)
-    assert containers.running_applications("compose") == [node.file] * (state == "running")
-    assert containers.container_keywords("compose", node.file) == {
+    assert ComposeKind().running() == [node.file] * (state == "running")
+    assert ComposeKind().existing(node.file) == {
         "file": node.file,
         "project": "shop",
         "directory": "/srv",
@@ -92,19 +94,19 @@ def test_compose_override_file_that_project_does_not_use_is_left_out_of_service(
     """It may be one for developers."""
     (node.top / "compose.override.yaml").touch()
     node.add("db")
-    assert containers.container_keywords("compose", node.file)["overrides"] == "none"
+    assert ComposeKind().existing(node.file)["overrides"] == "none"
 
 
 def test_compose_profile_is_enabled_only_if_its_container_runs(node):
     """A stopped one may be a job that no start may repeat."""
     node.add("db")
     node.add("tool")
-    assert containers.container_keywords("compose", node.file)["profiles"] == "debug"
+    assert ComposeKind().existing(node.file)["profiles"] == "debug"
     node.engine.named("shop-tool-1").state = "exited"
-    assert "profiles" not in containers.container_keywords("compose", node.file)
+    assert "profiles" not in ComposeKind().existing(node.file)
     node.engine.named("shop-db-1").state = "exited"
     with pytest.raises(HbError, match="start the project as usual"):
-        containers.container_keywords("compose", node.file)
+        ComposeKind().existing(node.file)
 
 
 def test_two_compose_projects_from_one_file_are_refused(node):
@@ -112,22 +114,22 @@ def test_two_compose_projects_from_one_file_are_refused(node):
     node.add("db")
     node.add("db", project="test")
     with pytest.raises(HbError, match="projects shop and test"):
-        containers.container_keywords("compose", node.file)
+        ComposeKind().existing(node.file)
 
 
 def test_differences_between_compose_file_and_running_containers_are_listed(node):
     section = {"file": node.file, "project": "shop"}
-    assert containers.compose_differences(section) == []
+    assert compose_differences(section) == []
     node.services["db"] = {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
     node.add("db", mounts=[{"Destination": "/data", "Name": "shop_data"}])
-    assert containers.compose_differences(section) == []
-    assert containers.compose_differences({"file": node.file}) == [
+    assert compose_differences(section) == []
+    assert compose_differences({"file": node.file}) == [
         f"{node.file} runs as the project shop: write project = shop"
     ]
     node.engine.containers[0].mounts = [{"Destination": "/data", "Source": "/srv/data"}]
     node.add("tool")
     node.services["web"], node.recreates = {}, "shop-db-1"
-    assert [line.partition(":")[0] for line in containers.compose_differences(section)] == [
+    assert [line.partition(":")[0] for line in compose_differences(section)] == [
         "shop-db-1 has /srv/data at /data, and would get shop_data",
         "shop-tool-1 runs, and would not be started",
         "web has 0 running containers, and would have 1",
@@ -288,7 +290,7 @@ def test_podman_setting_that_cannot_be_kept_is_refused_by_name(line, named):
 def test_words_of_a_container_are_read_back_from_the_file_unchanged(word):
     """The file has a syntax of its own: references, quotes around a value, and commas."""
     keywords = docker_keywords(inspected({"Env": [f"A={word}"], "Cmd": [word], "Tty": True}), IMAGE)
-    text = file_text(ServiceSpec(["n1"], "TST", "container", "shop", keywords))
+    text = file_text(ServiceSpec(["n1"], "TST", ContainerKind(), ["shop"], keywords))
     config = ResolvedConfig(parse(text, "", KEYS), "shop", "n1")
     run_args = config.value("container#1", scoped("run_args", "", kind=Kind.COMMAND))
     assert module("container._run_options").run_options(run_args).args == (f"--env=A={word}",)

@@ -7,22 +7,29 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.daemon import is_at_rest
+from opensvc_hb.admin.data import directories
+from opensvc_hb.admin.data import disk as data_disk
+from opensvc_hb.admin.data.directories import DirStats
+from opensvc_hb.admin.data.holders import DISK, Holders
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.services import removed_services_dir
+from opensvc_hb.admin.kinds import disk as disk_kind
+from opensvc_hb.admin.kinds import unit as unit_kind
+from opensvc_hb.admin.kinds.compose import ComposeKind
+from opensvc_hb.admin.plan import StepsFailed
+from opensvc_hb.admin.services import remove
 from opensvc_hb.agent.monitoring import disk_layout
 from opensvc_hb.cli import before_stop
-from opensvc_hb.cli.hbmgr.add import data_disk, remove
-from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
-from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_judgement, service_steps
-from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.host_check import DeviceFacts
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.data_paths import DataPlace
+from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Terminal
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Keyboard
 
 pytestmark = pytest.mark.slow
 
@@ -198,7 +205,7 @@ def test_resumed_add_keeps_finished_data_copy_if_source_directory_was_already_re
         cluster.add_all("--data-from", "n1")
     cluster.seen["n2"]["service set aside"] = {"renamed": []}
     fill(cluster.data, {"fresh": "0"})
-    with pytest.raises(SetupRefused, match="/d has other files"):
+    with pytest.raises(Refused, match="/d has other files"):
         cluster.add_all("--data-from", "n1")
     cluster.add_all("--data-from", "disk")
     assert (files_in(cluster.disk), files_in(cluster.data)) == (ROWS, {})
@@ -213,8 +220,8 @@ def test_resumed_add_does_not_copy_data_again_once_cluster_may_have_started_serv
 ):
     """The daemon goes on with a start that a killed command has ordered."""
     service = {"service": "web", "wish": target, "instances": {"n1": {"state": state}}}
-    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {"web": service}}})
-    assert service_steps.is_at_rest(None, "web") is rests
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": {"web": service}}})
+    assert is_at_rest(None, "web") is rests
 
 
 def test_resumed_add_keeps_service_file_that_was_edited_since_interruption(cluster):
@@ -234,16 +241,14 @@ def test_data_copied_to_shared_disk_is_never_deleted_once_service_has_used_it(cl
     with pytest.raises(Killed):
         cluster.add_all()
     fill(cluster.disk, {"new": "order"})
-    with pytest.raises(SetupRefused, match="--data-from n1 or --data-from disk"):
+    with pytest.raises(Refused, match="--data-from n1 or --data-from disk"):
         cluster.add_all()
     assert files_in(cluster.disk)["new"] == "order"
 
 
 def test_add_refuses_node_local_data_unless_asked_to_move_or_keep_it(cluster, tmp_path):
     cluster.has_volume(tmp_path / "rows")
-    with pytest.raises(
-        SetupRefused, match=r"rows would not move with the service: --move-data .*node_paths="
-    ):
+    with pytest.raises(Refused, match=r"rows would not move with the service: --move-data .*node_paths="):
         cluster.add_all()
     assert cluster.is_as_before()
     assert cluster.add_all("--kw", f"DEFAULT.node_paths={tmp_path}/rows")[0] is ExitCode.DONE
@@ -252,10 +257,10 @@ def test_add_refuses_node_local_data_unless_asked_to_move_or_keep_it(cluster, tm
 def test_add_refuses_and_lists_differing_data_found_on_two_nodes(cluster):
     """A fresh installation on this node would replace the real data."""
     cluster.on_n2 = DirStats(900, 40 << 20)
-    with pytest.raises(SetupRefused, match="--data-from n1 or --data-from n2"):
+    with pytest.raises(Refused, match="--data-from n1 or --data-from n2"):
         cluster.add_all()
     assert f"  n2    {cluster.data}: 900 files, 40 MiB, last written" in cluster.run.output[-1]
-    with pytest.raises(SetupRefused, match="run this command on n2"):
+    with pytest.raises(Refused, match="run this command on n2"):
         cluster.add_all("--data-from", "n2")
     assert cluster.is_as_before()
 
@@ -269,7 +274,7 @@ def test_existing_files_on_shared_disk_are_used_only_on_request_and_never_overwr
     """Only a person knows whether the disk or the directory is right."""
     fill(cluster.disk, {"other": "rows"})
     for words, message in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
-        with pytest.raises(SetupRefused, match=message):
+        with pytest.raises(Refused, match=message):
             cluster.add_all(*words)
     cluster.add_all("--data-from", "disk")
     assert (files_in(cluster.disk), files_in(cluster.data)) == ({"other": "rows"}, {})
@@ -280,12 +285,12 @@ def test_enter_proposes_no_node_whose_data_the_disk_would_refuse():
     smaller = {"/srv/a": DirStats(1, 100)}
     empty = {"/srv/a": DirStats()}
     assert Holders("n1", {"n1": larger, "n2": smaller, DISK: empty}).default_source == "n1"
-    assert Holders("n1", {"n1": larger, "n2": empty, DISK: smaller}).default_source == ""
+    assert Holders("n1", {"n1": larger, "n2": empty, DISK: smaller}).default_source is None
 
 
 def test_too_small_disk_is_detected_before_application_is_stopped(cluster, monkeypatch):
     monkeypatch.setattr(data_disk.os, "statvfs", lambda _: types.SimpleNamespace(f_bavail=1, f_frsize=1024))
-    with pytest.raises(SetupRefused, match="takes 1 KiB: choose a larger disk"):
+    with pytest.raises(Refused, match="takes 1 KiB: choose a larger disk"):
         cluster.add_all()
     assert cluster.is_as_before()
 
@@ -309,7 +314,7 @@ def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkey
     """To mount it here, if only to look, would damage its file system."""
     cluster.seen["n2"]["service data"] = {**IDLE, **there}
     monkeypatch.delattr(data_disk.DataDisk, "_mounted")
-    with pytest.raises(SetupRefused) as refused:
+    with pytest.raises(Refused) as refused:
         cluster.add_all()
     assert str(refused.value) == f"{message}\nnothing was written"
 
@@ -317,7 +322,7 @@ def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkey
 def test_blank_disk_is_formatted_only_on_explicit_request(cluster):
     for name in NODES:
         cluster.seen[name]["disk"] = {**EXT4, "type": "", "uuid": None}
-    with pytest.raises(SetupRefused, match="/d has no file system: add --mkfs"):
+    with pytest.raises(Refused, match="/d has no file system: add --mkfs"):
         cluster.add_all()
     assert "  1. make an ext4 on /d\n" in cluster.add_all("--mkfs", "--dry-run")[1]
 
@@ -344,7 +349,7 @@ def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monk
         "places": places * ("[fs#1]" not in it["text"]) + shown(it)["places"],
     }
     cluster.on_n2 = DirStats(1, 1)
-    monkeypatch.setattr("sys.stdin", Terminal("9\n" + "\n" * 7))
+    monkeypatch.setattr("sys.stdin", Keyboard("9\n" + "\n" * 7))
     cluster.add(form="text")
     asked = capsys.readouterr().out
     assert "a number from 1 to 3 is needed" in asked
@@ -377,15 +382,13 @@ def test_hint_that_stays_behind_is_a_warning(cluster, tmp_path, words, left):
 def test_other_unit_that_uses_the_data_is_named_before_anything_stops(cluster):
     """It may run on the spare node only."""
     cluster.seen["n2"]["service contents"] = {"contents": {}, "users": {"aid.service": "writes to /srv/a"}}
-    with pytest.raises(SetupRefused, match=r"n2: aid\.service writes to /srv/a, .* add --unit aid\.service"):
+    with pytest.raises(Refused, match=r"n2: aid\.service writes to /srv/a, .* add --unit aid\.service"):
         cluster.add_all()
     assert cluster.is_as_before()
 
 
 def removed(cluster, form="json"):
-    run = Procedure(types.SimpleNamespace(format=form))
-    remove.remove_service("web", run, {name: cluster.ask(name) for name in NODES})
-    return run
+    return cluster.type("remove", form=form)
 
 
 def test_remove_checks_that_all_nodes_answer_first_and_prints_where_data_remains(cluster, monkeypatch):
@@ -393,10 +396,10 @@ def test_remove_checks_that_all_nodes_answer_first_and_prints_where_data_remains
     orders = []
     status = {"status": {"services": {"web": {"service": "web"}}}}
     monkeypatch.setattr(
-        service_steps, "query", lambda _place, message, *_: orders.append(message.get("verb")) or status
+        daemon_queries, "query", lambda _place, message, *_: orders.append(message.get("verb")) or status
     )
     cluster.seen["n2"]["service parts"] = True
-    with pytest.raises(SetupRefused, match="nothing was stopped or removed"):
+    with pytest.raises(Refused, match="nothing was stopped or removed"):
         removed(cluster)
     assert "off" not in orders
     del cluster.seen["n2"]["service parts"]
@@ -407,7 +410,7 @@ def test_remove_checks_that_all_nodes_answer_first_and_prints_where_data_remains
 @pytest.fixture
 def daemon(monkeypatch):
     status = {"status": {"services": {"web": {"service": "web"}}}}
-    monkeypatch.setattr(service_steps, "query", lambda *_: status)
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: status)
 
 
 def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, daemon):
@@ -421,7 +424,7 @@ def test_remove_of_several_stacks_needs_a_yes(cluster, daemon, monkeypatch, caps
     cluster.add_all()
     stacks = [types.SimpleNamespace(resource=types.SimpleNamespace(label=name)) for name in ("blog", "shop")]
     monkeypatch.setattr(remove, "stacks_of", lambda *_: stacks)
-    monkeypatch.setattr("sys.stdin", Terminal(answer))
+    monkeypatch.setattr("sys.stdin", Keyboard(answer))
     removed(cluster, form="text")
     assert "Stop and remove blog, shop?" in capsys.readouterr().out
     assert [bool(files) for files in cluster.files().values()] == [is_kept, is_kept]
@@ -433,7 +436,7 @@ def test_adding_removed_service_with_different_empty_disk_is_refused(cluster, da
     removed(cluster)
     shutil.rmtree(cluster.disk)
     cluster.disk.mkdir()
-    with pytest.raises(SetupRefused, match="had its data on /d, and /other is empty"):
+    with pytest.raises(Refused, match="had its data on /d, and /other is empty"):
         cluster.add("--script", cluster.script, "--disk", "/other", "--mount", cluster.data, "--start")
     assert (
         "had its data on /d, and gets no disk now" in cluster.add("--script", cluster.script, "--dry-run")[1]
@@ -442,9 +445,9 @@ def test_adding_removed_service_with_different_empty_disk_is_refused(cluster, da
 
 def test_compose_project_keeps_its_name_when_its_file_is_on_shared_disk(cluster, monkeypatch):
     """Under another name it would get new, empty volumes."""
-    kept = inventory.removed_services_dir(cluster.roots["n1"])
+    kept = removed_services_dir(cluster.roots["n1"])
     fill(kept, {"shop.env": "[container#1]\ntype = compose\nfile = /srv/shop/c.yaml\nproject = myshop\n"})
-    monkeypatch.setattr(inventory, "existing_settings", lambda *_: {})
+    monkeypatch.setattr(ComposeKind, "existing", lambda *_: {})
     request = {"do": "service look", "service": "web", "kind": "compose", "program": "/srv/shop/c.yaml"}
     assert cluster.ask("n1")({**request, "disk": "", "programs": False})["known"]["project"] == "myshop"
 
@@ -469,15 +472,15 @@ def test_remove_is_refused_while_another_service_depends_on_the_service(cluster,
     """That service would wait for a name that no node has."""
     cluster.add_all()
     services = {"web": {"service": "web"}, "shop": {"service": "shop", "relations": [{"service": "web"}]}}
-    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": services}})
-    with pytest.raises(SetupRefused, match="relations of shop"):
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": services}})
+    with pytest.raises(Refused, match="relations of shop"):
         removed(cluster)
 
 
 def test_remove_warns_that_nothing_was_stopped_if_daemon_does_not_know_service(cluster, monkeypatch):
     """Its application may run on, with its disk mounted."""
     cluster.add_all()
-    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {}}})
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": {}}})
     assert removed(cluster).output[-1].endswith("nothing was stopped: look whether it still runs")
 
 
@@ -504,20 +507,29 @@ def test_add_says_that_it_has_found_no_data(cluster):
 
 def test_add_says_how_to_choose_between_data_of_equal_size(cluster):
     cluster.on_n2 = directories.measure(str(cluster.data))._replace(digest="other")
-    with pytest.raises(SetupRefused, match="say whose data"):
+    with pytest.raises(Refused, match="say whose data"):
         cluster.add_all()
     assert "if on none, choose n1" in cluster.run.output[-1]
 
 
 def test_unknown_unit_is_refused_before_any_question(cluster, monkeypatch):
-    monkeypatch.setattr(inventory, "unit_properties", lambda names, *_: "not-found" * (names == "LoadState"))
-    monkeypatch.setattr("sys.stdin", Terminal(""))
-    with pytest.raises(SetupRefused, match=r"^n1 has no unit sldap"):
+    monkeypatch.setattr(unit_kind, "unit_properties", lambda names, *_: "not-found" * (names == "LoadState"))
+    monkeypatch.setattr("sys.stdin", Keyboard(""))
+    with pytest.raises(Refused, match=r"^n1 has no unit sldap"):
         cluster.add("--unit", "sldap", "--disk", "/d", form="text")
 
 
 def test_add_names_the_lasting_name_of_a_disk(cluster, monkeypatch):
     """The kernel's names follow the order in which disks appear."""
     facts = DeviceFacts("block 8:64", False, 1 << 30, 512, stable_name="/dev/disk/by-id/wwn-1")
-    monkeypatch.setattr(service_judgement, "device_facts", lambda _path: facts)
+    monkeypatch.setattr(disk_kind, "device_facts", lambda _path: facts)
     assert "use --disk /dev/disk/by-id/wwn-1" in cluster.add_all("--dry-run")[1]
+
+
+def test_empty_directory_does_not_replace_the_files_of_another_node(cluster):
+    for path in ROWS:
+        (cluster.data / path).unlink()
+    cluster.on_n2 = DirStats(9, 900)
+    with pytest.raises(Refused, match="is empty on n1, and has files on n2"):
+        cluster.add_all("--data-from", "n1")
+    assert cluster.running.exists()

@@ -7,12 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.services.add import sync_to_peers
+from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.cli.hbmgr.add import command
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import Cluster
 from tests.unit.fake_systemd import SYSTEMCTL
@@ -102,7 +105,7 @@ def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(clus
 def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, versions, words, message):
     cluster = cluster_of(*versions)
     (cluster.roots["n2"].etc / "db.conf").write_text("[ip#1]\nipname = 10.0.0.5\n")
-    with pytest.raises(SetupRefused, match=message):
+    with pytest.raises(Refused, match=message):
         cluster.add(*words)
     assert cluster.files() == {"n1": [], "n2": []}
 
@@ -116,5 +119,5 @@ def test_add_has_agent_1_8_make_its_first_sync(tmp_path, version, typed):
     agent.command.unlink()
     agent.command.write_text(f'#!/bin/sh\necho "$@" >{calls}\n')
     agent.command.chmod(0o755)
-    command._sync_to_peers("web", agent)
+    sync_to_peers(Session(Root(tmp_path), Nodes({}), operator=None), "web")
     assert calls.read_text() == typed

@@ -4,17 +4,17 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host import new_service, programs, units
+from opensvc_hb.admin.plan import StepsFailed
+from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import application, inventory, service_steps
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.changes.add import wanted_service
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, Cluster
 from tests.unit.fake_systemd import SPECIAL, FakeSystemd
 
 GOLDEN = Path(__file__).parents[4] / "golden/hbmgr"
@@ -37,10 +37,10 @@ def cluster(tmp_path, monkeypatch):
     cluster = Cluster(tmp_path, monkeypatch)
     cluster.commands = []
     systemd = FakeSystemd(tmp_path, CUPS)
-    monkeypatch.setattr(application, "Loader", lambda *given, **more: Loader(*given, systemd.run, **more))
+    monkeypatch.setattr(new_service, "Loader", lambda *given, **more: Loader(*given, systemd.run, **more))
     monkeypatch.setattr(systemd_unit, "_unit_files", lambda name, _folders: [str(tmp_path / name)])
-    monkeypatch.setattr(inventory, "stdout_of", lambda *_: "")
-    monkeypatch.setattr(service_steps, "run_ok", lambda *argv: cluster.commands.append(" ".join(argv)))
+    monkeypatch.setattr(units, "stdout_of", lambda *_: "")
+    monkeypatch.setattr(programs, "run_ok", lambda *argv: cluster.commands.append(" ".join(argv)))
     cluster.seen["n1"]["service places"] = {"places": []}
     return cluster
 
@@ -101,14 +101,14 @@ def test_data_under_the_name_of_the_node_are_a_warning_in_a_script_and_stop_at_e
     cluster.seen["n1"]["service places"] = {"places": [], "named_after_node": ["/m/rabbit@n1", "/left/n1"]}
     cluster.seen["n1"]["disk"] = EXT4
     options = make_parser().parse_args(["add", "web", "--unit", "cups", "--disk", "/d", "--mount", "/m"])
-    procedure = Procedure(options)
-    request = AddRequest(options, cluster.roots["n1"], {node: cluster.ask(node) for node in NODES}, procedure)
+    request = ServiceDraft(cluster.session(options), wanted_service(options))
+    terminal = cluster.run
     request.discover()
     request.resolve_local_data(())
-    assert procedure.output[0].startswith("warning: these data are named after n1: /m/rabbit@n1\n")
-    procedure.is_interactive = True
-    monkeypatch.setattr(dialogue, "confirm", lambda _question, default: default)
-    with pytest.raises(SetupRefused, match="nothing was written"):
+    assert terminal.output[0].startswith("warning: these data are named after n1: /m/rabbit@n1\n")
+    terminal.is_interactive = True
+    monkeypatch.setattr(terminal, "confirm", lambda _question, default: default)
+    with pytest.raises(Refused, match="nothing was written"):
         request.resolve_local_data(())
 
 
@@ -125,10 +125,10 @@ def test_job_that_stands_in_the_data_is_no_part_of_the_application_unless_it_wri
     monkeypatch, shown, is_user
 ):
     written = []
-    monkeypatch.setattr(inventory, "other_units", lambda _own: {"other.service": [7]})
-    monkeypatch.setattr(inventory, "link_of", lambda *_: "/srv/data")
-    monkeypatch.setattr(inventory, "written_files", lambda _pid: written)
-    monkeypatch.setattr(inventory, "stdout_of", lambda *_: shown)
-    assert bool(inventory.units_using(["/srv/data"], ())) is is_user
+    monkeypatch.setattr(units, "other_units", lambda _own: {"other.service": [7]})
+    monkeypatch.setattr(units, "link_of", lambda *_: "/srv/data")
+    monkeypatch.setattr(units, "written_files", lambda _pid: written)
+    monkeypatch.setattr(units, "stdout_of", lambda *_: shown)
+    assert bool(units.units_using(["/srv/data"], ())) is is_user
     written.append(("/srv/data/rows", "1"))
-    assert inventory.units_using(["/srv/data"], ()) == {"other.service": "writes to /srv/data/rows"}
+    assert units.units_using(["/srv/data"], ()) == {"other.service": "writes to /srv/data/rows"}

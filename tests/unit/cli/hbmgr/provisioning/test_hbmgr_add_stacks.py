@@ -1,25 +1,29 @@
 """Several compose stacks share one service; one joins or leaves, and never loses or mixes up its data."""
 
-import functools
 import json
 import os
 
 import pytest
 
+from opensvc_hb.admin.data import work
+from opensvc_hb.admin.data.directories import DirStats
+from opensvc_hb.admin.kinds.compose import ComposeKind
+from opensvc_hb.admin.plan import StepsFailed
+from opensvc_hb.admin.services import join
+from opensvc_hb.admin.services.stack_choice import StackChooser
+from opensvc_hb.admin.services.stack_sections import with_stacks, without_sections
 from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.cli.hbmgr.add import dialogue, join, leave, mount
-from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import containers, service_steps
-from opensvc_hb.cli.hbmgr.provisioning.stack_sections import with_stacks, without_sections
+from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork, encode_stack
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.data_paths import DataPlace
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Terminal
+from opensvc_hb.node import daemon_queries
+from opensvc_hb.node.stored_plans import stored_plans
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
 from tests.unit.fake_engine import FakeEngine, short_directory
 
@@ -71,8 +75,8 @@ def host(monkeypatch):
 
 
 def chooser_of(cluster):
-    cluster.run = Procedure(make_parser().parse_args(["add", "new", "--format", "json"]))
-    return StackChooser(cluster.roots["n1"], "n1", "new", cluster.run)
+    options = make_parser(["add"]).parse_args(["add", "new", "--format", "json"])
+    return StackChooser(cluster.session(options), "new")
 
 
 def write_service(cluster, name, projects, head=HEAD):
@@ -97,11 +101,12 @@ def test_stack_starts_after_those_that_make_its_networks(cluster):
     assert without_sections(longer, ["container#tunnel", "container#a", "container#b"]) == text
 
 
-@pytest.mark.parametrize(("service", "chosen"), [("stacks", ["all stacks"]), ("b", ["/opt/b/compose.yaml"])])
+@pytest.mark.parametrize(("service", "chosen"), [("stacks", []), ("b", ["/opt/b/compose.yaml"])])
 def test_enter_takes_all_stacks_unless_one_is_named_as_the_service(monkeypatch, service, chosen):
-    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    monkeypatch.setattr("sys.stdin", Keyboard("\n"))
     programs = {"unit": ["exim4.service"], "compose": [stack("a")["file"], stack("b")["file"]]}
-    assert dialogue.choose_programs(service, programs)[1] == chosen
+    found = AddDialogue().choose_programs(service, programs)
+    assert (found.names, found.takes_all_stacks) == (chosen, not chosen)
 
 
 def test_stacks_that_share_something_are_proposed_also_through_each_other(cluster, host, monkeypatch):
@@ -123,7 +128,7 @@ def test_stacks_that_share_something_are_proposed_also_through_each_other(cluste
     assert "upload shares the directory /srv/dumps with backup" in cluster.run.output[0]
     assert cluster.run.output[1].endswith(" ".join(f"--compose {file}" for file in related))
     cluster.run.is_interactive = True
-    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    monkeypatch.setattr("sys.stdin", Keyboard("\n"))
     assert chooser.with_related([first]) == [first, *related]
     assert (chooser.providers["app"], chooser.providers["tunnel"]) == ({"proxy"}, {"proxy"})
 
@@ -136,9 +141,9 @@ def test_stack_of_another_service_is_followed_and_never_taken(cluster, host, mon
     assert (chooser.all_files(), chooser.services_to_follow([back])) == ([back], [])
     assert f"hbmgr add door --compose {back}" in cluster.run.output[-1]
     cluster.run.is_interactive = True
-    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    monkeypatch.setattr("sys.stdin", Keyboard("\n"))
     assert chooser.services_to_follow([back]) == ["door"]
-    monkeypatch.setattr(containers, "container_keywords", lambda *_: {"project": "front"})
+    monkeypatch.setattr(ComposeKind, "existing", lambda *_: {"project": "front"})
     with pytest.raises(HbError, match="front belongs to the service door"):
         chooser.keywords_of([front])
 
@@ -177,6 +182,7 @@ class Running:
 
     def __init__(self, cluster, host, monkeypatch):
         self.cluster = cluster
+        cluster.is_started = True
         self.state = "STARTED"
         self.is_wiki_up = True
         self.pages = cluster.data.with_name("pages")
@@ -197,13 +203,13 @@ class Running:
                 "service restart": lambda _: self.set_wiki(True),
             }
         )
-        monkeypatch.setattr(containers, "container_keywords", lambda *_: {"project": "wiki"})
-        monkeypatch.setattr(join, "describe_stacks", lambda *_: (encode_stack(Stack("wiki")),))
+        monkeypatch.setattr(ComposeKind, "existing", lambda *_: {"project": "wiki"})
+        monkeypatch.setattr(join, "describe_applications", lambda *_: (encode_stack(Stack("wiki")),))
         monkeypatch.setattr(join, "report_differences", lambda *_: None)
-        monkeypatch.setattr(service_steps, "query", self.query)
+        monkeypatch.setattr(daemon_queries, "query", self.query)
         monkeypatch.setattr(os.path, "ismount", lambda _path: True)
-        run_ok = leave.run_ok
-        monkeypatch.setattr(leave, "run_ok", lambda *argv: argv[0] == "sync" or run_ok(*argv))
+        run_ok = work.run_ok
+        monkeypatch.setattr(work, "run_ok", lambda *argv: argv[0] == "sync" or run_ok(*argv))
 
     def set_wiki(self, is_up):
         self.is_wiki_up = is_up
@@ -214,15 +220,7 @@ class Running:
         return {"status": {"services": {"web": {"service": "web", "instances": instances}}}}
 
     def type(self, command, *words, node="n1"):
-        options = make_parser().parse_args([command, "web", "--format", "json", *map(str, words)])
-        clients = {name: self.cluster.ask(name) for name in (node, *NODES)}
-        read_service = functools.partial(mount.Maintenance, self.cluster.roots[node], "web", clients)
-        procedure = Procedure(options)
-        if command == "add":
-            join.join_stacks(options, read_service, procedure)
-        else:
-            leave.LeaveCommand(options, read_service(), procedure).execute()
-        return procedure
+        return self.cluster.type(command, *words, node=node)
 
     def join(self, *words, node="n1"):
         return self.type("add", "--compose", self.file, "--move-data", "--start", *words, node=node)
@@ -242,7 +240,7 @@ class Running:
         for root, text in zip(self.cluster.roots.values(), self.texts()):
             assert text.count("[container#wiki]") == text.count(f"mnt = {self.pages}\n") == has_joined
             assert bool(KeptStacks(str(root.var)).get("wiki")) == has_joined
-        assert not list(self.cluster.roots["n1"].var.glob("hb/adding/*.stacks"))
+        assert not stored_plans(self.cluster.roots["n1"])
 
 
 @pytest.fixture
@@ -349,3 +347,13 @@ def test_directory_that_another_stack_uses_stays_on_the_disk(running, host):
     )
     with pytest.raises(HbError, match="nothing would be left of web"):
         running.type("remove", "--compose", "blog")
+
+
+@pytest.mark.slow
+def test_empty_directory_of_a_joining_stack_does_not_replace_the_files_of_another_node(running):
+    for path in PAGES:
+        (running.pages / path).unlink()
+    running.cluster.on_n2 = DirStats(9, 900)
+    with pytest.raises(HbError, match="is empty on n1, and has files on n2"):
+        running.join("--data-from", "n1")
+    assert running.is_wiki_up

@@ -4,14 +4,16 @@ import json
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.add.shared_disk import common_disks
-from opensvc_hb.cli.hbmgr.procedure import StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import inventory, volume_groups
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import DiskFacts, GroupFacts
-from opensvc_hb.cli.hbmgr.provisioning.service_steps import run_service_step
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.kinds import disk as disk_kind
+from opensvc_hb.admin.kinds import volume_group
+from opensvc_hb.admin.kinds.base import DiskFacts, GroupFacts
+from opensvc_hb.admin.kinds.disk import common_disks
+from opensvc_hb.admin.kinds.table import disk_facts
+from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.paths import Root
+from tests.unit.cli.hbmgr.provisioning.fake_nodes import reply_of
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
 from tests.unit.recorded_sysfs import RecordedSysfs
@@ -32,7 +34,9 @@ def with_volume(cluster):  # noqa: F811
             return {}
 
         judged = {**cluster.seen[name].get("judged", {}), "errors": []}
-        cluster.seen[name].update({"disk": VOLUME, "service restart": note, "judged": judged})
+        cluster.seen[name].update(
+            {"disk": VOLUME, "service run": note, "service restart": {}, "judged": judged}
+        )
     return cluster
 
 
@@ -48,13 +52,13 @@ def test_add_writes_the_group_and_leaves_its_activation_to_the_service(with_volu
 
 def test_volume_without_a_device_on_a_node_is_not_in_use_there(tmp_path):
     request = {"do": "service data", "service": "web", "disk": "/dev/no-such-group/web"}
-    assert run_service_step(Root(tmp_path), "n2", request)["in_use_by"] == ""
+    assert reply_of(Root(tmp_path), "n2", request)["in_use_by"] == ""
 
 
 def test_name_of_two_luns_is_refused_with_the_lasting_name_whatever_the_other_lun_holds(with_volume):
     with_volume.seen["n1"]["disk"] = {"is_multipath": True, "lasting_id": "36a", "names": ["/by-id/36a"]}
     with_volume.seen["n2"]["disk"] = {"is_multipath": True, "lasting_id": "36b", "problem": "is in use"}
-    with pytest.raises(SetupRefused, match=r"another disk on n2: its ID .*; name it /by-id/36a$"):
+    with pytest.raises(Refused, match=r"another disk on n2: its ID .*; name it /by-id/36a$"):
         with_volume.add_all()
 
 
@@ -65,8 +69,8 @@ def test_name_of_two_luns_is_refused_with_the_lasting_name_whatever_the_other_lu
 def test_member_of_an_inactive_group_is_not_erasable(tmp_path, monkeypatch, content, usage, is_erasable):
     disk = tmp_path / "disk"
     disk.touch()
-    monkeypatch.setattr(inventory, "stdout_of", lambda *_argv: f"TYPE={content}\nUSAGE={usage}\n")
-    facts = inventory.disk_facts(Root(tmp_path), "n1", str(disk), "web")
+    monkeypatch.setattr(disk_kind, "stdout_of", lambda *_argv: f"TYPE={content}\nUSAGE={usage}\n")
+    facts = disk_facts(Root(tmp_path), "n1", str(disk), "web")
     assert (facts.problem, facts.is_erasable) == (f"has no file system, but {content}", is_erasable)
 
 
@@ -74,7 +78,7 @@ def test_member_of_an_inactive_group_is_not_erasable(tmp_path, monkeypatch, cont
 def test_erasure_is_only_suggested_for_a_disk_that_no_node_uses(with_volume, is_erasable_on_n2):
     with_volume.seen["n1"]["disk"] = {"problem": "has swap", "is_erasable": True}
     with_volume.seen["n2"]["disk"] = {"problem": "has swap", "is_erasable": is_erasable_on_n2}
-    with pytest.raises(SetupRefused) as refusal:
+    with pytest.raises(Refused) as refusal:
         with_volume.add_all()
     assert ("to erase" in str(refusal.value)) == is_erasable_on_n2
 
@@ -102,7 +106,7 @@ def test_failed_add_gives_the_group_back(with_volume):
 )
 def test_volume_that_cannot_move_is_refused_before_any_change(with_volume, node, disk, reason):
     with_volume.seen[node]["disk"] = disk
-    with pytest.raises(SetupRefused, match=reason):
+    with pytest.raises(Refused, match=reason):
         with_volume.add_all()
     assert with_volume.is_as_before()
     assert with_volume.commands == []
@@ -121,32 +125,32 @@ def lvm(tmp_path, monkeypatch):
     def run(argv, _limit_s):
         return CommandResult(tuple(argv), 0, json.dumps({"report": [sysfs.rows]}), "")
 
-    monkeypatch.setattr(volume_groups, "run", run)
+    monkeypatch.setattr(volume_group, "run", run)
     return sysfs
 
 
 def test_volume_has_the_same_id_on_a_node_on_which_it_is_not_active(lvm):
     disk = lvm.disk("/dev/mapper/data-web--root")
-    assert volume_groups.group_of_disk(disk, "n1", {}) == GroupFacts("data", True, True)
+    assert volume_group.group_of_disk(disk, "n1", {}) == GroupFacts("data", True, True)
     for name in ("/dev/data/web-root", disk.path):
-        assert volume_groups.inactive_volume(name, "n2", {}).lasting_id == disk.lasting_id
-    assert volume_groups.inactive_volume("/dev/data/typo", "n2", {}) is None
+        assert volume_group.inactive_volume(name, "n2", {}).lasting_id == disk.lasting_id
+    assert volume_group.inactive_volume("/dev/data/typo", "n2", {}) is None
 
 
 def test_group_that_others_use_cannot_move(lvm):
     disk = lvm.disk("/dev/mapper/data-web--root")
-    assert "and shop uses it" in volume_groups.group_of_disk(disk, "n1", {"data": "shop"}).obstacle
+    assert "and shop uses it" in volume_group.group_of_disk(disk, "n1", {"data": "shop"}).obstacle
     lvm.rows["lv"].append({"lv_name": "root", "lv_path": "/dev/data/root", "lv_attr": "-wi-ao----"})
-    assert "/dev/data/root is in use" in volume_groups.group_of_disk(disk, "n1", {}).obstacle
+    assert "/dev/data/root is in use" in volume_group.group_of_disk(disk, "n1", {}).obstacle
 
 
 def test_array_and_group_of_an_old_lvm_are_left_to_the_operator(lvm):
     assert (
         "needs the RAID array /dev/md127"
-        in volume_groups.group_of_disk(lvm.disk("/dev/md127"), "n1", {}).obstacle
+        in volume_group.group_of_disk(lvm.disk("/dev/md127"), "n1", {}).obstacle
     )
     del lvm.rows["vg"][0]["vg_autoactivation"]
-    facts = volume_groups.group_of_disk(lvm.disk("/dev/mapper/data-web--root"), "n1", {})
+    facts = volume_group.group_of_disk(lvm.disk("/dev/mapper/data-web--root"), "n1", {})
     assert "auto_activation_volume_list" in facts.obstacle
 
 

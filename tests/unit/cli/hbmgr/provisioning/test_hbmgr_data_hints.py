@@ -5,7 +5,7 @@ import pwd
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
+from opensvc_hb.admin.data.hints import HintFinder, Traces
 from opensvc_hb.linux.managers.packages import settings_named_like
 from opensvc_hb.linux.tracking import settings
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import fill

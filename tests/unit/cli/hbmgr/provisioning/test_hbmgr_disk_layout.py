@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin import plan
+from opensvc_hb.admin.data import directories
+from opensvc_hb.admin.data.hints import HintFinder, Traces
+from opensvc_hb.admin.data.maintenance import RequireOff
+from opensvc_hb.admin.data.paths import parse_mount
+from opensvc_hb.admin.service_text import with_directories
 from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.cli.hbmgr.add import join, move_data
-from opensvc_hb.cli.hbmgr.provisioning import directories
-from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
-from opensvc_hb.cli.hbmgr.provisioning.service_plan import parse_mount, with_directories
 from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux import homes
@@ -101,7 +103,7 @@ def test_kill_between_two_renames_leaves_nothing_to_start_on_until_the_repeat(re
     assert not cluster.bound_data.exists()
     with pytest.raises(HbError, match="repeat the interrupted"):
         released.type("unmount", node="n2")
-    with pytest.raises(HbError, match=f"first run hbmgr move-data web {cluster.data}$"):
+    with pytest.raises(HbError, match=f"first repeat hbmgr move-data web {cluster.data}$"):
         released.type("move-data", "/srv/other")
     assert released.frozen_nodes() == ["n1", "n2"]
     released.type("move-data", cluster.data)
@@ -126,14 +128,14 @@ def test_stack_joins_after_the_disk_has_got_its_own_directory(cluster, host, mon
         (root.etc / "web.env").write_text(service.former_text.replace("web-disk", "blog"))
         cluster.seen[name].update({"service mount": {}, "service unmount": {}})
 
-    def obey(_root, request, _limit_s):
-        service.state = "STARTED" if request["verb"] == "on" else "FROZEN_STOP"
-        if request["verb"] == "on":
+    def obey(_root, verb, _service, _reason):
+        service.state = "STARTED" if verb == "on" else "FROZEN_STOP"
+        if verb == "on" and not cluster.own_mount.exists():
             cluster.own_mount.symlink_to(cluster.disk)
-        return {}
+        return ""
 
-    monkeypatch.setattr(move_data, "query", obey)
-    monkeypatch.setattr(join.Maintenance, "require_off", lambda _: None)
+    monkeypatch.setattr(plan, "give_order", obey)
+    monkeypatch.setattr(RequireOff, "__call__", lambda *_: None)
     assert not service.join("--dry-run").changed
     service.join()
     service.expect(has_joined=True)

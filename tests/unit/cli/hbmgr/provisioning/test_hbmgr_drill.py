@@ -8,10 +8,11 @@ import socket
 import pytest
 
 from opensvc_hb import __version__
-from opensvc_hb.cli.hbmgr import drill
-from opensvc_hb.cli.hbmgr.drill import drill_outages, last_moves
-from opensvc_hb.cli.hbmgr.history import move_outcome
-from opensvc_hb.cli.hbmgr.procedure import Procedure
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.services import drill, move_outcome
+from opensvc_hb.cli.hbmgr.changes import drill as drill_command
+from opensvc_hb.cli.hbmgr.history.moves import drill_outages, last_moves
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
@@ -89,23 +90,24 @@ class Daemon:
 
     def __init__(self, monkeypatch, there="STOPPED", fails=""):
         self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
-        monkeypatch.setattr(drill, "query", self.answer)
         monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", self.answer)
-        monkeypatch.setattr(drill, "flush_journal", lambda _place: None)
-        monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
+        monkeypatch.setattr(drill_command, "flush_journal", lambda _place: None)
         self.findings = []
         self.versions = itertools.repeat(__version__)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
-        monkeypatch.setattr(
-            drill.node_steps, "ssh_client", lambda _node: lambda _request: {"errors": self.lacks}
-        )
-        self.run = Procedure(argparse.Namespace(format="json"))
+        self.nodes = Nodes(dict.fromkeys(self.states, lambda _request: {"errors": self.lacks}))
+        monkeypatch.setattr(drill_command, "own_node", lambda _root: self.nodes)
+
+    def drill(self, root, **options):
+        self.run = Terminal(argparse.Namespace(format="json", **{"yes": True, **options}))
+        drill_command.drill_service(self.run.session(root, self.nodes), "web")
 
     def answer(self, _place, message, *_limit_s):
         if message["request"] == "round-trip":
-            why_not = "" if self.states["n2"] == "STOPPED" else "n2 is not heard"
-            return {"node": "" if why_not else "n2", "why_not": why_not, "group": ["web"]}
+            (other,) = set(self.states) - {message["from"]}
+            why_not = "" if self.states[other] == "STOPPED" else f"{other} is not heard"
+            return {"node": "" if why_not else other, "why_not": why_not, "group": ["web"]}
         if message["request"] == "command":
             if message["to"] == self.fails:
                 raise HbError("web: refused")
@@ -127,7 +129,7 @@ class Daemon:
 
 def test_drill_switches_service_away_and_back_through_local_daemon(place, monkeypatch):
     daemon = Daemon(monkeypatch)
-    drill.run_drill("web", True, place, daemon.run)
+    daemon.drill(place)
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
 
 
@@ -136,7 +138,7 @@ def test_drill_waits_for_version_of_other_node_and_refuses_an_old_one(place, mon
     daemon = Daemon(monkeypatch)
     daemon.versions = iter([None, None, ""])
     with pytest.raises(HbError, match=r"n2 runs 0\.2\.0 or older"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == []
 
 
@@ -145,14 +147,14 @@ def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monke
     daemon.versions = itertools.repeat(None)
     monkeypatch.setattr(drill, "VERSION_LIMIT_S", 0.0)
     with pytest.raises(HbError, match="n2 has not reported its version"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == []
 
 
 def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: n2 is not heard"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == []
 
 
@@ -160,7 +162,7 @@ def test_a_drill_moves_nothing_to_a_node_that_could_not_start_it(place, monkeypa
     daemon = Daemon(monkeypatch)
     daemon.lacks.append("image app:1 is not on this node")
     with pytest.raises(HbError, match="n2 could not start web, so nothing was moved: image app:1"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == []
 
 
@@ -168,7 +170,7 @@ def test_drill_that_cannot_move_service_back_reports_where_it_runs(place, monkey
     """The operator must not believe that it is at home."""
     daemon = Daemon(monkeypatch, fails="n1")
     with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
 
 
 def finding_on_n2(finding_id, subject, text):
@@ -179,12 +181,10 @@ def test_drill_warns_before_its_question_if_compose_refuses_the_files(place, mon
     daemon = Daemon(monkeypatch)
     refusal = finding_on_n2("not-checked", "container#1", "compose cannot use its file")
     daemon.findings.append({**refusal, "facts": {"kind": "compose-file"}})
-    lines = []
-    monkeypatch.setattr(daemon.run, "report", lines.append)
     with pytest.raises(HbError, match="--yes"):
-        drill.run_drill("web", False, place, daemon.run)
+        daemon.drill(place, yes=False)
     assert daemon.switched == []
-    assert [line for line in lines if "compose cannot use its file" in line]
+    assert [line for line in daemon.run.output if "compose cannot use its file" in line]
 
 
 def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place, monkeypatch):
@@ -194,7 +194,7 @@ def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place,
     monkeypatch.setattr(drill, "_answers", lambda *_: daemon.states["n1"] == "STARTED")
     daemon.findings.append(finding_on_n2("service-rule", "O9", "app#1 is down"))
     with pytest.raises(HbError, match="web did not stay up on n2: app#1 is down"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == ["n2", "n1"]
 
 
@@ -208,7 +208,7 @@ def test_drill_fails_and_moves_back_if_the_service_has_started_without_one_of_it
     alarm = finding_on_n2("resource-failed", "container#blog M4", "container#blog is down")
     monkeypatch.setattr(move_outcome, "findings_of", lambda _: [alarm] * (daemon.states["n2"] == "STARTED"))
     with pytest.raises(HbError, match=r"(?s)not all stacks have started on n2.*container#blog is down"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == ["n2", "n1"]
 
 
@@ -231,7 +231,7 @@ def test_drill_is_refused_if_application_setup_differs_on_peer(place, monkeypatc
     daemon = Daemon(monkeypatch)
     daemon.found["errors"] = [["web", "n3", "program a is missing"], ["web", "n2", "uid of web is 2"]]
     with pytest.raises(HbError, match=r"nothing was moved: uid of web is 2$"):
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert daemon.switched == []
 
 
@@ -246,12 +246,12 @@ def test_drill_fails_if_open_port_stops_answering_after_move(place, monkeypatch,
     )
     text = "port 80 of 192.0.2.5 answered before the move, and does not answer on n2"
     if stays_on_n1:
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
         assert "ports that stay with other programs on n1, or change at each start: 80" in daemon.run.output
         assert daemon.run.output[-1].startswith("warning: no port was tested")
     else:
         with pytest.raises(HbError, match=text):
-            drill.run_drill("web", True, place, daemon.run)
+            daemon.drill(place)
     assert daemon.switched == ["n2", "n1"]
 
 
@@ -261,7 +261,7 @@ def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
         closed.bind(("127.0.0.1", 0))
         ports = [str(each.getsockname()[1]) for each in (server, closed)]
         daemon.found["ports"] = {"web": [[port, "127.0.0.1"] for port in ports]}
-        drill.run_drill("web", True, place, daemon.run)
+        daemon.drill(place)
     assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.output
     assert (
         f"warning: port {ports[1]} of 127.0.0.1 does not answer now, so it is not tested" in daemon.run.output
@@ -272,8 +272,8 @@ def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
 
 def test_drill_of_all_services_skips_those_not_running(place, monkeypatch, capsys):
     daemon = Daemon(monkeypatch)
-    drill.drill(argparse.Namespace(format="text", service=None, all=True, yes=True), place)
+    drill_command.drill(argparse.Namespace(format="text", service=None, all=True, yes=True), place)
     assert daemon.switched == ["n2", "n1"]
     assert "off is left out" in capsys.readouterr().out
     with pytest.raises(HbError, match="name one service, or write --all"):
-        drill.drill(argparse.Namespace(format="text", service="web", all=True, yes=True), place)
+        drill_command.drill(argparse.Namespace(format="text", service="web", all=True, yes=True), place)

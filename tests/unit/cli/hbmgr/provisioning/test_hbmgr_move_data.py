@@ -4,13 +4,11 @@ import os
 
 import pytest
 
+from opensvc_hb.admin.data.directories import DirStats
+from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.agent.support import frozen
-from opensvc_hb.cli.hbmgr.add import mount, move_data
-from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import service_steps
-from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.errors import HbError
+from opensvc_hb.node import daemon_queries
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import (
     ROWS,
@@ -39,8 +37,7 @@ class Running:
         self.target = {"word": "on", "why": ""}
         for name in NODES:
             cluster.seen[name].update({"service mount": {}, "service unmount": {}})
-        monkeypatch.setattr(service_steps, "query", self.query)
-        monkeypatch.setattr(move_data, "query", self.query)
+        monkeypatch.setattr(daemon_queries, "query", self.query)
         monkeypatch.setattr(os.path, "ismount", lambda _path: True)
 
     def query(self, _root, request, *_limit):
@@ -53,15 +50,7 @@ class Running:
         }
 
     def type(self, command, *words, node="n1"):
-        options = make_parser().parse_args([command, "web", *map(str, words), "--format", "json"])
-        clients = {name: self.cluster.ask(name) for name in (node, *NODES)}
-        maintenance = mount.Maintenance(self.cluster.roots[node], "web", clients)
-        procedure = Procedure(options)
-        if command == "move-data":
-            move_data.MoveData(options, maintenance, procedure).execute()
-        else:
-            {"mount": mount.mount_disks, "unmount": mount.unmount_disks}[command](maintenance, procedure)
-        return procedure
+        return self.cluster.type(command, *words, node=node)
 
     def frozen_nodes(self):
         return [node for node, root in self.cluster.roots.items() if frozen.is_frozen(root, "web")]

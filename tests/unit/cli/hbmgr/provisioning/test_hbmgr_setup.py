@@ -11,28 +11,33 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb import __version__
+from opensvc_hb.admin.cluster.files import DiskInfo, FoundWatchdog, WantedCluster, shared_disks, shared_nets
+from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files, parse_rows
+from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles
+from opensvc_hb.admin.cluster.setup import Setup
+from opensvc_hb.admin.cluster.timeout import propose_timeout
+from opensvc_hb.admin.cluster.watchdog import offer_watchdog
+from opensvc_hb.admin.data.application import JudgeService
+from opensvc_hb.admin.data.parts import FindParts
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.host.network import Address
+from opensvc_hb.admin.nodes.transport import Nodes, parse_reply, ssh_client
+from opensvc_hb.admin.requests import REQUESTS
+from opensvc_hb.admin.services.drill import FindObstacles
+from opensvc_hb.admin.services.node_facts import SurveyNode
+from opensvc_hb.agent.support import remote
 from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.changes.setup import SetupDialogue, setup_options
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_files
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
-    Address,
-    DiskInfo,
-    FoundWatchdog,
-    WantedCluster,
-    shared_disks,
-    shared_nets,
-)
-from opensvc_hb.cli.hbmgr.provisioning.joining import CannotJoin, joined_files, parse_rows
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.setup.run import Setup
-from opensvc_hb.cli.hbmgr.setup.timeout import propose_timeout
-from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.paths import Root
 from tests import released
+from tests.unit.cli.hbmgr.provisioning.fake_nodes import message_of, reply_of
 from tests.waiting import wait_for
 
 LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
@@ -64,18 +69,18 @@ class Pair:
 
     def ask(self, name):
         """Return how a node is asked."""
-        ask = node_steps.local_client(self.roots[name], name)
 
         def asked(request):
+            request = message_of(request)
             if request["do"] == self.refusing.get(name):
-                raise SetupRefused(f"{name}: no space left on device")
+                raise Refused(f"{name}: no space left on device")
             if request["do"] == "check" and not self.runs_check:  # a program of its own
                 return {"text": "in order", "is_right": True}
             if request["do"] == "judge" and self.asks_nobody:
                 return {"errors": []}
             if name in self.disks and "disk" in request:
                 request = {**request, "disk": self.disks[name]}
-            reply = ask(request)
+            reply = self.answer(name, request)
             if request["do"] == "look":
                 reply["addresses"] = [("lo", ALL[name], 8, False)]
                 reply["watchdog"] = self.watchdogs.get(name)
@@ -83,13 +88,19 @@ class Pair:
 
         return asked
 
+    def answer(self, name, message):
+        return reply_of(self.roots[name], name, message)
+
+    def command(self, words, source="n1"):
+        options = make_parser(["setup"]).parse_args(["setup", "other", "--format", "json", *words])
+        self.terminal = Terminal(options)
+        session = self.terminal.session(self.roots[source], Nodes({source: self.ask(source)}, self.ask))
+        return Setup(session, setup_options(options), SetupDialogue())
+
     def set_up(self, *words, source="n1", other=""):
         """Run the command on a node, as a program would; returns its exit code and its output."""
-        options = make_parser().parse_args(["setup", "other", "--format", "json", *words])
-        setup = Setup(options, self.roots[source], self.ask(source), self.ask)
-        self.procedure = setup.procedure
-        code = setup.set_up(other or {"n1": "n2", "n2": "n1"}[source], interactive=False)
-        return code, "\n".join(setup.procedure.output)
+        code = self.command(words, source).execute(other or {"n1": "n2", "n2": "n1"}[source])
+        return code, "\n".join(self.terminal.output)
 
     def files(self, name):
         """Return what is in a node's directory."""
@@ -138,15 +149,15 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
     pair.set_up("--networks-alone")
     files = pair.files("n1")
-    with pytest.raises(SetupRefused, match="set up already, and its settings differ"):
+    with pytest.raises(Refused, match="set up already, and its settings differ"):
         pair.set_up("--disk", str(disk))
     (pair.roots["n2"].hb / "monitor").write_text("n1 net eth0 239.1.1.1 5010 10\n")
-    with pytest.raises(SetupRefused, match="do not have the same monitor"):
+    with pytest.raises(Refused, match="do not have the same monitor"):
         pair.set_up("--networks-alone")
     for name in ("monitor", "nodes", "key"):
         (pair.roots["n2"].hb / name).unlink()
     (pair.roots["n1"].hb / "nodes").write_text("n1\nn3\n")
-    with pytest.raises(SetupRefused, match="'n2' is not in the nodes file"):
+    with pytest.raises(Refused, match="'n2' is not in the nodes file"):
         pair.set_up("--networks-alone")
     assert pair.files("n1") == {**files, "nodes": "n1\nn3\n"}
     assert pair.files("n2") == {}
@@ -157,7 +168,7 @@ def test_setup_refused_by_one_node_leaves_both_nodes_unchanged(pair, node, refus
     pair.refusing[node] = refused
     with pytest.raises(HbError, match=f"{node}: no space left"):
         pair.set_up("--networks-alone")
-    assert not pair.procedure.changed
+    assert not pair.terminal.changed
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
 
 
@@ -188,7 +199,7 @@ SEEN = {
     ("changed", "why"),
     [
         ({"node": "n2\nn3 net eth1"}, "is no node's name"),
-        ({"node": 5}, "'node' is 5"),
+        ({"node": 5}, "node: not a text"),
         ({"error": "\x1b[2J all is well"}, r"n2: \\x1b\[2J all is well$"),
         ({"addresses": [["e\x1b[2Jth1", "192.0.2.2", 24, False]]}, "is no interface's name"),
         ({"addresses": [["eth1 x", "192.0.2.2", 24, False]]}, "is no interface's name"),
@@ -196,28 +207,28 @@ SEEN = {
         ({"addresses": [["eth1", "192.0.2.2", 99, False]]}, "99"),
         ({"files": {"../../x": ""}, "modes": {"../../x": 0o644}}, "is no file of the heartbeat's directory"),
         ({"files": {"conf.d/../../x": ""}, "modes": {"conf.d/../../x": 0o644}}, "is no file of the"),
-        ({"files": {"x": ""}}, "it lacks 'x'"),
+        ({"files": {"x": ""}}, "'x' has no mode"),
         ({"folder": "/etc\x1b[2J"}, "is no plain text"),
     ],
 )
 def test_reply_of_other_node_is_validated_before_use(changed, why):
-    assert node_steps.parse_reply("n2", "look", json.dumps(SEEN))["addresses"][0].interface == "eth1"
-    with pytest.raises(SetupRefused, match=why) as refused:
-        node_steps.parse_reply("n2", "look", json.dumps({**SEEN, **changed}))
+    assert parse_reply("n2", DescribeNode(), json.dumps(SEEN)) == SEEN
+    with pytest.raises(Refused, match=why) as refused:
+        parse_reply("n2", DescribeNode(), json.dumps({**SEEN, **changed}))
     assert str(refused.value).isprintable()
 
 
-@pytest.mark.parametrize("asked", ["judge", "service judge"])
+@pytest.mark.parametrize("asked", [JudgeFiles(), JudgeService("web", "")])
 def test_control_characters_in_output_of_other_node_are_escaped(asked):
-    reply = {"errors": ["\x1b[2J a\nb"]}
-    assert node_steps.parse_reply("n2", asked, json.dumps(reply)) == {"errors": ["\\x1b[2J a\nb"]}
-    with pytest.raises(SetupRefused, match="n2: what it answers is not of hbmgr setup"):
-        node_steps.parse_reply("n2", asked, "[1]")
+    reply = {"errors": ["\x1b[2J a\nb"], "version": __version__}
+    assert parse_reply("n2", asked, json.dumps(reply))["errors"] == ["\\x1b[2J a\nb"]
+    with pytest.raises(Refused, match="n2: what it answers is not of hbmgr setup"):
+        parse_reply("n2", asked, "[1]")
 
 
 def test_setup_writes_no_file_outside_allowed_paths(pair):
-    with pytest.raises(SetupRefused, match="is no file of the heartbeat's directory"):
-        pair.ask("n1")({"do": "write", "files": [("../x", "evil", 0o644)]})
+    with pytest.raises(Refused, match="is no file of the heartbeat's directory"):
+        pair.ask("n1")({"do": "write", "files": [["../x", "evil", 0o644]]})
 
 
 def test_killed_setup_is_completed_by_next_run(pair):
@@ -234,7 +245,7 @@ def test_setup_dry_run_writes_nothing_and_explains_each_line(pair, disk):
     assert code is ExitCode.DONE
     assert "The shared disk" in output
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
-    with pytest.raises(SetupRefused, match=r"n1: /dev/nowhere: does not exist.*part of one$"):
+    with pytest.raises(Refused, match=r"n1: /dev/nowhere: does not exist.*part of one$"):
         pair.set_up("--disk", "/dev/nowhere", "--dry-run")
 
 
@@ -243,11 +254,11 @@ def test_setup_detects_when_same_device_name_is_a_different_disk_on_each_node(pa
     other = disk.with_name("other.img")
     other.write_bytes(bytes(1 << 20))
     pair.disks["n2"] = str(other)
-    with pytest.raises(SetupRefused, match="n1 and n2 each have a disk of that name"):
+    with pytest.raises(Refused, match="n1 and n2 each have a disk of that name"):
         pair.set_up("--disk", str(disk))
     assert disk.read_bytes() == other.read_bytes() == bytes(1 << 20)
     other.write_bytes(bytes(1080) + b"\x53\xef" + bytes(1 << 20))
-    with pytest.raises(SetupRefused, match=r"n2: .*an ext file system"):
+    with pytest.raises(Refused, match=r"n2: .*an ext file system"):
         pair.set_up("--disk", str(disk))
     assert disk.read_bytes() == bytes(1 << 20)
 
@@ -324,9 +335,8 @@ def test_setup_copies_etcd_and_bmc_passwords_to_both_nodes(pair, tmp_path):
 
 def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
     def typed(*words):
-        options = make_parser().parse_args(["setup", "n2", "--format", "json", *words])
-        setup = Setup(options, pair.roots["n1"], pair.ask("n1"), pair.ask)
-        setup.procedure.run(lambda: setup.set_up("n2", interactive=False))
+        setup = pair.command(words)
+        pair.terminal.run(lambda: setup.execute("n2"))
         return json.loads(capsys.readouterr().out)
 
     dry, first, second = (typed("--networks-alone", *more) for more in (["--dry-run"], [], []))
@@ -348,7 +358,7 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
 def test_setup_does_not_erase_non_empty_disk_without_consent(pair, disk, monkeypatch, words):
     used = bytes(1080) + b"\x53\xef" + bytes(1 << 20)
     disk.write_bytes(used)
-    with pytest.raises(SetupRefused, match=f"an ext file system.*on n1: hbmgr clear-disk {disk}$"):
+    with pytest.raises(Refused, match=f"an ext file system.*on n1: hbmgr clear-disk {disk}$"):
         pair.set_up("--disk", str(disk), *words)
     monkeypatch.setenv("OSVC_ROOT", str(pair.roots["n1"].top))
     with pytest.raises(HbError, match="holds an ext file system: nothing was cleared"):
@@ -411,7 +421,7 @@ def test_reinstalled_node_receives_service_symlinks_for_installed_agent(rebuilt,
     """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
     place = rebuilt.roots["n2"]
     agent = InstalledAgent(Family.V1, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr")
-    monkeypatch.setattr(service_files, "choose_agent", lambda _place: SimpleNamespace(active=agent))
+    monkeypatch.setattr(installed, "choose_agent", lambda _place: SimpleNamespace(active=agent))
     rebuilt.set_up()
     assert (place.etc / "web").readlink() == (place.etc / "web.cluster").readlink() == agent.command
     assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
@@ -434,7 +444,7 @@ def test_joining_node_is_refused_if_its_heartbeat_disk_has_same_name_but_is_not_
     other.write_bytes(bytes(1 << 20))
     disk.write_bytes(b"a slot".ljust(BLOCK_BYTES) + bytes(1 << 20))
     rebuilt.asks_nobody, rebuilt.disks = True, {"n2": str(other)}
-    with pytest.raises(SetupRefused, match="n1 and n2 each have a disk of that name"):
+    with pytest.raises(Refused, match="n1 and n2 each have a disk of that name"):
         rebuilt.set_up()
 
 
@@ -470,7 +480,7 @@ def test_no_node_joins_while_a_node_of_the_cluster_is_down(pair):
     """That node would not know the new one."""
     pair.set_up("--networks-alone")
     before, pair.refusing["n2"] = pair.files("n1"), "look"
-    with pytest.raises(SetupRefused, match="all nodes must learn of n3, so nothing was changed"):
+    with pytest.raises(Refused, match="all nodes must learn of n3, so nothing was changed"):
         pair.set_up(other="n3")
     assert (pair.files("n1"), pair.files("n3")) == (before, {})
 
@@ -528,17 +538,15 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
     ],
 )
 def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message, remedy):
-    monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', message))
-    with pytest.raises(
-        SetupRefused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$"
-    ) as refused:
-        node_steps.ssh_client("n2")({"do": "look"})
+    monkeypatch.setattr(remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', message))
+    with pytest.raises(Refused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$") as refused:
+        ssh_client("n2")(DescribeNode())
     assert message.splitlines()[-1] in str(refused.value)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", released.RELEASES)
-@pytest.mark.parametrize("step", ["service look", "service parts", "service obstacles"])
+@pytest.mark.parametrize("step", [SurveyNode, FindParts, FindObstacles])
 def test_step_sent_to_node_of_older_release_names_both_versions(
     source_of, tmp_path, monkeypatch, commit, step
 ):
@@ -547,27 +555,64 @@ def test_step_sent_to_node_of_older_release_names_both_versions(
     hbmgr.write_text(f'#!/bin/sh\n{environment}\nexec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"\n')
     hbmgr.chmod(0o755)
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
-    monkeypatch.setattr(node_steps.remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
-    request = {"do": step, "service": "web", "kind": "", "program": "", "disk": "", "programs": False}
+    monkeypatch.setattr(remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
     problem = rf"^n2 has opensvc-hb 0\.[1-5]\.0, and this node has {__version__}: upgrade the older one$"
-    with pytest.raises(SetupRefused, match=problem):
-        node_steps.ssh_client("n2")(request)
+    with pytest.raises(Refused, match=problem):
+        ssh_client("n2")(step("web"))
+
+
+OLD_NODE = """
+import json, pathlib, sys
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import run_step
+from opensvc_hb.node.paths import Root
+
+for line in sys.stdin:
+    print(json.dumps(run_step(Root(pathlib.Path(sys.argv[1])), "n2", json.loads(line))), flush=True)
+"""
+
+
+@pytest.mark.slow
+def test_node_of_the_last_release_is_set_up_with_its_services(rebuilt, source_of):
+    argv = [sys.executable, "-c", OLD_NODE, str(rebuilt.roots["n2"].top)]
+    source = source_of(released.LAST)
+    environment = {**os.environ, "PYTHONPATH": str(source)}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(argv, cwd=source, env=environment, **pipes) as old:
+
+        def answer(name, message):
+            if name != "n2":
+                return reply_of(rebuilt.roots[name], name, message)
+            print(json.dumps(message), file=old.stdin, flush=True)
+            request = REQUESTS[message["do"]].of_message(message)
+            return dict(parse_reply(name, request, old.stdout.readline()))
+
+        rebuilt.answer = answer
+        assert rebuilt.set_up()[0] is ExitCode.DONE
+    assert rebuilt.files("n2") == rebuilt.files("n1")
+    assert (rebuilt.roots["n2"].etc / "web.env").exists()
+
+
+def test_file_with_a_zero_byte_reaches_the_other_node(rebuilt):
+    (rebuilt.roots["n1"].hb / "vote.der").write_bytes(b"0\0\xff")
+    rebuilt.set_up()
+    assert (rebuilt.roots["n2"].hb / "vote.der").read_bytes() == b"0\0\xff"
 
 
 def test_older_node_is_refused_even_if_it_does_not_answer_the_query_for_its_version(monkeypatch):
     """Its reply lacks keys that `add` and `remove` read, and it would not know their later steps."""
     argv = ["sh", "-c", "echo '{\"exists\": true}'"]
-    monkeypatch.setattr(node_steps.remote, "ssh_argv", lambda _host, _words: argv)
-    with pytest.raises(SetupRefused, match=r"^n2 has an older release of opensvc-hb: upgrade it first$"):
-        node_steps.ssh_client("n2")({"do": "service parts", "service": "web"})
+    monkeypatch.setattr(remote, "ssh_argv", lambda _host, _words: argv)
+    with pytest.raises(Refused, match=r"^n2 has an older release of opensvc-hb: upgrade it first$"):
+        ssh_client("n2")(FindParts("web"))
 
 
 LONG_STEP = """
-import pathlib, signal, sys
-from opensvc_hb.cli.hbmgr.provisioning import node_steps
+import pathlib, signal, sys, types
+from opensvc_hb.admin import requests
+from opensvc_hb.cli.hbmgr.changes import setup
 from opensvc_hb.node.paths import Root
 
-def step(place, node, request):
+def answer(place, node):
     try:
         (place.top / "begun").touch()
         while True:
@@ -575,8 +620,10 @@ def step(place, node, request):
     finally:
         (place.top / "cleaned up").touch()
 
-node_steps._HANDLERS["long"], node_steps.must_be_root, node_steps.EARLIER_STEP_S = step, lambda: None, 0.0
-node_steps.run_remote_step(Root(pathlib.Path(sys.argv[1])), "n2")
+requests.REQUESTS["long"] = types.SimpleNamespace(of_message=lambda _: types.SimpleNamespace(answer=answer))
+requests.EARLIER_STEP_S = 0.0
+setup.must_be_root = lambda: None
+setup.answer_standard_input(Root(pathlib.Path(sys.argv[1])), "n2")
 """
 
 
@@ -620,7 +667,7 @@ def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
     _, output = pair.set_up("--disk", str(disk))
     assert "Each node has a watchdog (iTCO_wdt on n1, iTCO_wdt on n2)" in output
     assert not read_cluster_files(pair.roots["n1"], "n1").settings.watchdog
-    with pytest.raises(SetupRefused, match="differ from --watchdog"):
+    with pytest.raises(Refused, match="differ from --watchdog"):
         pair.set_up("--disk", str(disk), "--watchdog")
 
 
@@ -664,7 +711,7 @@ def test_longer_timeout_for_virtual_machines_has_a_reason_and_follows_the_answer
 
 @pytest.mark.parametrize(("words", "is_advised"), [((), True), (("--timeout", "5"), False)])
 def test_without_a_terminal_a_longer_timeout_is_only_advised(pair, disk, monkeypatch, words, is_advised):
-    monkeypatch.setattr("opensvc_hb.cli.hbmgr.provisioning.discovery.is_virtual_machine", lambda _root: True)
+    monkeypatch.setattr("opensvc_hb.admin.cluster.requests.is_virtual_machine", lambda _root: True)
     _, output = pair.set_up("--disk", str(disk), *words)
     assert ("--timeout 10" in output) is is_advised
     assert {row[-1] for row in parse_rows(pair.files("n2")["monitor"])} == {"5"}

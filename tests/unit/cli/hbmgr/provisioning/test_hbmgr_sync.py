@@ -11,17 +11,19 @@ from dataclasses import replace
 
 import pytest
 
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.requests import local_client
+from opensvc_hb.admin.sync import offer, requests, users
+from opensvc_hb.admin.sync.command import WantedSync, sync_services
+from opensvc_hb.admin.sync.first import FirstSync
+from opensvc_hb.admin.sync.offer import make_offer
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.service.exclusions import is_node_identity
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
-from opensvc_hb.cli.hbmgr.add.sync import SyncCommand
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.check.report import CheckReport
-from opensvc_hb.cli.hbmgr.procedure import Procedure
-from opensvc_hb.cli.hbmgr.provisioning import node_steps
-from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
+from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.node import unsent_files
@@ -77,7 +79,7 @@ class Cluster:
         monkeypatch.setenv("PATH", f"{top}/bin:{os.environ['PATH']}")
         monkeypatch.setenv("NODE", "n1")
         monkeypatch.setattr(
-            steps, "is_started", lambda root, name: root is self.roots.get(self.running.get(name))
+            requests, "is_started", lambda root, name: root is self.roots.get(self.running.get(name))
         )
         monkeypatch.setattr(users, "list_processes", lambda: self.processes)
         monkeypatch.setattr(users, "other_units", lambda _own: {})
@@ -119,10 +121,9 @@ class Cluster:
 
     def client(self, node):
         def ask(request):
-            self.before.get((node, request["do"].split()[-1]), bool)()
-            answer = node_steps.local_client(self.roots[node], node)
+            self.before.get((node, request.verb.split()[-1]), bool)()
             with self.on(node):
-                return json.loads(json.dumps(answer(request)))
+                return local_client(self.roots[node], node)(request)
 
         return ask
 
@@ -139,29 +140,30 @@ class Cluster:
                 running, description
             )
 
-    def procedure(self, answers):
-        procedure = Procedure(make_parser(["sync"]).parse_args(["sync"]))
-        procedure.is_interactive = answers is not None
+    def session(self, options, typed_on, answers):
+        terminal = Terminal(options)
+        terminal.is_interactive = answers is not None
         self._monkeypatch.setattr(sys, "stdin", io.StringIO(answers))
-        return procedure
+        return terminal.session(
+            self.roots[typed_on], Nodes({node: self.client(node) for node in (typed_on, *NODES)})
+        )
 
     def sync(self, line="web", typed_on="n1", answers=None):
         options = make_parser(["sync"]).parse_args(["sync", *line.split()])
-        procedure = self.procedure(answers)
+        session = self.session(options, typed_on, answers)
+        code = ExitCode.DONE
         try:
-            code = SyncCommand(
-                options, procedure, {node: self.client(node) for node in (typed_on, *NODES)}
-            ).execute()
+            sync_services(
+                session, WantedSync(options.services, options.all, options.source, options.fetch_from)
+            )
         except HbError as error:
             code = error.exit_code
-            procedure.report(str(error))
-        self.printed = "\n".join(procedure.output).replace(f"{self.disk}/", "")
+            session.report(str(error))
+        self.printed = "\n".join(session.operator.output).replace(f"{self.disk}/", "")
         return code
 
-    def first_sync(self, answers, has_consent=False):
-        return FirstSync(
-            "web", has_consent, self.procedure(answers), {node: self.client(node) for node in NODES}
-        )
+    def add_session(self, answers):
+        return self.session(make_parser(["add"]).parse_args(["add", "web"]), "n1", answers)
 
 
 @pytest.fixture
@@ -350,13 +352,13 @@ def test_no_file_is_replaced_if_one_has_changed_since_the_plan(cluster):
 
 def test_file_whose_owner_is_missing_waits_for_the_printed_command(cluster, monkeypatch):
     def with_owner(*arguments):
-        made = offer.make_offer(*arguments)
+        made = make_offer(*arguments)
         entries = [
             replace(entry, user="no-shop") if entry.path.endswith("/a") else entry for entry in made.entries
         ]
         return replace(made, entries=entries, requirements=[DescribedFact("", "user", "no-shop", "977")])
 
-    monkeypatch.setitem(steps._HANDLERS, "service sync offer", with_owner)
+    monkeypatch.setattr(offer, "make_offer", with_owner)
     cluster.differ("conf/a", "conf/b")
     assert cluster.sync() is ExitCode.FAILED
     assert "no-shop is missing: groupadd -f no-shop && useradd -g no-shop -u 977 no-shop" in cluster.printed
@@ -412,7 +414,7 @@ def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishe
     cluster.differ("conf/a")
     cluster.write("n1", "conf/new/b", "new")
     cluster.write("n2", "conf/c", "old")
-    install = steps.install
+    install = requests.install
     states = []
 
     def copy_state(_frame, event, function):
@@ -430,7 +432,7 @@ def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishe
             sys.setprofile(None)
 
     with monkeypatch.context() as patch:
-        patch.setattr(steps, "install", watched_install)
+        patch.setattr(requests, "install", watched_install)
         assert cluster.sync() is ExitCode.DONE
     assert len(states) >= 8
     for number, (files, _modes) in enumerate(states):
@@ -448,8 +450,7 @@ def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishe
 def test_add_replaces_a_newer_file_only_after_a_yes_for_that_file(cluster, answers, text):
     cluster.write("n1", "conf/a", "new")
     cluster.write("n2", "conf/a", "default", is_newest=True)
-    for step in cluster.first_sync(answers, has_consent=answers is None).steps():
-        step.do()
+    FirstSync("web", has_consent=answers is None)(cluster.add_session(answers))
     assert cluster.files("n2") == {"conf/a": text}
 
 
@@ -460,8 +461,7 @@ def test_add_without_a_terminal_does_not_part_a_certificate_from_its_key(cluster
         subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file) as cat,
     ):
         cluster.processes[cat.pid] = read_pid(cat.pid)
-        [step] = cluster.first_sync(None, has_consent=True).steps()
-        step.do()
+        FirstSync("web", has_consent=True)(cluster.add_session(None))
     assert cluster.files("n2") == {"conf/certificate": "old", "conf/key": "old"}
 
 
@@ -470,7 +470,9 @@ def test_add_sends_only_what_is_missing_before_the_service_exists(cluster):
         (root.etc / "web.env").unlink()
     cluster.differ("conf/a")
     cluster.write("n1", "run", "script")
-    assert cluster.first_sync("\n").supply_missing(cluster.file_text("[app#1]\nstart = DISK/run"))
+    assert FirstSync("web", has_consent=False).supply_missing(
+        cluster.add_session("\n"), cluster.file_text("[app#1]\nstart = DISK/run")
+    )
     assert cluster.files("n2") == {"conf/a": "old", "run": "script"}
     assert not list(cluster.roots["n2"].etc.glob("web*"))
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.sync import needs
 from opensvc_hb.agent.adapters.comparison import facts, stacks
 from opensvc_hb.agent.support.last_equal import Newer, newer_of
-from opensvc_hb.cli.hbmgr.provisioning.syncing import needs
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.comparison_records import UNLIKE, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix

@@ -1,0 +1,1 @@
+"""What the commands that change a cluster do. It never prints, reads a terminal, or sees argparse."""

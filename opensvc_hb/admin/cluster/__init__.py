@@ -1,0 +1,1 @@
+"""`hbmgr setup`: from two nodes with the package to a cluster that runs, and a further node."""

@@ -1,0 +1,64 @@
+"""What does this node have that could guard a cluster: disks and a watchdog? Changes nothing."""
+
+from __future__ import annotations
+
+import subprocess
+from functools import partial
+from pathlib import Path
+from typing import Optional, Sequence
+
+from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE, DiskInfo, FoundWatchdog
+from opensvc_hb.admin.host.disks import DISK_TIMEOUT_S, SLOT_EXTENT, disk_content
+from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.guardian.watchdog import needed_timeout_s, read_facts
+from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.linux.process.programs import Program
+from opensvc_hb.node.paths import Root
+
+DETECT_LIMIT_S = 10.0
+
+
+def free_watchdog(root: Root) -> Optional[FoundWatchdog]:
+    """Return the watchdog that the guardian could use; the device is not opened, because that arms it."""
+    facts = read_facts(WATCHDOG_DEVICE)
+    is_open = facts.accepted_s > 0
+    if root.top != Path("/") or not facts.exists or facts.nowayout or is_open:
+        return None
+    return FoundWatchdog(facts.identity or WATCHDOG_DEVICE, needed_timeout_s(facts.shortest_s))
+
+
+def is_virtual_machine(root: Root) -> bool:
+    """Tell whether this node is known to be a whole virtual machine, and not a container in one."""
+    if root.top != Path("/"):
+        return False
+    try:
+        is_container, is_virtual = (
+            Program(["systemd-detect-virt", "--quiet", kind]).run(DETECT_LIMIT_S).status == 0
+            for kind in ("--container", "--vm")
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return is_virtual and not is_container
+
+
+def local_disks(folders: Sequence[Path] = STABLE_DIRS) -> list[DiskInfo]:
+    """Return the disks that have a persistent name and are large enough for a heartbeat."""
+    names: dict[str, list[str]] = {}
+    facts_by_id: dict[str, DeviceFacts] = {}
+    for folder in folders:
+        paths = sorted(folder.iterdir()) if folder.is_dir() else ()
+        for path in sorted(paths, key=lambda entry: not entry.name.startswith("wwn-")):
+            device = device_facts(str(path))
+            if not isinstance(device, str) and device.size_bytes >= SLOT_EXTENT.end * BLOCK_BYTES:
+                names.setdefault(device.identity, []).append(str(path))
+                facts_by_id[device.identity] = device
+    unused = [disk_id for disk_id, device in facts_by_id.items() if not device.in_use_by]
+    results = run_forked([partial(disk_content, names[disk_id][0]) for disk_id in unused], DISK_TIMEOUT_S)
+    content_by_id = {
+        disk_id: answer.problem or answer.value or "" for disk_id, answer in zip(unused, results)
+    }
+    return [
+        DiskInfo(tuple(names[disk_id]), device.size_bytes, device.in_use_by or content_by_id[disk_id])
+        for disk_id, device in facts_by_id.items()
+    ]

@@ -1,0 +1,393 @@
+"""Which requests does one node answer for `hbmgr setup`? A node of another release answers them too.
+
+The facts of another node are validated before use, because they are shown on a terminal, and become lines
+and names of files here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import re
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Mapping, Optional, Sequence
+
+from opensvc_hb.admin.cluster.discovery import free_watchdog, is_virtual_machine, local_disks
+from opensvc_hb.admin.cluster.files import DiskInfo, File, FoundWatchdog, significant_lines
+from opensvc_hb.admin.cluster.joining import parse_rows
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.disks import disk_content, probe_disk
+from opensvc_hb.admin.host.network import Address, addresses_here
+from opensvc_hb.admin.host.programs import own_program
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
+from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.agent.support import remote
+from opensvc_hb.client import DaemonDown, is_locked
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.process.programs import STDOUT, Program
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
+from opensvc_hb.node.finding.edge import was_reload_applied
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.requirements import require_hash
+from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.text_file import MAX_BYTES
+
+DAEMON_UNIT = "opensvc-hb.service"
+_NODE_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+
+
+class SetupRequest(Request[Reply]):
+    """A request of `hbmgr setup`."""
+
+    limit_s = REPLY_TIMEOUT_S
+    needs_same_release = False
+
+
+@dataclass(frozen=True)
+class SetupFacts:
+    """The reply to `DescribeNode`. An older release lacks the fields that have a default."""
+
+    node: str
+    folder: str  # its directory of the cluster's files
+    addresses: tuple[Address, ...]
+    disks: tuple[DiskInfo, ...]
+    files: Mapping[str, Any]  # the text of each file, as in `File`
+    modes: Mapping[str, int]
+    runs: bool  # True if its daemon runs
+    can_start: bool = True
+    knows: Optional[tuple[str, ...]] = None  # the other nodes that its files and its daemon have
+    watchdog: Optional[FoundWatchdog] = None
+    is_virtual: bool = False
+    has_agent: bool = False
+
+    def file(self, name: str) -> File:
+        return File(name, self.files[name], self.modes[name])
+
+    @property
+    def members(self) -> list[str]:
+        """The nodes of its cluster; none if it is not set up."""
+        if "monitor" not in self.files:
+            return []
+        return sorted(map(str.lower, significant_lines(self.files.get("nodes", ""))))
+
+
+@dataclass(frozen=True)
+class DescribeNode(SetupRequest[SetupFacts]):
+    """Describe a node's files, and what could link it to another one."""
+
+    verb = "look"
+
+    disks: bool = False  # True to list the disks, which takes a while
+
+    def answer(self, root: Root, node: str) -> SetupFacts:
+        require_hash()
+        files = _hb_files(root)
+        return SetupFacts(
+            node=node,
+            folder=str(root.hb),
+            addresses=tuple(addresses_here()),
+            disks=tuple(local_disks()) if self.disks else (),
+            files={file.name: file.text for file in files},
+            modes={file.name: file.mode for file in files},
+            runs=is_locked(str(root.lock)),
+            can_start=is_run_by_systemd(root.top),
+            knows=tuple(_known_nodes(root, node)),
+            watchdog=free_watchdog(root),
+            is_virtual=is_virtual_machine(root),
+            has_agent=choose_agent(root).active is not None,
+        )
+
+    def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The files must stay exact, so nothing is escaped: what may be shown must be plain."""
+        facts = self.read_reply(document)
+        if not _NODE_PATTERN.fullmatch(facts.node):
+            raise ValueError(f"{facts.node!r} is no node's name")
+        for address in facts.addresses:
+            ipaddress.ip_interface(f"{address.address}/{address.prefix_length:d}")
+            if printable(address.interface).split() != [address.interface]:
+                raise ValueError(f"{address.interface!r} is no interface's name")
+        for name in facts.files:
+            if name not in facts.modes:
+                raise ValueError(f"{name!r} has no mode")
+            _require_safe_file(facts.file(name))
+        texts = [facts.folder, facts.watchdog.identity if facts.watchdog else ""]
+        for disk in facts.disks:
+            texts += [*disk.names, disk.content]
+        for text in texts:
+            _require_plain(text)
+        return document
+
+
+@dataclass(frozen=True)
+class DiskContent:
+    """The reply to `ReadDisk`."""
+
+    holds: str  # its data, or why it cannot be read; empty if it is free, as other releases read it
+    is_unused: bool = False
+
+
+@dataclass(frozen=True)
+class ReadDisk(SetupRequest[DiskContent]):
+    """Tell whether a heartbeat would damage something on a disk."""
+
+    verb = "holds"
+
+    disk: str
+
+    def answer(self, root: Root, node: str) -> DiskContent:
+        device = device_facts(self.disk)
+        return DiskContent(disk_content(self.disk) or "", not (isinstance(device, str) or device.in_use_by))
+
+
+@dataclass(frozen=True)
+class Marker:
+    """The reply to `ProbeDisk`."""
+
+    is_there: bool
+
+
+@dataclass(frozen=True)
+class ProbeDisk(SetupRequest[Marker]):
+    """Write a marker on a disk, or look for it. The empty word stands for a blank sector."""
+
+    verb = "try disk"
+
+    disk: str
+    word: str
+    writes: bool
+    at: int = 0  # the number of a block
+
+    def answer(self, root: Root, node: str) -> Marker:
+        return Marker(probe_disk(self.disk, self.word, self.writes, self.at))
+
+
+@dataclass(frozen=True)
+class Objections:
+    """The reply to `JudgeFiles`."""
+
+    errors: tuple[str, ...]
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class JudgeFiles(SetupRequest[Objections]):
+    """Check new files as the daemon would, together with the existing ones."""
+
+    verb = "judge"
+
+    files: tuple[File, ...] = ()
+
+    def answer(self, root: Root, node: str) -> Objections:
+        files = {file.name: file for file in (*_hb_files(root), *_safe(self.files))}
+        with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as temp_dir:
+            staging_root = Root(Path(temp_dir))
+            for file in files.values():
+                path = staging_root.hb / file.name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                # The files name each other by their final paths, so point those at the staging directory.
+                path.write_bytes(file.text.replace(f"{root.hb}/", f"{staging_root.hb}/").encode("latin-1"))
+                path.chmod(file.mode)
+            try:
+                errors, warnings = _setup_objections(root, staging_root, node)
+            except HbError as error:
+                errors, warnings = error.each_line(), []
+
+        def with_final_paths(lines: Sequence[str]) -> tuple[str, ...]:
+            return tuple(line.replace(str(staging_root.hb), str(root.hb)) for line in lines)
+
+        return Objections(with_final_paths(errors), with_final_paths(warnings))
+
+
+def _setup_objections(root: Root, staging_root: Root, node: str) -> tuple[list[str], list[str]]:
+    """Return the lines that refuse a setup, and those that only warn."""
+    from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
+    from opensvc_hb.daemon.configuration.files import read_cluster_files
+    from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
+    from opensvc_hb.fencing.agent_metadata import config_errors
+    from opensvc_hb.links.etcd.check import check_etcd, local_addresses
+
+    files = read_cluster_files(staging_root, node)
+    obstacles = [alarm.line for alarm in openha_warnings(root, running_daemons(), is_locked(str(root.lock)))]
+    obstacles += disk_obstacles(staging_root, files, node)
+    etcd_findings = check_etcd(files.links, node, files.settings.etcd, local_addresses())
+    obstacles += [finding.line for finding in etcd_findings if finding.prevents]
+    obstacles += [line for fence in files.settings.fences for line in config_errors(fence)]
+    return obstacles, [finding.line for finding in etcd_findings if finding.is_advisory]
+
+
+@dataclass(frozen=True)
+class WrittenFiles:
+    """The reply to `WriteFiles`."""
+
+    written: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class WriteFiles(SetupRequest[WrittenFiles]):
+    """Write files that do not exist yet, or still have the text in `before`."""
+
+    verb = "write"
+
+    files: tuple[File, ...]
+    before: tuple[File, ...] = ()
+
+    def answer(self, root: Root, node: str) -> WrittenFiles:
+        allowed = {(file.name, file.text) for file in _safe((*self.files, *self.before))}
+        for file in _hb_files(root):
+            if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
+                problem = "is there already, and says something else: move it away"
+                raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
+        _write_files(root, self.files)
+        return WrittenFiles(tuple(file.name for file in self.files))
+
+
+@dataclass(frozen=True)
+class TakeFilesBack(SetupRequest[None]):
+    """Undo a write in reverse order: `monitor`, which marks a node as set up, goes first."""
+
+    verb = "take back"
+
+    files: tuple[File, ...]
+    before: tuple[File, ...] = ()
+
+    def answer(self, root: Root, node: str) -> None:
+        texts = {file.name: file.text for file in _hb_files(root)}
+        previous = {file.name: file for file in _safe(self.before)}
+        for file in reversed(_safe(self.files)):
+            if texts.get(file.name) != file.text:
+                continue
+            if file.name in previous:
+                _write_files(root, [previous[file.name]])
+            else:
+                (root.hb / file.name).unlink()
+
+
+@dataclass(frozen=True)
+class AdmitNode(SetupRequest[None]):
+    """Replace files by those with a new node, and have the daemon read them; undo that if it refuses."""
+
+    verb = "admit"
+
+    files: tuple[File, ...]
+
+    def answer(self, root: Root, node: str) -> None:
+        undoing = TakeFilesBack(self.files, tuple(_hb_files(root)))
+        try:
+            _write_files(root, _safe(self.files))
+            reply = query_daemon(root, {"request": "reload"}, REPLY_TIMEOUT_S)
+            if not was_reload_applied(reply):  # keep the files if only a service's file is invalid
+                raise DaemonRefused(reply)
+        except DaemonDown:
+            pass  # the daemon reads the files when it starts
+        except (HbError, OSError, KeyboardInterrupt):
+            undoing.answer(root, node)
+            raise
+
+
+@dataclass(frozen=True)
+class CheckOutput:
+    """The reply to `RunCheck`."""
+
+    text: str
+    is_right: bool
+
+
+@dataclass(frozen=True)
+class RunCheck(SetupRequest[CheckOutput]):
+    """Run `hbmgr check`."""
+
+    verb = "check"
+
+    def answer(self, root: Root, node: str) -> CheckOutput:
+        environment = {**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node}
+        check = Program([*own_program("hbmgr"), "check", "--quiet"], environment=environment, stderr=STDOUT)
+        result = check.run(REPLY_TIMEOUT_S)
+        return CheckOutput(result.stdout, result.status == 0)
+
+
+@dataclass(frozen=True)
+class Started:
+    """The reply to `StartDaemon`."""
+
+    started: bool
+
+
+@dataclass(frozen=True)
+class StartDaemon(SetupRequest[Started]):
+    """Start and enable the daemon's unit, if the node runs systemd."""
+
+    verb = "start"
+
+    def answer(self, root: Root, node: str) -> Started:
+        if not is_run_by_systemd(root.top):
+            return Started(False)
+        argv = ["systemctl", "enable", "--now", DAEMON_UNIT]
+        result = Program(argv).run(REPLY_TIMEOUT_S)
+        if result.status != 0:
+            raise Refused(
+                f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.status)}"
+            )
+        return Started(True)
+
+
+def _known_nodes(root: Root, node: str) -> list[str]:
+    """Return the other nodes that are in `nodes`, have a line in `monitor`, and are known to the daemon."""
+    senders = set()
+    for file in _hb_files(root):
+        if file.name == "monitor":
+            for row in parse_rows(file.text):
+                senders.add(row[0])
+    with contextlib.suppress(HbError):
+        senders &= set(query_status(root)["peers"])
+    return sorted(senders.intersection(cluster_nodes(root)) - {node})
+
+
+def _hb_files(root: Root) -> list[File]:
+    """Return the files in the heartbeat's directory and conf.d; backup directories are skipped."""
+    paths = []
+    for pattern in ("*", "conf.d/*.conf"):
+        paths.extend(sorted(root.hb.glob(pattern)))
+    return [
+        File(str(path.relative_to(root.hb)), path.read_bytes().decode("latin-1"), path.stat().st_mode & 0o777)
+        for path in paths
+        if path.is_file() and path.stat().st_size <= MAX_BYTES
+    ]
+
+
+def _write_files(root: Root, files: Sequence[File]) -> None:
+    for file in files:
+        (root.hb / file.name).parent.mkdir(parents=True, exist_ok=True)
+        replace_file(root.hb / file.name, file.text.encode("latin-1"), file.mode)
+
+
+def _safe(files: Sequence[File]) -> Sequence[File]:
+    try:
+        for file in files:
+            _require_safe_file(file)
+    except ValueError as error:
+        raise Refused(str(error)) from None
+    return files
+
+
+def _require_safe_file(file: File) -> None:
+    """Refuse a name outside the heartbeat's own directory and conf.d; raises ValueError."""
+    name = file.name.removeprefix("conf.d/")
+    _require_plain(name)
+    if name in ("", ".", "..") or "/" in name:
+        raise ValueError(f"{file.name!r} is no file of the heartbeat's directory")
+    if not 0 <= file.mode <= 0o777:
+        raise ValueError(f"{file.name}: {file.mode!r} is no mode")
+    if not isinstance(file.text, str) or max(file.text, default="") > "\xff":
+        raise ValueError(f"{file.name}: its content is no text in latin-1")
+
+
+def _require_plain(text: str) -> None:
+    if printable(text, len(text)) != text:
+        raise ValueError(f"{text!r} is no plain text")

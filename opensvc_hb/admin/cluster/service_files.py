@@ -1,0 +1,147 @@
+"""How do the services' files get to a node that is new or was rebuilt? One node packs, the other unpacks.
+
+A service's directory travels in the archive, with its owners and times. The links to the command are made on
+the receiving node, because they depend on its agent.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import shutil
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar, Mapping
+
+from opensvc_hb.admin.cluster.requests import SetupRequest
+from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.agent.support.remote import ANSWER_LIMIT_S, reason_of
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.process.programs import Program
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import read
+
+_SERVICE_SUFFIXES = (".dir", ".d", ".stonith", *SUFFIXES)  # the service's own file must come last
+
+
+@dataclass(frozen=True)
+class ServiceList:
+    """The reply to `ListServices`."""
+
+    all: tuple[str, ...]
+    meant: tuple[str, ...]  # the services that the new node may run
+    entries: tuple[str, ...]  # all names in the directory of the services' files
+
+
+@dataclass(frozen=True)
+class ListServices(SetupRequest[ServiceList]):
+    """List a node's services."""
+
+    verb = "services"
+    wire_names: ClassVar[Mapping[str, str]] = {"new_node": "for"}
+
+    new_node: str
+    nodes: tuple[str, ...]  # all nodes of the cluster
+
+    def answer(self, root: Root, node: str) -> ServiceList:
+        names = list_services(root)
+        meant = [name for name in names if self._is_meant(root, node, name)]
+        return ServiceList(tuple(names), tuple(meant), tuple(names_in(root.etc)))
+
+    def _is_meant(self, root: Root, node: str, name: str) -> bool:
+        try:
+            config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, self.nodes)
+            return self.new_node in (*config.nodes, *config.drpnodes)
+        except HbError:  # the file is invalid, so copy it anyway; `hbmgr check` reports the error
+            return True
+
+
+@dataclass(frozen=True)
+class Archive:
+    """The reply to `PackService`."""
+
+    archive: str  # a tar file, in base64
+
+
+@dataclass(frozen=True)
+class PackService(SetupRequest[Archive]):
+    """Return a service's file and directories."""
+
+    verb = "pack"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> Archive:
+        names = [name for name in _service_entries(self.service) if os.path.lexists(root.etc / name)]
+        with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as file:
+            _run_tar("--create", "--file", file.name, "--directory", str(root.etc), "--", *names)
+            return Archive(base64.b64encode(file.read()).decode())
+
+
+@dataclass(frozen=True)
+class UnpackService(SetupRequest[None]):
+    """Add the parts of a service that a node lacks; all else in the archive is dropped."""
+
+    verb = "unpack"
+
+    service: str
+    archive: str
+
+    def answer(self, root: Root, node: str) -> None:
+        root.etc.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
+            Path(temp_dir, ".tar").write_bytes(base64.b64decode(self.archive))
+            _run_tar("--extract", "--file", f"{temp_dir}/.tar", "--directory", temp_dir)
+            for name in _service_entries(self.service):
+                if os.path.lexists(Path(temp_dir, name)) and not os.path.lexists(root.etc / name):
+                    Path(temp_dir, name).rename(root.etc / name)
+        installed.make_command_links(root, node, self.service)
+
+
+@dataclass(frozen=True)
+class DiscardService(SetupRequest[None]):
+    """Undo `UnpackService`."""
+
+    verb = "discard"
+
+    service: str
+    but: tuple[str, ...]  # the names that were there before
+
+    def answer(self, root: Root, node: str) -> None:
+        name = self.service
+        for entry in (*reversed(_service_entries(name)), name, f"{name}.cluster"):
+            path = root.etc / entry
+            if entry not in self.but and os.path.lexists(path):
+                (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
+
+
+@dataclass(frozen=True)
+class SendService:
+    """The work of copying a service's files from one node to another."""
+
+    service: str
+    source: str
+    node: str
+
+    def __call__(self, session: Session) -> None:
+        archive = session.nodes.send(self.source, PackService(self.service)).archive
+        session.nodes.send(self.node, UnpackService(self.service, archive))
+
+
+def _service_entries(name: str) -> list[str]:
+    if not is_service_name(name):
+        raise BadNameError(name)
+    return [f"{name}{suffix}" for suffix in _SERVICE_SUFFIXES]
+
+
+def _run_tar(*arguments: str) -> None:
+    tar_result = Program(("tar", *arguments)).run(ANSWER_LIMIT_S)
+    if tar_result.status != 0:
+        raise HbError(reason_of(tar_result.stderr, tar_result.stdout, tar_result.status))

@@ -1,0 +1,391 @@
+"""`hbmgr setup`: two nodes become a cluster, or one node joins a cluster, in one command on either of them.
+
+All nodes check the files before any node gets them. `monitor` is written last and makes a node set up, so the
+next setup completes one that was killed, and a rebuilt node gets the files of the remaining one. The lines of
+a new node reach the node that was named last, so that node shows whether a join is complete.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import time
+from dataclasses import dataclass
+from typing import Mapping, NamedTuple, Optional, Sequence, Union, cast
+
+from opensvc_hb.admin.cluster.files import SECRET_MODE, File, WantedCluster, cluster_files, significant_lines
+from opensvc_hb.admin.cluster.joining import DISK_TYPES, joined_files, parse_rows
+from opensvc_hb.admin.cluster.requests import (
+    AdmitNode,
+    DescribeNode,
+    JudgeFiles,
+    ProbeDisk,
+    ReadDisk,
+    RunCheck,
+    SetupFacts,
+    StartDaemon,
+    TakeFilesBack,
+    WriteFiles,
+)
+from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, SendService
+from opensvc_hb.admin.cluster.timeout import propose_timeout
+from opensvc_hb.admin.cluster.wanted import (
+    SetupOptions,
+    SetupQuestions,
+    cluster_spec,
+    conflict,
+    fence_files,
+    fence_names,
+)
+from opensvc_hb.admin.cluster.watchdog import offer_watchdog, require_watchdog
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, results_of, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.links.cluster_files import read_monitor
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node.daemon_queries import query_status
+
+LINK_POLL_S = 0.5
+LINKS_UP_SLACK_S = 10.0  # new links get the heartbeat timeout plus this much to come up
+_SHARED_FILES = ("nodes", "monitor", "key")  # files that are equal on all nodes of a cluster
+_NOT_SHARED_TEXT = "each have a disk of that name, not the same one"
+FilesByNode = Mapping[str, Sequence[File]]  # the files to write, by node
+
+
+@dataclass(frozen=True)
+class ChangeFiles:
+    """The work of writing the cluster's files on a node, or of taking them back; the result lists them."""
+
+    node: str
+    request: Union[WriteFiles, TakeFilesBack]
+
+    def __call__(self, session: Session) -> None:
+        written = cast(dict[str, Sequence[str]], session.operator.result.setdefault("written", {}))
+        if isinstance(self.request, WriteFiles):
+            written[self.node] = list(session.nodes.send(self.node, self.request).written)
+        else:
+            session.nodes.send(self.node, self.request)
+            written.pop(self.node, None)
+
+
+class CheckResult(NamedTuple):
+    """The result of `CheckNodes`."""
+
+    is_right: bool
+
+
+@dataclass(frozen=True)
+class CheckNodes:
+    """The work of running `hbmgr check` on some nodes."""
+
+    nodes: Sequence[str]
+
+    def __call__(self, session: Session) -> CheckResult:
+        is_right = True
+        for node in self.nodes:
+            reply = session.nodes.send(node, RunCheck())
+            is_right = is_right and reply.is_right
+            if reply.text:
+                session.report(f"{node}# hbmgr check\n{reply.text.rstrip()}")
+        return CheckResult(is_right)
+
+
+class Setup:
+    """One run of the command. At first its session has only this node."""
+
+    def __init__(self, session: Session, options: SetupOptions, questions: SetupQuestions) -> None:
+        self._session = session
+        self._options = options
+        is_interactive = session.operator.is_interactive
+        self._questions = questions if is_interactive else None
+        self._confirm = session.operator.confirm if is_interactive else None
+        self._send = session.nodes.send
+        self._report = session.report
+        self._facts: dict[str, SetupFacts] = {}
+        self._next_hint = "Next, a service: hbmgr add SVC"
+
+    def execute(self, host: str) -> ExitCode:
+        """Find what each node lacks, show it, and set it up; ssh knows the other node as `host`."""
+        session = self._session
+        own = self._discover(session.node, with_disks=session.operator.is_interactive)
+        peer = self._discover(host, with_disks=session.operator.is_interactive)
+        if own == peer:
+            raise Refused(f"{host} says that it is {own}, as this node is: each needs a name of its own")
+        is_new_cluster = not any("monitor" in self._facts[node].files for node in (own, peer))
+        steps = self._new_cluster_steps(own, peer) if is_new_cluster else self._join_steps(own, peer)
+        stopped_nodes = [node for node in (peer, own) if not self._facts[node].runs]
+        nodes_to_start = [node for node in stopped_nodes if self._facts[node].can_start]
+        results = []
+        if steps or nodes_to_start:
+            steps.append(Step(f"check {own} and {peer}", CheckNodes((own, peer))))
+            for node in nodes_to_start:
+                steps.append(Step(f"start the daemon on {node}", On(node, StartDaemon()), is_final=True))
+            if not approve(
+                session, steps, "Do that?", "all nodes would take these files; nothing was written"
+            ):
+                return ExitCode.DONE
+            results = run_plan(session, Plan(["setup", host], [peer], steps))
+        else:
+            mark_finished(session, "setup", peer)
+            self._report(f"{own} and {peer} are set up already: nothing was changed")
+        if stopped_nodes != nodes_to_start:
+            manual_nodes = " and ".join(sorted(set(stopped_nodes) - set(nodes_to_start)))
+            self._report(f"now start the daemon on {manual_nodes}: hbmgr daemon")
+        elif self._await_links(own, peer):
+            self._report(f"{own} and {peer} hear each other on every link. {self._next_hint}")
+        else:
+            return ExitCode.FAILED
+        return (
+            ExitCode.DONE
+            if all(check.is_right for check in results_of(CheckResult, results))
+            else ExitCode.FAILED
+        )
+
+    def _discover(self, host: str, with_disks: bool = False) -> str:
+        """Collect the facts of a node; return its name."""
+        facts = self._send(host, DescribeNode(with_disks))
+        if facts.node != self._session.node:
+            self._session.nodes.add(facts.node, host)
+        self._facts[facts.node] = facts
+        return facts.node
+
+    # -- what is missing ------------------------------------------------------------------------
+
+    def _new_cluster_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Return the steps for two nodes of which neither is set up."""
+        own = self._facts[own_node]
+        peer = self._facts[peer_node]
+        cluster, new_files = cluster_spec(self._options, own, peer, self._questions)
+        cluster = self._with_timeout(self._with_watchdog(cluster))
+        cluster_key = own.files.get("key") or peer.files.get("key") or keyring.render(keyring.generate())
+        new_files = [*new_files, File("key", cluster_key, SECRET_MODE), *cluster_files(cluster)]
+        if cluster.disk:
+            self._verify_shared_disk(cluster.disk, own_node, peer_node)
+        missing_files = {node: self._missing_files(node, new_files) for node in (peer_node, own_node)}
+        warnings = self._validate_files(missing_files)
+        self._show(new_files, ("nodes", "monitor", "conf.d"), warnings)
+        return [_write_step(self._facts[node], files) for node, files in missing_files.items()]
+
+    def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
+        found = {node: self._facts[node].watchdog for node in (cluster.here, cluster.there)}
+        if self._options.watchdog:
+            return require_watchdog(cluster, found, self._options.timeout is not None)
+        return offer_watchdog(cluster, found, self._report, self._confirm)
+
+    def _with_timeout(self, cluster: WantedCluster) -> WantedCluster:
+        if self._options.timeout is not None:
+            return cluster
+        nodes = sorted((cluster.here, cluster.there))
+        virtual_nodes = [node for node in nodes if self._facts[node].is_virtual]
+        agent_nodes = [node for node in nodes if self._facts[node].has_agent]
+        return propose_timeout(cluster, virtual_nodes, agent_nodes, self._report, self._confirm)
+
+    def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
+        source, destination = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
+        facts = self._facts[source]
+        members = facts.members
+        files = {name: facts.file(name) for name in facts.files}
+        if source not in members:
+            raise Refused(f"{source} is not in its own {facts.folder}/nodes: nothing was changed")
+        is_unconfigured = destination not in self._facts[destination].members
+        new = self._joining_node(source, destination)
+        self._require_match(destination, source, files, may_lack=is_unconfigured or new == source)
+        self._require_matching_options(own_node, source)
+        if new is not None or is_unconfigured:
+            self._discover_other_nodes(members, new)
+        if new == destination:
+            self._validate_files({source: []})
+            for file in self._files_with_new_node(source, destination):
+                files[file.name] = file
+        absent = {}
+        if is_unconfigured:
+            absent[destination] = self._missing_files(destination, list(files.values()))
+        admitted = {}  # the changed files, by node that has to learn of the new one
+        if new is not None:
+            changed = tuple(files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files)
+            admitted = {node: changed for node in reversed(self._facts) if node != new}
+        for node in admitted:
+            self._require_match(node, source, files, may_lack=True)
+        warnings = self._validate_files({**absent, **admitted})
+        steps = []
+        if is_unconfigured:
+            self._verify_slots_visible(source, destination)
+            steps += self._copy_steps(destination, sorted({*members, destination}))
+            steps.append(_write_step(self._facts[destination], absent[destination]))
+        for node, changed in admitted.items():
+            text = f"add {new} to the files of {node}, and reload them there"
+            steps.append(Step(text, On(node, AdmitNode(changed)), is_final=True))
+            self._next_hint = f"To let {new} run a service, add it to nodes in its file: docs/more-nodes.md"
+        self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"), warnings)
+        return steps
+
+    def _joining_node(self, source: str, destination: str) -> Optional[str]:
+        """Return the node that joins the cluster; None if both are members."""
+        facts = self._facts[destination]
+        if destination in facts.members and facts.knows is not None and source not in facts.knows:
+            return source  # it has its files already, because an earlier setup was interrupted
+        return None if destination in self._facts[source].members else destination
+
+    def _require_matching_options(self, own_node: str, source: str) -> None:
+        flag = conflict(self._options, self._facts[own_node], self._facts[source].files)
+        if flag is not None:
+            raise Refused(
+                f"{source} is set up already, and its settings differ from {flag}: nothing was changed; "
+                "leave the option out, or see docs/change-cluster.md"
+            )
+
+    def _files_with_new_node(self, source: str, new: str) -> list[File]:
+        """Return the files that a new node adds to the cluster, or changes."""
+        addresses = {node: facts.addresses for node, facts in self._facts.items()}
+        fences = fence_files(self._options, self._facts[new], self._facts[source])
+        return [*fences, *joined_files(self._facts[source].files, source, new, addresses)]
+
+    def _config_rank(self, node: str) -> tuple[bool, int, int]:
+        """Return a value that is higher for the node whose files are to be copied."""
+        facts = self._facts[node]
+        known = facts.members[1:] if facts.knows is None else facts.knows
+        return node in facts.members, len(facts.members), len(known)
+
+    def _discover_other_nodes(self, member_nodes: Sequence[str], new_node: Optional[str]) -> None:
+        """Collect the facts of the nodes that were not named; only a join needs all of them."""
+        for node in [node for node in member_nodes if node not in self._facts]:
+            try:
+                self._discover(node)
+            except Refused as error:
+                if new_node is not None:
+                    raise Refused(
+                        f"all nodes must learn of {new_node}, so nothing was changed: {error}"
+                    ) from error
+                self._report(f"no service's file is taken from {node}: {error}")
+
+    def _require_match(self, node: str, model_node: str, files: Mapping[str, File], may_lack: bool) -> None:
+        """Refuse a node of another cluster."""
+        mismatches = []
+        for name, text in self._facts[node].files.items():
+            if name in _SHARED_FILES and name in files:
+                own = significant_lines(text)
+                wanted = significant_lines(files[name].text)
+                if not (own == wanted or (own < wanted and may_lack and name != "key")):
+                    mismatches.append(name)
+        if mismatches:
+            raise Refused(
+                f"{model_node} and {node} do not have the same {' and '.join(mismatches)} in "
+                f"{self._facts[node].folder}: nothing was changed; copy what is right to the other node, "
+                "then hbmgr reload there"
+            )
+
+    def _missing_files(self, node: str, files: Sequence[File]) -> list[File]:
+        """Return the files to write on a node that is not set up; settings of its own stay."""
+        missing_files = []
+        facts = self._facts[node]
+        for file in sorted(files, key=lambda file: file.name == "monitor"):
+            actual = significant_lines(facts.files.get(file.name, ""))
+            expected = significant_lines(file.text)
+            if file.name not in facts.files or actual < expected:  # the packaged hb.conf lacks lines, too
+                missing_files.append(file)
+            elif actual != expected and file.name in _SHARED_FILES:
+                raise Refused(f"{node} has another {facts.folder}/{file.name}: move it away")
+            elif actual != expected:
+                self._report(f"{node} keeps its own {file.name}, which differs")
+        return missing_files
+
+    def _copy_steps(self, node: str, member_nodes: Sequence[str]) -> list[Step]:
+        """Return a step for each service that a node may run, and whose file it lacks."""
+        lists = self._session.nodes.send_to_all(ListServices(node, tuple(member_nodes)))
+        sources = {}  # for each service, the first node that has its file
+        for source in reversed(lists):
+            for svcname in lists[source].meant:
+                sources[svcname] = source
+        steps = []
+        for svcname in sorted(set(sources) - set(lists[node].all)):
+            text = f"send the files of {svcname} from {sources[svcname]} to {node}"
+            discard = On(node, DiscardService(svcname, but=lists[node].entries))
+            steps.append(Step(text, SendService(svcname, sources[svcname], node), discard))
+            self._next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
+        return steps
+
+    def _show(self, files: Sequence[File], shown_names: Sequence[str], warnings: Sequence[str]) -> None:
+        """Show the generated files; list other files only by name, as they may contain passwords."""
+        folder = self._facts[self._session.node].folder
+        for file in files:
+            is_generated = file.name.partition("/")[0] in shown_names
+            self._report(f"\n--- {folder}/{file.name}{'' if is_generated else ' (not shown)'}")
+            if is_generated:
+                self._report(file.text.rstrip("\n"))
+        self._report("")
+        for warning in warnings:  # after the files, so that they stand next to the question
+            self._report(warning)
+
+    # -- checks ---------------------------------------------------------------------------------
+
+    def _verify_shared_disk(self, disk: str, own_node: str, peer_node: str) -> None:
+        """Verify that the disk's name refers to the same empty disk on both nodes."""
+        replies = [(node, self._send(node, ReadDisk(disk))) for node in (own_node, peer_node)]
+        for node, reply in sorted(replies, key=lambda pair: pair[1].is_unused):
+            if reply.holds:
+                text = f"{node}: {disk}: {reply.holds}; the heartbeat needs an empty disk, or part of one"
+                erase_hint = f"; if that may be lost, on {node}: hbmgr clear-disk {disk}"
+                raise Refused(text + erase_hint if reply.is_unused else text)
+        if self._session.is_dry_run:
+            return
+        word = secrets.token_hex(16)
+        try:
+            self._send(own_node, ProbeDisk(disk, word, writes=True))
+            peer_sees_disk = self._send(peer_node, ProbeDisk(disk, word, writes=False)).is_there
+        finally:
+            self._send(own_node, ProbeDisk(disk, "", writes=True))
+        if not peer_sees_disk:
+            raise Refused(f"{disk}: {own_node} and {peer_node} {_NOT_SHARED_TEXT}")
+
+    def _verify_slots_visible(self, model_node: str, node: str) -> None:
+        """Verify that a node sees the slots of `model_node`; its disk may only have the same name."""
+        for row in parse_rows(self._facts[model_node].files["monitor"]):
+            if row[0] == model_node and row[1] in DISK_TYPES and row[3].isdigit():
+                find_blank = ProbeDisk(row[2], "", writes=False, at=int(row[3]))
+                if self._send(node, find_blank).is_there and not self._send(model_node, find_blank).is_there:
+                    raise Refused(f"{row[2]}: {model_node} and {node} {_NOT_SHARED_TEXT}")
+
+    def _validate_files(self, missing_files: FilesByNode) -> list[str]:
+        """Validate the planned files on each node; return the warnings."""
+        errors = []
+        warnings = []
+        for node, files in missing_files.items():
+            reply = self._send(node, JudgeFiles(tuple(files)))
+            errors += [f"{node}: {error}" for error in reply.errors]
+            warnings += [f"warning: {node}: {warning}" for warning in reply.warnings]
+        if errors:
+            raise Refused("\n".join([*errors, "nothing was written"]))
+        return warnings
+
+    def _await_links(self, own_node: str, peer: str) -> bool:
+        """Wait until the links of two nodes are up; report those that are not."""
+        down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
+        addresses = {entry.address for entry in self._facts[own_node].addresses + self._facts[peer].addresses}
+        links = [
+            link
+            for link in read_monitor(self._session.root.hb / "monitor", cluster_nodes(self._session.root))
+            if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addresses)
+        ]
+        deadline = boottime() + max((link.timeout_s for link in links), default=0.0) + LINKS_UP_SLACK_S
+        while down_texts and boottime() < deadline:
+            with contextlib.suppress(HbError):
+                status = query_status(self._session.root)
+                up = {link["id"] for link in status["links"] if link["status"] == "UP"}
+                advice = "is a firewall in between? See hbmgr links"
+                down_links = [link for link in links if link.id not in up]
+                down_texts = [f"{link.node} is not heard by {link.id}: {advice}" for link in down_links]
+            time.sleep(LINK_POLL_S if down_texts else 0.0)
+        for line in down_texts:
+            self._report(line)
+        return not down_texts
+
+
+def _write_step(facts: SetupFacts, files: Sequence[File]) -> Step:
+    before = tuple(facts.file(file.name) for file in files if file.name in facts.files)
+    write = ChangeFiles(facts.node, WriteFiles(tuple(files), before))
+    take_back = ChangeFiles(facts.node, TakeFilesBack(tuple(files), before))
+    return Step(f"write {', '.join(file.name for file in files)} on {facts.node}", write, take_back)

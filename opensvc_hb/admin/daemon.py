@@ -1,0 +1,50 @@
+"""What does this node's daemon know of a service, and how does it get an order?
+
+Without a daemon, each function raises DaemonDown unless it says otherwise.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from opensvc_hb.client import DaemonDown
+from opensvc_hb.node import daemon_queries
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon, query_status
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
+
+
+def service_status(status: NodeStatus, name: str) -> ServiceStatus:
+    """Return a service's part of the daemon's status; {} if the daemon does not know it."""
+    for hb_name, service in status["services"].items():
+        if name in (hb_name, service["service"]):
+            return service
+    return {}
+
+
+def query_service(root: Root, name: str) -> ServiceStatus:
+    return service_status(query_status(root), name)
+
+
+def nodes_running(root: Root, name: str) -> list[str]:
+    return runs_on(query_service(root, name))
+
+
+def is_at_rest(root: Root, name: str) -> bool:
+    """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
+    service = query_service(root, name)
+    states = set(states_of(service).values())
+    should_run = (service.get("wish") or {}).get("word") == "on"
+    return not should_run and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
+
+
+def give_order(root: Root, verb: str, service: str, reason: str, **arguments: object) -> str:
+    """Give the daemon an order, and wait for its end; return the daemon's words about it."""
+    order = {"request": "command", "verb": verb, "services": [service], "reason": reason, **arguments}
+    return str(daemon_queries.query(root, order, COMMAND_LIMIT_S).get("text", ""))
+
+
+def reload_daemon(root: Root, **arguments: object) -> None:
+    """Have the daemon read the files, if it runs. It raises an alarm for a file that it refuses."""
+    with contextlib.suppress(DaemonDown):
+        query_daemon(root, {"request": "reload", **arguments}, COMMAND_LIMIT_S)

@@ -1,0 +1,126 @@
+"""What does one node have on a service's disk and in its directories, and how does it set those aside?"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from typing import Mapping
+
+from opensvc_hb.admin.data.directories import DirStats, measure, rename_aside, restore_dir, trusted_path
+from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.host.disks import device_of
+from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.units import units_using
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.agent.monitoring.disk_layout import META_DIR
+from opensvc_hb.links.host_check import NO_SUCH_DEVICE, device_facts
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.paths import Root
+
+
+@dataclass(frozen=True)
+class DiskUse:
+    """The reply to `FindDiskUse`."""
+
+    mounted: tuple[str, ...]
+    in_use_by: str
+    further: tuple[str, ...] = ()  # the mount points of the disk's further directories
+
+
+@dataclass(frozen=True)
+class Contents:
+    """The reply to `MeasureDirectories`."""
+
+    contents: Mapping[str, DirStats]  # by directory
+    users: Mapping[str, str] = field(default_factory=dict)  # the other units that use them, and how
+
+
+@dataclass(frozen=True)
+class Renamed:
+    """The reply to `RenameAside`."""
+
+    renamed: tuple[str, ...] = ()
+    hidden: tuple[str, ...] = ()  # the directories that were not renamed, because a disk is mounted there
+
+
+@dataclass(frozen=True)
+class FindDiskUse(Request[DiskUse]):
+    """Tell who uses a disk. It is not mounted for that, because a second mount would damage it."""
+
+    verb = "service data"
+
+    service: str
+    disk: str
+
+    def answer(self, root: Root, node: str) -> DiskUse:
+        device = device_of(self.disk)
+        mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
+        further = [mount for mount in mounts if mount.root == f"/{META_DIR}{mount.mount_point}"]
+        facts = device_facts(device)
+        if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
+            return DiskUse(mounted=(), in_use_by="", further=())
+        return DiskUse(
+            mounted=tuple(mount.mount_point for mount in mounts),
+            in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
+            further=tuple(mount.mount_point for mount in further),
+        )
+
+
+@dataclass(frozen=True)
+class MeasureDirectories(Request[Contents]):
+    """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
+
+    verb = "service contents"
+
+    service: str
+    text: str  # a file with the applications that may use them
+    disk: str
+    directories: tuple[str, ...]
+
+    def answer(self, root: Root, node: str) -> Contents:
+        own_mounts = FindDiskUse(self.service, self.disk).answer(root, node).mounted
+        contents = dict.fromkeys(self.directories, DirStats())
+        local_folders = [folder for folder in contents if str(trusted_path(folder)) not in own_mounts]
+        for folder in local_folders:
+            for mount in read_mounts():
+                if is_below(mount.mount_point, [os.path.realpath(folder)]):
+                    remedy = f"unmount it, or leave out {folder}"
+                    raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
+            contents[folder] = measure(folder)
+        service = NewService(root, node, self.service, self.text)
+        if service.scripts or not service.units:  # the processes of a script may live in any unit
+            return Contents(contents)
+        return Contents(contents, units_using(local_folders, units_of(service.all_holdings())))
+
+
+@dataclass(frozen=True)
+class RenameAside(Request[Renamed]):
+    """Rename each directory that has files, and put an empty one in its place."""
+
+    verb = "service set aside"
+
+    service: str
+    directories: tuple[str, ...]
+    suffix: str
+
+    def answer(self, root: Root, node: str) -> Renamed:
+        renamed = [folder for folder in self.directories if rename_aside(folder, self.suffix)]
+        mounted = [folder for folder in self.directories if mounts_at(read_mounts(), folder)]
+        return Renamed(tuple(renamed), tuple(folder for folder in mounted if folder not in renamed))
+
+
+@dataclass(frozen=True)
+class RenameBack(Request[None]):
+    """Undo `RenameAside`."""
+
+    verb = "service put back"
+
+    service: str
+    directories: tuple[str, ...]
+    suffix: str
+
+    def answer(self, root: Root, node: str) -> None:
+        for folder in self.directories:
+            restore_dir(folder, self.suffix)

@@ -1,0 +1,115 @@
+"""What does one node have of a service that exists? Changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Iterator, Optional
+
+from opensvc_hb.admin.host.disks import identity_of
+from opensvc_hb.admin.host.services import service_files
+from opensvc_hb.admin.kinds.table import of_disk_kinds
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_triggers import bound_triggers
+from opensvc_hb.linux.tracking import mount_flag
+from opensvc_hb.node.daemon_queries import query_status
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import read
+from opensvc_hb.parsing.values import Kind
+
+
+@dataclass(frozen=True)
+class Parts:
+    """The reply to `FindParts`."""
+
+    exists: bool
+    is_loaded: bool
+    named_by: tuple[str, ...]  # the services that have a relation to it
+    mounts: tuple[tuple[str, str], ...]  # the command and the mount point of each file system
+    units: tuple[str, ...]
+    drop_ins: tuple[str, ...]
+    mounted_on: Optional[str] = None  # the node that has its disks for maintenance
+    triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
+    disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
+
+
+@dataclass(frozen=True)
+class FindParts(Request[Parts]):
+    """Tell whether a node has a service, which units it guards, and how its data are mounted."""
+
+    verb = "service parts"
+    limit_s = REPLY_TIMEOUT_S
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> Parts:
+        name = self.service
+        drop_ins = DropIns(str(root.run), run)
+        units = sorted(
+            unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
+        )
+        triggers = bound_triggers(units)
+        units = [unit for unit in units if unit not in triggers]
+        services = query_status(root)["services"]
+        hb_names = {key for key, info in services.items() if name in (key, info["service"])}
+        named_by = []
+        for key, info in services.items():
+            if any(relation["service"] in hb_names for relation in info.get("relations", ())):
+                named_by.append(key)
+        return Parts(
+            exists=bool(service_files(root, name)),
+            is_loaded=bool(hb_names),
+            named_by=tuple(named_by),
+            mounts=tuple(_mount_commands(root, node, name)),
+            units=tuple(units),
+            drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
+            mounted_on=mount_flag.mounting_node(root, name) or None,
+            triggers=triggers,
+            disk_sharers=_disk_sharers(root, node, name),
+        )
+
+
+def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
+    """Return the command that mounts each file system of a service, with its mount point."""
+    commands = []
+    for fs_type, device, mount_point in _file_systems(root, node, name):
+        mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
+        commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
+    if commands:
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        activations = of_disk_kinds(lambda kind: kind.activations(config))
+        first_command, mount_point = commands[0]
+        commands[0] = (" && ".join([*activations, first_command]), mount_point)
+    return commands
+
+
+def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, str]]:
+    """Yield the type, the device and the mount point of each file system that has data of a service."""
+    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        for section in config.file.sections:
+            if not section.startswith("fs#"):
+                continue
+            keywords = (scoped(item, "", kind=Kind.DEVICE) for item in ("type", "dev", "mnt"))
+            fs_type, device, mount_point = (config.value(section, keyword) for keyword in keywords)
+            if device and mount_point and fs_type != "tmpfs":
+                yield fs_type or "auto", device, mount_point
+
+
+def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
+    def devices_of(svcname: str) -> set[str]:
+        file_systems = _file_systems(root, node, svcname)
+        devices = [device for fs_type, device, _ in file_systems if fs_type not in ("bind", "none")]
+        return set(map(identity_of, devices))
+
+    devices = devices_of(name)
+    return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))

@@ -1,0 +1,72 @@
+"""How is the plan of a change run, and what is the operator told about the old files?"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import ContextManager, Iterator, Optional, Sequence
+
+from opensvc_hb.admin.change import ServiceChange
+from opensvc_hb.admin.data.disk import DataDisk
+from opensvc_hb.admin.data.judging import DataChoice
+from opensvc_hb.admin.data.steps import Survey, listed
+from opensvc_hb.admin.data.work import KeepCopies, OldFiles
+from opensvc_hb.admin.plan import Plan, results_of, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.node.paths import Root
+
+
+def data_lock(root: Root) -> ContextManager[int]:
+    """Return the lock that a command holds while it works on a data disk."""
+    return service_lock(root, "hbmgr add", 0.0)
+
+
+def run_change(session: Session, plan: Plan, held_disk: Optional[DataDisk] = None) -> list[object]:
+    """Run a plan; `held_disk` is the disk of a service that keeps running during the copy."""
+    os.chdir("/")  # a directory that is renamed, mounted or unmounted must not be in use
+    with _kept_mounted(held_disk):
+        results = run_plan(session, plan)
+    for service in plan.subjects:
+        KeepCopies(service)(session)
+    return results
+
+
+@contextlib.contextmanager
+def _kept_mounted(disk: Optional[DataDisk]) -> Iterator[None]:
+    """Hold the disk open. If the service leaves, its stop ends this command, so no copy misses the disk."""
+    if disk is None:
+        yield
+        return
+    descriptor = os.open(disk.mount, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        disk.require_mounted()
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def report_old_files(
+    session: Session, change: ServiceChange, survey: Survey, results: Sequence[object]
+) -> None:
+    choice = next(iter(results_of(DataChoice, results)), survey.choice)
+    old_files = [each for each in results_of(OldFiles, results) if each.folders]
+    for node, folders in old_files:
+        advice = "delete them when you wish"
+        if choice is None or choice.holders.unused_directories(node):
+            advice = "the disk may not have what they hold, so look before you delete them"
+        old = " ".join(f"{folder}{change.suffix}" for folder in folders)
+        session.report(f"{node}: nothing uses the old files any more; {advice}: {old}")
+    for node, folders in old_files:
+        if node == session.node:
+            places = listed(folders, " or ", "one of them")
+            session.report(f"a shell that stood in {places} is now among the old files: cd again")
+
+
+def report_differences(session: Session, service: str) -> None:
+    """Have the daemons compare the nodes, and tell how they differ for a service."""
+    comparison = compare_nodes(session.root)
+    for name, _node, text in (*comparison.get("errors", ()), *comparison["warnings"]):
+        if name == service:
+            session.report(f"warning: {name}: {text}")

@@ -1,0 +1,15 @@
+"""The two ways in which a command that changes a cluster fails."""
+
+from __future__ import annotations
+
+from opensvc_hb.errors import ExitCode, HbError
+
+
+class Refused(HbError):
+    """The command cannot be carried out as it was typed, or a node refuses a request."""
+
+    exit_code = ExitCode.REFUSED
+
+
+class StepFailed(HbError):
+    """Something that a step needs has failed on this node."""

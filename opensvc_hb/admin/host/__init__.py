@@ -1,0 +1,1 @@
+"""What one node has, whatever the kind of application: programs, units, disks, addresses and services."""

@@ -1,0 +1,76 @@
+"""What does systemd on this node say about units, and which of them use a directory? Changes nothing."""
+
+from __future__ import annotations
+
+import os
+from typing import Collection, Sequence
+
+from opensvc_hb.admin.host.programs import stdout_of
+from opensvc_hb.linux.kernel_files import all_pids, text_of
+from opensvc_hb.linux.managers.systemd_unit import parse_properties
+from opensvc_hb.linux.managers.unit_groups import template_of
+from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder, link_of, written_files
+from opensvc_hb.linux.tracking.strangers import place_of
+
+# Units with these prefixes are part of the operating system, so they are never offered as a service.
+_SYSTEM_UNIT_PREFIXES = (
+    *("systemd-", "user@", "getty@", "serial-getty@", "dbus", "ssh", "cron", "rsyslog", "polkit", "opensvc"),
+    *("docker", "containerd", "libvirt", "virt", "multipath", "iscsi", "NetworkManager", "chrony"),
+    *("unattended", "ifup@", "wpa_supplicant", "qemu-guest-agent"),
+)
+
+
+def running_units() -> list[str]:
+    """Return the units that run, and are no part of the operating system."""
+    argv = ("systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend")
+    names = [line.split()[0] for line in stdout_of(*argv).splitlines() if line.strip()]
+    return [name for name in names if not name.startswith(_SYSTEM_UNIT_PREFIXES)]
+
+
+def unit_properties(names: str, *units: str) -> str:
+    return stdout_of("systemctl", "show", "--value", f"--property={names}", "--", *units) if units else ""
+
+
+def data_directories(units: Sequence[str], covered: Sequence[str]) -> list[str]:
+    """Return the data directories that units name, such as by `StateDirectory=`, outside `covered`."""
+    folders = set()
+    for path in unit_properties("RequiresMountsFor", *units).split():
+        if is_below(path, ("/var/lib", "/srv")) and not is_below(path, covered):
+            folders.add(data_folder(f"{os.path.realpath(path)}/file", covered))
+    return sorted(folder for folder in folders if not is_node_folder(folder))
+
+
+def other_units(own_units: Collection[str]) -> dict[str, list[int]]:
+    """Return the processes of each other unit that a service could have; containers are left out."""
+    pids_by_unit: dict[str, list[int]] = {}
+    for pid in all_pids():
+        place = place_of(text_of(f"/proc/{pid}/cgroup"))
+        is_own = place.unit in own_units or template_of(place.unit) in own_units
+        if place.unit and not (is_own or place.engine or place.unit.startswith(_SYSTEM_UNIT_PREFIXES)):
+            pids_by_unit.setdefault(place.unit, []).append(pid)
+    return pids_by_unit
+
+
+def units_using(folders: Sequence[str], own_units: Collection[str]) -> dict[str, str]:
+    """Return the other units that write or work in these directories, and how; a job must write."""
+    real_folders = [os.path.realpath(folder) for folder in folders]
+    usages = {}
+    for unit, pids in other_units(own_units).items():
+        for pid in pids:
+            if is_below(link_of(pid, "cwd"), real_folders) and not is_job(unit):
+                usages[unit] = f"works in {link_of(pid, 'cwd')}"
+            for path, _ in written_files(pid):
+                if is_below(path, real_folders):
+                    usages[unit] = f"writes to {path}"
+    return usages
+
+
+def is_job(unit: str) -> bool:
+    """Tell whether a unit ends by itself, as a backup does."""
+    shown = stdout_of(
+        "systemctl", "show", "--property=Type,RemainAfterExit,Transient,TriggeredBy", "--", unit
+    )
+    properties = parse_properties(shown)
+    runs_once = properties.get("Type") == "oneshot" and properties.get("RemainAfterExit") != "yes"
+    has_timer = any(name.endswith(".timer") for name in properties.get("TriggeredBy", "").split())
+    return runs_once or has_timer or properties.get("Transient") == "yes"

@@ -1,0 +1,207 @@
+"""What must a kind of application or of disk tell the commands? Each member has a default that does nothing.
+
+A member that takes a name is called for the kind that the operator has chosen. A member that takes a service
+or a disk is called for every kind, because `--kw` can add any section; a kind answers for its own parts only.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Collection, Container, Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.admin.change import ServiceChange
+from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.service_text import MONITOR_KEYWORDS
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.resource import Resource
+from opensvc_hb.agent.support.findings import FindingKind
+from opensvc_hb.linux.hangs.record import RESTART_TAG
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace
+from opensvc_hb.node.paths import Root
+
+SEQUENCE_KEYWORDS = {"start": "10", "stop": "10", "check": "10"}
+
+
+class Position(NamedTuple):
+    """Where an application's section stands in a new file."""
+
+    number: int  # from 1, in the order of start
+    total: int
+    dialect: str  # the installed agent's file format ("1.5" ... "2.1"); empty for the embedded agent
+
+
+class ApplicationKind:
+    """A kind of application. The base class itself stands for a service without one."""
+
+    option = ""  # the option of `hbmgr add` that chooses it, without dashes; also its name between nodes
+    metavar = "NAME"
+    option_help = ""
+    description = ""  # its name in the list of what runs here
+    unlisted_text: Optional[str] = (
+        None  # its line in that list, if the operator may name one that does not run
+    )
+    family = "app"  # the family of its sections
+    is_repeated = False  # True if a service may have several
+    is_path = False  # True if an application is named by a file
+    is_stack = False  # True if several share a disk as independent stacks (`services/stack_choice`)
+    has_companions = False  # True if further ones may belong to it (`DataReport.companions`)
+    shows_sockets = True  # False if the node's kernel cannot see whether it hangs
+
+    # -- an application that the operator names ---------------------------------------------------
+
+    def running(self) -> list[str]:
+        """Return the applications of this kind that run on this node."""
+        return []
+
+    def existing(self, name: str) -> dict[str, str]:
+        """Return the keywords that give an application of this node again; `definition` travels apart."""
+        return {}
+
+    def require_movable(self, name: str) -> None:
+        """Refuse an application that each node needs."""
+
+    def require_found(self, name: str, known: Mapping[str, str]) -> None:
+        """Refuse an application for which `existing` had to find keywords on some node."""
+
+    def is_missing(self, name: str) -> bool:
+        return False
+
+    def stop_limit_s(self, name: str) -> float:
+        """Return how long its own manager lets it take for a stop; 0 if that is unknown."""
+        return 0.0
+
+    def home(self, name: str) -> Optional[str]:
+        """Return the directory that is proposed for its disk, if its name tells one."""
+        return None
+
+    def keywords(self, name: str, position: Position) -> dict[str, str]:
+        """Return the keywords that name the application in its section."""
+        return {}
+
+    def section(self, name: str, position: Position, known: Mapping[str, str]) -> dict[str, str]:
+        tags = {"tags": RESTART_TAG} if self.shows_sockets else {}
+        return {**self.keywords(name, position), **known, **MONITOR_KEYWORDS, **tags}
+
+    # -- its part of any new service, on one node -------------------------------------------------
+
+    def errors(self, service: NewService, starts: bool, definition: str) -> list[str]:
+        """Return why it could not run here as it runs now; `starts` if its first start is on this node."""
+        return []
+
+    def warnings(self, service: NewService) -> list[str]:
+        return []
+
+    def ignored_findings(self, service: NewService, starts: bool) -> Collection[FindingKind]:
+        """Return the kinds of its driver's warnings that do not matter on this node."""
+        return ()
+
+    def keeps_autostart(self, application: Resource) -> bool:
+        """Tell whether it would still start at a boot after our start or stop."""
+        return False
+
+    def data_places(self, service: NewService) -> list[DataPlace]:
+        """Return where its own settings say that it keeps data, even while it is stopped."""
+        return []
+
+    def own_folders(self, service: NewService, finder: DataFinder) -> list[DataPlace]:
+        """Return the directories with its other files, which should move too."""
+        return []
+
+    def descriptions(self, service: NewService) -> list[str]:
+        """Return what all nodes must know of it from the start: a takeover may precede a comparison."""
+        return []
+
+    def define(self, service: NewService, definition: str) -> None:
+        """Give a spare node the definition that `existing` has found."""
+
+    def stop_commands(self, service: NewService) -> list[Sequence[str]]:
+        """Return the commands that stop what runs here. They are used where we have no driver."""
+        return []
+
+    def restart_commands(self, service: NewService) -> list[Sequence[str]]:
+        """Return the commands that bring back what runs now, after a stop."""
+        return []
+
+    # -- its part of a plan; pure -----------------------------------------------------------------
+
+    def steps(self, change: ServiceChange, nodes: Sequence[str], still_running: Container[str]) -> list[Step]:
+        """Return its steps between the stop and the copy of a new service."""
+        return []
+
+    def notes(self, change: ServiceChange) -> list[str]:
+        """Return what the operator should know about a start on another node."""
+        return []
+
+
+@dataclass(frozen=True)
+class GroupFacts:
+    """The volume group or the array of a disk, as one node sees it."""
+
+    name: str = ""  # the name of the volume group; "" if `add` cannot move it
+    is_active: bool = False
+    activates_at_boot: bool = False
+    obstacle: str = ""  # why it cannot move between nodes
+    is_array: bool = False
+
+
+@dataclass(frozen=True)
+class DiskFacts:
+    """A disk, as one node sees it."""
+
+    problem: str = ""  # why no service can have it; empty for none, as other releases read it
+    size_bytes: int = 0
+    type: str = ""  # the type of its file system; "" for none
+    label: str = ""
+    uuid: Optional[str] = None
+    lasting_id: str = ""
+    is_multipath: bool = False
+    names: tuple[str, ...] = ()  # its persistent names, the best one first
+    group: Optional[GroupFacts] = None
+    is_inactive: bool = False  # True for a logical volume without a device here; its content is unknown
+    is_erasable: bool = False  # True if its only problem is a content that nothing here uses
+
+    @property
+    def is_usable(self) -> bool:
+        return not (self.problem or (self.group and self.group.obstacle))
+
+
+class WantedDisk(NamedTuple):
+    """The disk that a new service is to have."""
+
+    service: str
+    name: str
+    by_node: Mapping[str, DiskFacts]  # this node first
+    stated_values: Sequence[str] = ()  # the values of --kw by which the operator has written its layers
+
+    @property
+    def own(self) -> DiskFacts:
+        return next(iter(self.by_node.values()))
+
+
+class StorageKind:
+    """A layer between a device and a service's file system."""
+
+    def described(self, root: Root, node: str, service: str, name: str, facts: DiskFacts) -> DiskFacts:
+        """Return the facts of a disk with those of this layer. Changes nothing."""
+        return facts
+
+    def errors(self, disk: WantedDisk) -> list[str]:
+        """Return why the service cannot have a disk on which no node has found a problem."""
+        return []
+
+    def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
+        """Return the sections that must start before the file system."""
+        return []
+
+    def steps_before_copy(self, disk: WantedDisk) -> list[Step]:
+        """Return the steps after which only this node can use the disk."""
+        return []
+
+    def steps_after_copy(self, disk: WantedDisk, is_mounted: bool) -> list[Step]:
+        """Return the steps that leave the disk to the service's start."""
+        return []
+
+    def activations(self, config: ResolvedConfig) -> list[str]:
+        """Return the commands that a person needs before a mount without the cluster."""
+        return []

@@ -1,0 +1,93 @@
+"""Which kinds of applications and disks are there? A further one is a module and a line here."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import chain
+from typing import Callable, Iterable, Mapping, Sequence, TypeVar
+
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.disks import device_of, persistent_paths
+from opensvc_hb.admin.host.services import APPLICATION_KEYWORDS, configured_values
+from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, StorageKind, WantedDisk
+from opensvc_hb.admin.kinds.compose import ComposeKind
+from opensvc_hb.admin.kinds.container import ContainerKind, ImageKind
+from opensvc_hb.admin.kinds.disk import PlainDisk, device_errors, difference_errors
+from opensvc_hb.admin.kinds.machine import MachineKind
+from opensvc_hb.admin.kinds.script import ScriptKind
+from opensvc_hb.admin.kinds.unit import UnitKind
+from opensvc_hb.admin.kinds.volume_group import VolumeGroup
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.storage.disks import disk_at
+from opensvc_hb.node.paths import Root
+
+APPLICATION_KINDS: Mapping[str, ApplicationKind] = {
+    kind.option: kind
+    for kind in (UnitKind(), ScriptKind(), ContainerKind(), ImageKind(), ComposeKind(), MachineKind())
+}
+NO_APPLICATION = ApplicationKind()
+DISK_KINDS: Sequence[StorageKind] = (PlainDisk(), VolumeGroup())  # each one adds to the facts of those before
+
+Answer = TypeVar("Answer")
+
+
+def of_application_kinds(question: Callable[[ApplicationKind], Iterable[Answer]]) -> list[Answer]:
+    return list(chain.from_iterable(map(question, APPLICATION_KINDS.values())))
+
+
+def of_disk_kinds(question: Callable[[StorageKind], Iterable[Answer]]) -> list[Answer]:
+    return list(chain.from_iterable(map(question, DISK_KINDS)))
+
+
+def unmanaged_programs(root: Root, node: str) -> dict[str, tuple[str, ...]]:
+    """Return the applications that run on this node and that no service names, by kind."""
+    managed = {name.removesuffix(".service") for name in configured_values(root, node, *APPLICATION_KEYWORDS)}
+    return {
+        option: tuple(name for name in kind.running() if name.removesuffix(".service") not in managed)
+        for option, kind in APPLICATION_KINDS.items()
+    }
+
+
+def disk_facts(root: Root, node: str, name: str, service: str) -> DiskFacts:
+    """Return a disk's size and file system, and why `service` cannot have it."""
+    facts = DiskFacts()
+    for kind in DISK_KINDS:
+        facts = kind.described(root, node, service, name, facts)
+    return facts
+
+
+@dataclass(frozen=True)
+class DescribeDisk(Request[DiskFacts]):
+    """Tell how a node sees the disk of a new service."""
+
+    verb = "service disk"
+    limit_s = REPLY_TIMEOUT_S
+
+    service: str
+    disk: str
+
+    def answer(self, root: Root, node: str) -> DiskFacts:
+        return disk_facts(root, node, self.disk, self.service)
+
+
+def free_disks(root: Root, node: str) -> dict[str, DiskFacts]:
+    """Return the disks that nobody uses and no service names, each by one persistent name."""
+    used_devices = {device_of(device) for device in configured_values(root, node, "dev")}
+    disks = {}
+    for path in persistent_paths():
+        device = device_facts(path)
+        if isinstance(device, str) or device.in_use_by or device_of(path) in used_devices:
+            continue
+        used_devices.add(device_of(path))
+        found = disk_at(path)
+        if found is None or not found.is_snapshot:
+            disks[path] = disk_facts(root, node, path, "")
+    return {name: disk for name, disk in disks.items() if disk.is_usable}
+
+
+def require_usable_disk(disk: WantedDisk) -> None:
+    """Refuse a disk that the nodes do not see alike, or that cannot move between them."""
+    errors = device_errors(disk) or of_disk_kinds(lambda kind: kind.errors(disk)) or difference_errors(disk)
+    if errors:
+        raise Refused("\n".join(errors))

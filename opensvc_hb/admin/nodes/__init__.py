@@ -1,0 +1,1 @@
+"""How a command reaches each node, also its own: the form of a request, and the one transport."""

@@ -1,0 +1,1 @@
+"""The commands about a service: `add`, `remove`, `move-data`, `mount`, `unmount` and `drill`."""

@@ -1,0 +1,350 @@
+"""`hbmgr add SVC`: a service comes to all nodes of the cluster, with its data."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Container, Mapping, Optional, Sequence
+
+from opensvc_hb.admin.change import ServiceChange, new_suffix
+from opensvc_hb.admin.daemon import is_at_rest, nodes_running
+from opensvc_hb.admin.data.application import ProbeAddresses
+from opensvc_hb.admin.data.contents import FindDiskUse
+from opensvc_hb.admin.data.directories import DirStats
+from opensvc_hb.admin.data.disk import DataDisk, DiskSurvey, unmount_leftover_disk
+from opensvc_hb.admin.data.holders import DISK
+from opensvc_hb.admin.data.judging import (
+    DataChoice,
+    Verdict,
+    judge_applications,
+    judge_data,
+    measure_on_nodes,
+    with_stops,
+)
+from opensvc_hb.admin.data.run import data_lock, report_differences, report_old_files, run_change
+from opensvc_hb.admin.data.steps import Survey, change_steps
+from opensvc_hb.admin.data.stored import continued_change
+from opensvc_hb.admin.data.survey import describe_applications
+from opensvc_hb.admin.data.work import KeepCopies
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.host.programs import own_program
+from opensvc_hb.admin.kinds.disk import usable_bytes
+from opensvc_hb.admin.kinds.table import of_application_kinds
+from opensvc_hb.admin.plan import GiveOrder, Plan, Step, StepsFailed, approve, mark_finished
+from opensvc_hb.admin.services import app_check
+from opensvc_hb.admin.services.draft import ServiceDraft
+from opensvc_hb.admin.services.gateway_check import gateway_notes
+from opensvc_hb.admin.services.join import join_stacks
+from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
+from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.first import FirstSync
+from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
+from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
+from opensvc_hb.node.installed_agent import choose_agent
+
+
+def add_service(session: Session, wanted: WantedService, questions: AddQuestions) -> None:
+    """Write a service's file on all nodes, move its data to its disk, and start it if that is wanted."""
+    stated = [line.partition("=")[2].split() for line in wanted.keywords if line.startswith("DEFAULT.nodes=")]
+    if stated and session.node in stated[-1] and set(session.nodes.names) >= set(stated[-1]):
+        session = session.on_nodes(stated[-1])
+    if wanted.data_from not in (None, DISK, *session.nodes.names):
+        raise WrongInvocation(f"add --data-from: write {', '.join(session.nodes.names)} or {DISK}")
+    with data_lock(session.root):
+        if not join_stacks(session, wanted):
+            AddCommand(session, wanted, questions).execute()
+
+
+@dataclass(frozen=True)
+class StartNewService:
+    """The work of a service's first start."""
+
+    service: str
+
+    def __call__(self, session: Session) -> None:
+        KeepCopies(self.service)(session)
+        GiveOrder("on", self.service, "hbmgr add")(session)
+        sync_to_peers(session, self.service)
+
+
+def sync_to_peers(session: Session, service: str) -> None:
+    """Run `syncnodes` for the service now, because sync#i0 warns until its first copy."""
+    agent = choose_agent(session.root).active
+    if agent is not None and installed.dialect(agent) != "1.8":  # the others are left to their schedulers
+        return
+    svcmgr = own_program("svcmgr") if agent is None else (str(agent.command),)
+    argv = (*svcmgr, "-s", service, "syncnodes", "--force")
+    if Program(argv, truncates_output=True).run(NO_TIME_LIMIT).status:
+        problem = f"{service}: its files were not copied to the other nodes"
+        session.operator.report_error(f"{problem}; to see why: svcmgr -s {service} syncnodes --force")
+
+
+class AddCommand:
+    """One run of `hbmgr add` for a new service, or for one that some nodes lack."""
+
+    def __init__(self, session: Session, wanted: WantedService, questions: AddQuestions) -> None:
+        self._session = session
+        self._wanted = wanted
+        self._questions = questions
+        self._name = wanted.name
+        self._draft = ServiceDraft(session, wanted)
+        self._first_sync = FirstSync(wanted.name, wanted.sync)
+        self._mounted: list[str] = []  # the directories on which the operator has mounted the disk
+
+    def execute(self) -> None:
+        """Survey all nodes, show the file and the steps that are missing, and carry them out."""
+        session = self._session
+        name = self._name
+        self._require_parents()
+        unmount_leftover_disk(session.root)
+        self._draft.discover()
+        earlier = continued_change(session, "add", name, self._is_meant)
+        change, survey = self._survey(earlier)
+        session.operator.result["file"] = change.text
+
+        is_unfinished = earlier is not None or not any(survey.texts.values())
+        # The plan that a person agrees to includes the start.
+        starts_by_consent = is_unfinished and (session.operator.is_interactive or session.has_consent)
+        will_start = self._wanted.start or starts_by_consent or bool(earlier and change.restarts)
+        steps = change_steps(change, survey)
+        # Start even if the service runs elsewhere: a node that gets the file late has the service frozen.
+        if will_start and (not nodes_running(session.root, name) or steps):
+            steps.append(Step(f"start {name}", StartNewService(name), is_final=True))
+        if steps or earlier:
+            steps += self._first_sync.steps(session)
+        if not steps:
+            mark_finished(session, "add", name)
+            session.report(f"{name} exists on all nodes: nothing to do")
+            return
+
+        question = "Do this?" if starts_by_consent and not self._wanted.start else None
+        if not approve(session, steps, question, self._nothing_written):
+            return
+        if change.restarts and not will_start:
+            raise Refused("an application is stopped only with --start: nothing was written")
+        results = self._run(change, steps, will_start)
+        if will_start:
+            report_differences(session, name)
+        report_old_files(session, change, survey, results)
+        self._report_result(change, will_start)
+
+    def _is_meant(self, change: ServiceChange) -> bool:
+        return change.is_new_service and self._draft.matches_file(change.text)
+
+    @property
+    def _nothing_written(self) -> str:
+        return "nothing else was written" if self._session.operator.changed else "nothing was written"
+
+    def _require_parents(self) -> None:
+        known = list_services(self._session.root)
+        for parent in self._wanted.after:
+            if parent.partition("@")[0] not in known:
+                problem = f"add --after {parent}: no such service here (have {' '.join(known)})"
+                raise Refused(f"{problem}; for a service of other nodes: --kw DEFAULT.parents={parent}")
+
+    def _run(self, change: ServiceChange, steps: Sequence[Step], will_start: bool) -> list[object]:
+        root = self._session.root
+        options = ["--start"] * will_start + ["--sync"] * self._wanted.sync
+        plan = Plan(["add", self._name, *options], [self._name], steps, change, undoes_earlier_run=True)
+        # A command that continues an interrupted one does not search for the data again.
+        note_left_behind(root, self._name, self._draft.left_behind)
+        try:
+            return run_change(self._session, plan)
+        except StepsFailed:
+            if self._name not in list_services(root):
+                forget_local_data(root, self._name)
+            raise
+
+    def _report_result(self, change: ServiceChange, has_started: bool) -> None:
+        name = self._name
+        report = self._session.report
+        has_peers = len(self._session.nodes.names) > 1
+        for place in self._draft.left_behind:
+            report(f"warning: {place} does not move with {name}")
+        if change.directories:
+            report(f"Only these directories move with {name}: {' '.join(change.directories)}")
+            if not self._draft.own_facts.dialect:
+                report(f"If it has data elsewhere: hbmgr move-data {name} DIRECTORY")
+            if "\nmnt_opt" not in change.text:
+                report(
+                    "A power cut loses what the application has not written through, such as a new upload; "
+                    "see mnt_opt = sync in docs/applications.md"
+                )
+        if has_peers:
+            for note in of_application_kinds(lambda kind: kind.notes(change)):
+                report(note)
+        if not has_started:
+            report(f"written; the service starts with: hbmgr on {name}")
+        elif has_peers:
+            report(f"Try a move before you need one: hbmgr drill {name}")
+
+    # -- the survey -------------------------------------------------------------------------------
+
+    def _survey(self, earlier: Optional[ServiceChange]) -> tuple[ServiceChange, Survey]:
+        texts = {node: facts.file for node, facts in self._draft.node_facts.items()}
+        # While the service is at rest, somebody may have run the application by hand, on the old data.
+        if not any(texts.values()) or (
+            earlier and earlier.directories and is_at_rest(self._session.root, self._name)
+        ):
+            return self._survey_data(earlier, texts)
+        node, text = next((node, text) for node, text in texts.items() if text)
+        if not self._draft.matches_file(text):
+            remedy = f"change it with svcmgr -s {self._name} edit config, or first: hbmgr remove {self._name}"
+            raise Refused(f"{self._name} exists on {node}, with other settings: {remedy}")
+        return replace(earlier or ServiceChange(self._name), text=text), Survey(texts, is_copied=True)
+
+    def _survey_data(
+        self, earlier: Optional[ServiceChange], texts: Mapping[str, str]
+    ) -> tuple[ServiceChange, Survey]:
+        session = self._session
+        draft = self._draft
+        if earlier is None:
+            change, seen = self._decide()
+        else:
+            change = earlier
+            draft.disk = change.device
+            draft.discover()
+            draft.check_disk(may_format=True)
+            seen = self._survey_disk(change)
+        session.report(f"--- {self._name}, on {' and '.join(texts)}\n{change.text}")
+        for line in (*app_check.restart_notes(change.text), *gateway_notes(change.text)):
+            session.report(line)
+        verdict = self._judge(change, is_final_check=True)
+        change = replace(
+            change,
+            stacks=change.stacks or describe_applications(session, change),
+            triggers={**verdict.triggers, **change.triggers},
+            source=self._wanted.data_from or change.source,
+        )
+        survey = Survey(texts, wanted_disk=draft.wanted_disk, running_nodes=tuple(verdict.restarts))
+        if not change.device:
+            former = draft.own_facts.former
+            if former:
+                session.report(
+                    f"warning: {change.called} had its data on {former.disk}, and gets no disk now"
+                )
+            return with_stops(change, verdict, session.node, stops_here=False), survey
+
+        if len(draft.directories) > 1:  # the first survey may have known only the mount point
+            seen = self._survey_disk(change)
+        disk = self._data_disk(change)
+        contents = measure_on_nodes(session, change)
+        choice = judge_data(session, change, contents, seen, change.directories, self._mounted)
+        self._refuse_empty_start(change, choice)
+        renamed = {**change.renamed, **_old_directories(choice, verdict.restarts)}
+        change = replace(change, source=choice.source, renamed=renamed)
+        stops_here = bool(choice.copied or renamed.get(session.node)) or not disk.is_mounted
+        return with_stops(change, verdict, session.node, stops_here), replace(
+            survey, disk=disk, choice=choice
+        )
+
+    def _decide(self) -> tuple[ServiceChange, DiskSurvey]:
+        """Complete the options, and settle the service's file and its directories."""
+        draft = self._draft
+        draft.complete(self._questions)
+        known, definition = draft.existing_settings
+        called = known.get("project") or draft.program or ServiceChange.called
+        change = ServiceChange(
+            self._name,
+            text=draft.render(),
+            called=f"the {len(draft.stacks)} stacks" if len(draft.stacks) > 1 else called,
+            definition=definition,
+            device=draft.disk,
+            directories=tuple(draft.directories[:1]),
+            suffix=new_suffix(self._name),
+        )
+        if not draft.stacks:
+            self._judge(change, is_final_check=False)
+        seen = self._survey_disk(change)
+        for folder in seen.ignored:
+            cause = "the list is not root's, or that directory cannot move"
+            self._session.report(
+                f"warning: {change.device} lists {folder}, but {cause}: only --mount uses its files"
+            )
+        draft.resolve_local_data(seen.contents)
+        holds_several = len(draft.directories) > 1 or seen.is_mount_listed
+        if holds_several and not (self._mounted or seen.has_top_files):
+            draft.give_disk_its_directory()
+        change = replace(change, text=draft.render(), directories=tuple(draft.directories))
+        if draft.stacks:  # only now is it known which of their files the disk brings along
+            self._judge(change, is_final_check=False)
+        return change, seen
+
+    def _judge(self, change: ServiceChange, is_final_check: bool) -> Verdict:
+        session = self._session
+        verdict = judge_applications(session, change)
+        errors = verdict.errors
+        if is_final_check:
+            for line in verdict.warnings:
+                session.report(line)
+            errors = errors or session.send_here(ProbeAddresses(self._name, change.text)).errors
+        elif errors and not verdict.has_own_errors and self._supply_missing(change):
+            return self._judge(change, is_final_check)
+        if errors:
+            raise Refused("\n".join([*errors, self._nothing_written]))
+        return verdict
+
+    def _supply_missing(self, change: ServiceChange) -> bool:
+        """Offer once to send the scripts, units and images for which another node refuses the file."""
+        session = self._session
+        if session.is_dry_run or session.operator.changed or self._draft.own_facts.dialect:
+            return False
+        return self._first_sync.supply_missing(session, change.text)
+
+    def _data_disk(self, change: ServiceChange) -> DataDisk:
+        session = self._session
+        mount = change.directories[0]
+        is_mounted = bool(self._mounted)
+        return DataDisk(
+            session.root, session.node, self._name, change.device, mount, is_mounted, change.suffix
+        )
+
+    def _survey_disk(self, change: ServiceChange) -> DiskSurvey:
+        """Look into the disk, unless a node uses it: a second mount would damage its file system."""
+        if change.device:
+            self._require_unused_disk(change.device, change.directories[0])
+        if not change.device or self._draft.is_disk_blank:
+            free_bytes = usable_bytes(self._draft.own_facts.disk.size_bytes)
+            return DiskSurvey(dict.fromkeys(change.directories, DirStats()), free_bytes)
+        return self._data_disk(change).survey(change.directories)
+
+    def _require_unused_disk(self, device: str, mount_point: str) -> None:
+        """Refuse each use of the disk, except its mounts at their places on this node."""
+        conflicts: list[str] = []
+        for node, use in self._session.nodes.send_to_all(FindDiskUse(self._name, device)).items():
+            is_here = node == self._session.node
+            if is_here and os.path.realpath(mount_point) in use.mounted:
+                self._mounted = [mount_point, os.path.realpath(mount_point), *use.further]
+            paths = [path for path in use.mounted if not (is_here and path in self._mounted)]
+            conflicts += [f"{node} has {device} mounted on {path}: umount {path}" for path in paths]
+            if use.in_use_by and not use.mounted:
+                conflicts.append(f"{node}: {device} is in use: {use.in_use_by}")
+        if conflicts:
+            raise Refused("\n".join([*conflicts, "nothing was written"]))
+
+    def _refuse_empty_start(self, change: ServiceChange, choice: DataChoice) -> None:
+        """Refuse if the application would lack its former data, or its own program."""
+        former = self._draft.own_facts.former
+        if former and not choice.holders.holders():
+            cause = f"{change.called} had its data on {former.disk}, and {change.device} is empty"
+            raise Refused(f"{cause}: name that disk; or, to begin without data, delete {former.path}")
+        program = self._draft.program
+        for folder in choice.copied:
+            if program.startswith(f"{folder}/") and not Path(program).exists():
+                cause = f"{change.device} is empty, and {folder} does not have it either"
+                raise Refused(f"{program} does not exist: {cause}")
+
+
+def _old_directories(choice: DataChoice, running_nodes: Container[str]) -> dict[str, tuple[str, ...]]:
+    """A running application may still create files, so its empty directories are renamed, too."""
+    by_node = {}
+    for node, contents in choice.holders.contents.items():
+        in_use = choice.copied if node in running_nodes else {}
+        folders = tuple(path for path, stats in contents.items() if stats.files or path in in_use)
+        if folders and node != DISK:
+            by_node[node] = folders
+    return by_node

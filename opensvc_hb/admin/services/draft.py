@@ -1,0 +1,374 @@
+"""The file of a new service while it takes shape, from options and answers. Changes nothing."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Iterable, Mapping, Optional, Sequence
+
+from opensvc_hb.admin.data.choice import DataChooser, likely_places, places_text
+from opensvc_hb.admin.data.paths import disk_directory, parse_mounts
+from opensvc_hb.admin.data.survey import DataReport, FindData
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.services import services_by_mount_point
+from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, WantedDisk
+from opensvc_hb.admin.kinds.disk import common_disks, usable_bytes
+from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, require_usable_disk
+from opensvc_hb.admin.service_text import quoted, values_of, with_keywords
+from opensvc_hb.admin.services import app_check
+from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
+from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, interfaces_of, shared_networks
+from opensvc_hb.admin.services.stack_choice import StackChooser
+from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
+from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
+from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, volume_of
+
+_NO_PLACES = (
+    "No directory with its data was found. If it will store any, such as uploads in the users' homes,\n"
+    "name each directory with --mount: only those move."
+)
+
+
+class ServiceDraft:
+    """What is settled so far of a new service, and what the nodes see of it."""
+
+    def __init__(self, session: Session, wanted: WantedService) -> None:
+        self._session = session
+        self._operator = session.operator
+        self._wanted = wanted
+        self._name = wanted.name
+        self._keywords = list(wanted.keywords)
+        self._app_check = None if wanted.app_check is None else app_check.command_line(wanted.app_check)
+        self._gateway_checks: list[Mapping[str, str]] = []  # for each network, the command by node
+        self.chooser = StackChooser(session, wanted.name)
+        self.stacks: Sequence[Keywords] = ()  # empty for a single stack, which has the disk to itself
+        self.kind = NO_APPLICATION
+        self.programs: list[str] = []
+        for option, names in wanted.programs.items():
+            self._choose(APPLICATION_KINDS[option], names)
+        self.disk = wanted.disk or ""
+        try:
+            # The directories that move to the disk; its mount point is the first.
+            self.directories = [self._original_path(path) for path in parse_mounts(wanted.mounts)]
+        except ValueError as error:
+            raise WrongInvocation(f"add --mount: {error}") from None
+        self.left_behind: Sequence[DataPlace] = ()
+        self.addresses = wanted.addresses
+        self.node_facts: dict[str, NodeFacts] = {}
+
+    @property
+    def own_facts(self) -> NodeFacts:
+        return self.node_facts[self._session.node]
+
+    @property
+    def program(self) -> str:
+        return next(iter(self.programs), "")
+
+    @property
+    def wanted_disk(self) -> Optional[WantedDisk]:
+        if not self.disk:
+            return None
+        stated = [line.partition("=")[2] for line in self._keywords if line.startswith(("vg#", "disk#"))]
+        by_node = {node: facts.disk for node, facts in self.node_facts.items()}
+        return WantedDisk(self._name, self.disk, by_node, stated)
+
+    @property
+    def is_disk_blank(self) -> bool:
+        return bool(self.disk) and not self.own_facts.disk.type
+
+    def _choose(self, kind: ApplicationKind, names: Sequence[str]) -> None:
+        self.kind = kind
+        if kind.is_path:
+            names = [self._original_path(os.path.abspath(name)) for name in names]  # noqa: PTH100 - keep links
+        self.programs = list({name.removesuffix(".service"): name for name in names}.values())
+
+    def _original_path(self, path: str) -> str:
+        """Return the path that a shell means if it still stands in a directory that `add` has renamed."""
+        return re.sub(rf"\.before-{re.escape(self._name)}-\d{{8}}-\d{{6}}(?=/|$)", "", path)
+
+    def discover(self, list_programs: bool = False) -> None:
+        """Ask each node what it has."""
+        further = tuple(self.programs[1:])
+        request = SurveyNode(
+            self._name, self.kind.option, self.program, further, self.disk, list_programs, may_exist=True
+        )
+        self.node_facts = self._session.nodes.send_to_all(request)
+        agent_by_node = {node: facts.dialect or "embedded" for node, facts in self.node_facts.items()}
+        if len(set(agent_by_node.values())) > 1:
+            summary = ", ".join(f"{agent} on {node}" for node, agent in agent_by_node.items())
+            raise Refused(f"the nodes' agents read different files ({summary}): install the same on all")
+
+    # -- a file that exists -----------------------------------------------------------------------
+
+    def matches_file(self, config_text: str) -> bool:
+        """Tell whether a service's file says all that the options say."""
+        programs = [name.removesuffix(".service") for name in self.programs]
+        has_values = values_of(config_text).issuperset(map(quoted, (*programs, *self.directories)))
+        return has_values and self.has_settings_of(config_text, self._keywords)
+
+    def has_settings_of(self, config_text: str, keyword_lines: Sequence[str]) -> bool:
+        """Tell whether a service's file has the disk, the addresses, the checks and these keywords."""
+        required = [address.partition("/")[0] for address in self.addresses]
+        required += [quoted(self.disk)] if self.disk else []
+        has_values = values_of(config_text).issuperset(required)
+        applied = self._apply_keywords(config_text, keyword_lines)
+        if not self._app_check:
+            return has_values and applied == config_text
+        is_equal = config_text in (applied, app_check.with_check(applied, self._app_check))
+        return has_values and is_equal and app_check.has_check(config_text, self._app_check)
+
+    # -- what the options omit --------------------------------------------------------------------
+
+    def complete(self, questions: AddQuestions) -> None:
+        """Find what the options omit; on a terminal the operator chooses."""
+        wanted = self._wanted
+        is_interactive = self._operator.is_interactive
+        takes_all_stacks = wanted.all_stacks
+        is_open = is_interactive and not self.programs and (takes_all_stacks or not wanted.keywords)
+        if is_open:
+            self.discover(list_programs=True)
+        free_disks = [facts.disks for facts in self.node_facts.values()]
+        if is_open and not takes_all_stacks:
+            chosen = questions.choose_programs(self._name, self.own_facts.programs)
+            takes_all_stacks = chosen.takes_all_stacks
+            self._choose(chosen.kind, chosen.names)
+        if takes_all_stacks or self.kind.is_stack:
+            self._choose_stacks(takes_all_stacks)
+        if is_open or takes_all_stacks:
+            self.discover()
+        if is_interactive and self.kind.has_companions:
+            self._require_programs()
+            self._offer_companions()
+        if is_open:
+            self._choose_disk(questions, common_disks(free_disks))
+        if self.disk and not self.directories and (is_interactive or wanted.move_data):
+            if not is_open:
+                self._show_places(likely_places(self._data_report()))
+            proposal = self._proposed_mount()
+            self.directories = [questions.choose_mount(proposal) if is_interactive else proposal]
+        if is_open and not self.addresses:
+            self.addresses = questions.choose_addresses(shared_networks(self.node_facts))
+        self._require_complete()
+        self._require_programs()
+        self.check_disk(wanted.mkfs)
+        self._find_gateways()
+
+    def _find_gateways(self) -> None:
+        """Find the networks of the service's addresses in which a gateway answers each node."""
+        networks = {tuple(by_node.items()) for by_node in self._interfaces().values()}
+        for network in sorted(networks) if len(self.node_facts) > 1 else ():
+            commands = {}
+            for node, interface in network:
+                check = self._session.nodes.send(node, PingGateway(self._name, interface)).check
+                if check is None:
+                    break
+                commands[node] = check
+            else:
+                self._gateway_checks.append(commands)
+
+    def _interfaces(self) -> dict[str, dict[str, str]]:
+        """Return each node's interface for each address."""
+        try:
+            return dict(interfaces_of(address, self.node_facts) for address in self.addresses)
+        except ValueError as error:
+            raise WrongInvocation(f"add --ip: {error}") from None
+
+    def _choose_stacks(self, takes_all: bool) -> None:
+        """Settle which stacks the service gets, and which services it follows."""
+        if self.own_facts.dialect:
+            if takes_all or len(self.programs) > 1:
+                raise Refused("add: beside an installed agent a service takes no compose stacks")
+            return
+        files = self.chooser.all_files() if takes_all else self.chooser.with_related(self.programs)
+        if not files:
+            raise Refused(f"no compose stack runs on {self._session.node} without a service: start one")
+        self._choose(self.chooser.kind, files)
+        if takes_all or len(files) > 1:
+            self.stacks = self.chooser.keywords_of(self.programs)
+        if not any(line.startswith("DEFAULT.hard_affinity=") for line in self._keywords):
+            leaders = self.chooser.services_to_follow(files)
+            if leaders:
+                self._keywords.append(f"DEFAULT.hard_affinity={' '.join(leaders)}")
+
+    def _require_complete(self) -> None:
+        if bool(self.disk) != bool(self.directories):
+            raise WrongInvocation(
+                "add: --disk and --mount go together; --move-data finds the directories itself"
+            )
+        if not (self.programs or self._keywords or self.disk or self.addresses):
+            kind_options = ", ".join(f"--{option}" for option in APPLICATION_KINDS)
+            raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
+        if self._app_check and self.own_facts.dialect:
+            raise Refused("add: an installed agent runs no --app-check: leave it out; see docs/hangs.md")
+        if self._app_check and len(self.stacks) > 1:
+            raise WrongInvocation("add --app-check: name the stack, as in --kw container#NAME.check=COMMAND")
+        if len(self.directories) > 1 and self.own_facts.dialect:
+            raise Refused("add: beside an installed agent a disk takes one directory: give one --mount")
+
+    def _require_programs(self) -> None:
+        for name in self.own_facts.missing_units:
+            problem = f"{self._session.node} has no {self.kind.option} {name}"
+            raise Refused(f"{problem}: correct the name, or install its package")
+
+    def _offer_companions(self) -> None:
+        companions = self._data_report().companions
+        for name, reason in companions.items():
+            if self._operator.confirm(f"{name} {reason}. Make it a part of the service?"):
+                self.programs.append(name)
+        if companions:
+            self.discover()
+
+    # -- the disk and the data --------------------------------------------------------------------
+
+    def _show_places(self, places: Sequence[DataPlace]) -> None:
+        heading = "These places were found for its data; there may be more:"
+        self._session.report(f"\n{places_text(heading, places) if places else _NO_PLACES}")
+
+    def _choose_disk(self, questions: AddQuestions, disks: Mapping[str, DiskFacts]) -> None:
+        report = self._data_report()
+        places = likely_places(report)
+        if not self.stacks:  # their long list comes with the question whether to move them
+            self._show_places(places)
+        if not self.disk:
+            has_data = bool(report.places or report.homes) or not all(place.is_empty for place in places)
+            proposal = _proposed_disk(self._name, disks, report.needs_bytes)
+            self.disk = questions.choose_disk(disks, proposal, has_data) or ""
+            self.discover()
+
+    def _proposed_mount(self) -> str:
+        """Return the disk's former place, the application's own directory, or the only one with data."""
+        if self.own_facts.former_mount:
+            return self.own_facts.former_mount
+        if self.stacks:
+            return self._disk_directory()
+        home = self.kind.home(self.program)
+        if home is not None:
+            return home
+        report = self._data_report()
+        movable = [place.path for place in likely_places(report) if not place.obstacle]
+        folders = [path for path in movable if not volume_of(path)] or list(report.homes)
+        if (len(folders) > 1 or (movable and not folders)) and not self.own_facts.dialect:
+            return self._disk_directory()
+        return folders[0] if folders else f"/srv/{self._name}"
+
+    def _disk_directory(self) -> str:
+        taken = services_by_mount_point(self._session.root, self._session.node)
+        return disk_directory(self._name, [*taken, *self.directories])
+
+    def give_disk_its_directory(self) -> None:
+        """Mount a disk with several directories on one of root, so that none of them contains the others."""
+        mount = self.directories[0]
+        is_plain_mount_point = (
+            bool(self.stacks) and not is_in_use(mount) and not contains(mount, self.programs)
+        )
+        if is_disk_directory(mount) or is_plain_mount_point:
+            return
+        self.directories.insert(0, self._disk_directory())
+        self._session.report(
+            f"The disk is mounted on {self.directories[0]}, and each of its directories from there."
+        )
+
+    def check_disk(self, may_format: bool) -> None:
+        """Refuse a disk that the nodes do not see alike, or that has no file system and may get none."""
+        disk = self.wanted_disk
+        if disk is not None:
+            require_usable_disk(disk)
+        if self.is_disk_blank and not may_format:
+            problem = f"{self.disk} has no file system"
+            if not (
+                self._operator.is_interactive and self._operator.confirm(f"{problem}. Make an ext4 on it?")
+            ):
+                raise Refused(f"{problem}: add --mkfs for an ext4, or make another one yourself")
+
+    def resolve_local_data(self, on_disk: Iterable[str]) -> None:
+        """Move, or leave behind, the data outside the disk; `on_disk` are the directories that it has."""
+        self.directories = list(dict.fromkeys((*self.directories, *on_disk)))
+        report = self._data_report()
+        is_embedded = not self.own_facts.dialect
+        if is_embedded and report.config_paths and "\nconfig_paths " not in self.render():
+            self._keywords.append(f"DEFAULT.config_paths={' '.join(report.config_paths)}")
+        choice = DataChooser(self._operator, self.disk, is_embedded, self._wanted.move_data).choose(report)
+        self.directories += choice.moved
+        self.left_behind = choice.left
+        if self.disk and len(self.node_facts) > 1:
+            moved = [os.path.realpath(folder) for folder in self.directories]
+            self._warn_of_named_data([path for path in report.named_after_node if is_below(path, moved)])
+
+    def _warn_of_named_data(self, paths: Sequence[str]) -> None:
+        """The name may be there by chance, so without a terminal this is only a warning."""
+        if not paths:
+            return
+        self._session.report(
+            f"warning: these data are named after {self._session.node}: {', '.join(paths)}\n"
+            "On another node the application may look for that node's name, and start empty.\n"
+            "Give it a fixed name in its settings; see docs/data.md"
+        )
+        if self._operator.is_interactive and not self._operator.confirm(
+            "Go on with these names?", default=False
+        ):
+            raise Refused("nothing was written: run this command again when the name is fixed")
+
+    def _data_report(self) -> DataReport:
+        return self._session.send_here(FindData(self._name, self.render()))
+
+    # -- the file ---------------------------------------------------------------------------------
+
+    @property
+    def existing_settings(self) -> tuple[dict[str, str], str]:
+        """The keywords of an existing application, and its definition, by the first node that has it."""
+        settings = dict(next((facts.known for facts in self.node_facts.values() if facts.known), {}))
+        self.kind.require_found(self.program, settings)
+        definition = settings.pop("definition", "")
+        return settings, definition
+
+    def render(self) -> str:
+        """Return the service's file."""
+        facts = self.own_facts
+        spec = ServiceSpec(
+            nodes=self._session.nodes.names,
+            environment=facts.environment,
+            kind=self.kind,
+            programs=() if self.stacks else self.programs,
+            keywords=self.existing_settings[0],
+            disk=self.wanted_disk if self.directories else None,
+            directories=self.directories,
+            interfaces=self._interfaces(),
+            dialect=facts.dialect,
+            stop_limit_s=facts.stops_within_s,
+        )
+        text = file_text(spec)
+        if self.stacks:
+            text = with_stacks(f"{text}\n{self.chooser.engine_check}", self.stacks, self.chooser.providers)
+        keyword_lines = self._keywords
+        if self.disk and not self.directories:  # a line for a disk without a section would make it invalid
+            keyword_lines = [line for line in keyword_lines if not line.startswith("fs#")]
+        text = self._apply_keywords(text, keyword_lines)
+        if self._app_check:
+            text = app_check.with_check(text, self._app_check)
+        return with_gateway_checks(text, self._gateway_checks)
+
+    def _apply_keywords(self, config_text: str, keyword_lines: Sequence[str]) -> str:
+        """Add these lines, and those that other options stand for."""
+        wanted = self._wanted
+        lines = [f"check#{number}.check={line}" for number, line in enumerate(wanted.checks, 1)]
+        if wanted.failback is not None:
+            lines.append(f"hb#0.failback={wanted.failback}")
+        if wanted.after:
+            lines.append(f"DEFAULT.parents={' '.join(wanted.after)}")
+        return with_keywords(config_text, [*lines, *keyword_lines])
+
+
+def _proposed_disk(service: str, disks: Mapping[str, DiskFacts], needs_bytes: int) -> Optional[str]:
+    """Return the disk with the service's label, the largest blank one, or the only one that fits."""
+    for name, disk in disks.items():
+        if disk.label == service[:16]:
+            return name
+    fitting = [name for name, disk in disks.items() if usable_bytes(disk.size_bytes) > needs_bytes]
+    blank = [name for name in fitting if not disks[name].type]
+    if blank:
+        return max(blank, key=lambda name: disks[name].size_bytes)
+    return fitting[0] if len(fitting) == 1 else None

@@ -1,0 +1,170 @@
+"""`hbmgr remove SVC`: a service leaves all nodes; its data stay on its disk."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar, Iterator, Mapping, Sequence
+
+from opensvc_hb.admin.daemon import give_order, nodes_running
+from opensvc_hb.admin.data.disk import copies_file
+from opensvc_hb.admin.data.parts import FindParts, Parts
+from opensvc_hb.admin.data.service_file import RemoveFile
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.kinds.compose import RESTART_LINE
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.core.model.edge import DRILL_REASON
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.tracking.mount_flag import mounted_text
+from opensvc_hb.node.paths import Root
+
+_UNCHANGED_TEXT = "nothing was stopped or removed"
+
+
+@dataclass(frozen=True)
+class Placed:
+    """The reply to an order."""
+
+    node: str = ""  # the node that runs the service now; empty for none
+
+
+@dataclass(frozen=True)
+class TurnOff(Request[Placed]):
+    """Have a node's daemon stop a service wherever it runs."""
+
+    verb = "service off"
+    order: ClassVar[str] = "off"
+    reason: ClassVar[str] = "hbmgr remove"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> Placed:
+        give_order(root, self.order, self.service, self.reason)
+        return Placed("".join(nodes_running(root, self.service)[:1]))
+
+
+@dataclass(frozen=True)
+class SwitchAway(TurnOff):
+    """Have a node's daemon move a service. Only `hbmgr drill` of release 0.2.0 sends this."""
+
+    verb = "service switch"
+    order = "switch"
+    reason = DRILL_REASON
+
+
+@dataclass(frozen=True)
+class RequireMounts(Request[None]):
+    """Let units start only while some directories are mounted: a boot would start them on empty ones."""
+
+    verb = "service require mounts"
+
+    service: str
+    units: tuple[str, ...]
+    mounts: tuple[str, ...]
+
+    def answer(self, root: Root, node: str) -> None:
+        DropIns(str(root.run), run).require_mounts(self.units, self.mounts)
+
+
+@dataclass(frozen=True)
+class ForgetPlans(Request[None]):
+    """Delete what interrupted commands have noted about a service."""
+
+    verb = "service forget"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> None:
+        forget_plans(root, self.service)
+        copies_file(root, self.service).unlink(missing_ok=True)
+
+
+def remove_service(session: Session, name: str) -> None:
+    """Survey all nodes, then stop the service, and remove its file there."""
+    if not is_service_name(name):
+        raise BadNameError(name)
+    try:
+        replies = session.nodes.send_to_all(FindParts(name))
+    except HbError as error:
+        raise Refused(f"{error}\n{_UNCHANGED_TEXT}") from error
+    by_node = {node: parts for node, parts in replies.items() if parts.exists}
+    if not by_node:
+        if not session.is_dry_run:
+            session.nodes.send_to_all(ForgetPlans(name))
+        session.report(f"no node has the service {name}: nothing to do")
+        return
+    _require_unused(name, replies)
+    session.operator.require_shell_outside(session.root, name)
+    steps = removal_steps(name, by_node)
+    stacks = [stack.resource.label for stack in stacks_of(session.root, name)]
+    if not approve(session, steps, None, _UNCHANGED_TEXT):
+        return
+    if not _may_remove_stacks(session, name, stacks):
+        session.report(_UNCHANGED_TEXT)
+        return
+    run_plan(session, Plan(["remove", name], [name], steps))
+    if not any(parts.is_loaded for parts in by_node.values()):
+        session.report(
+            f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs"
+        )
+        return
+    for line in _leftover_data_text(name, next(iter(by_node.values()))):
+        session.report(line)
+    if stacks:
+        session.report("To start a stack with its restart policies, run in its directory:")
+        session.report(RESTART_LINE)
+
+
+def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
+    steps = []
+    loaded_node = next((node for node, parts in by_node.items() if parts.is_loaded), None)
+    if loaded_node is not None:
+        steps.append(Step(f"stop {name} wherever it runs", On(loaded_node, TurnOff(name))))
+    for node, parts in by_node.items():
+        if parts.units and parts.mounts:
+            text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
+            request = RequireMounts(name, parts.units, tuple(path for _, path in parts.mounts))
+            steps.append(Step(text, On(node, request)))
+    for node in reversed(list(by_node)):
+        removal = InOrder([On(node, ForgetPlans(name)), On(node, RemoveFile(name, keep=True))])
+        steps.append(Step(f"remove its file on {node}", removal))
+    return as_final(steps)
+
+
+def _may_remove_stacks(session: Session, name: str, stacks: Sequence[str]) -> bool:
+    """Ask before several stacks are stopped: the operator may have forgotten `--compose`."""
+    if len(stacks) < 2 or not session.operator.is_interactive:
+        return True
+    session.report(f"{name} has {len(stacks)} stacks. To remove only one of them, add --compose FILE")
+    return session.operator.confirm(f"Stop and remove {', '.join(stacks)}?", default=False)
+
+
+def _require_unused(name: str, replies: Mapping[str, Parts]) -> None:
+    dependents: set[str] = set()
+    for parts in replies.values():
+        if parts.mounted_on:
+            raise Refused(mounted_text(name, parts.mounted_on))
+        dependents.update(parts.named_by)
+    if dependents:
+        names = ", ".join(sorted(dependents))
+        raise Refused(f"{name} is not removed: first remove it from the relations of {names}")
+
+
+def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
+    """Yield where the data are, and how to go on with them."""
+    yield f"{name} is removed, and its application is stopped"
+    if parts.triggers:
+        yield f"To start its socket and path units at boot: systemctl reenable {' '.join(parts.triggers)}"
+    if parts.disk_sharers:
+        yield f"Its disk still belongs to {', '.join(parts.disk_sharers)}: do not mount it by hand"
+    elif parts.mounts:
+        yield "Its data are not mounted now. To use them without the cluster, on one node only:"
+        yield from (f"    {command}" for command, _ in parts.mounts)
+        for path in parts.drop_ins:
+            yield f"If you put the data on the node's own disk instead, delete {path}"

@@ -1,0 +1,67 @@
+"""Which service does the operator want? What `hbmgr add` was given, and the questions that complete it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Mapping, NamedTuple, Optional, Protocol, Sequence
+
+from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts
+from opensvc_hb.admin.services.app_check import is_url
+from opensvc_hb.errors import WrongInvocation
+
+
+@dataclass(frozen=True)
+class WantedService:
+    """The options of `hbmgr add`. Raises WrongInvocation."""
+
+    name: str
+    programs: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by the option of their kind
+    all_stacks: bool = False
+    disk: Optional[str] = None
+    mounts: Sequence[str] = ()
+    mkfs: bool = False
+    move_data: bool = False
+    data_from: Optional[str] = None
+    addresses: Sequence[str] = ()
+    keywords: Sequence[str] = ()  # each is SECTION.KEYWORD=TEXT
+    checks: Sequence[str] = ()
+    app_check: Optional[str] = None
+    failback: Optional[str] = None
+    after: Sequence[str] = ()
+    start: bool = False
+    sync: bool = False
+
+    def __post_init__(self) -> None:
+        words = [self.name, self.disk, self.data_from, self.app_check, self.failback, *self.addresses]
+        for word in (*words, *chain.from_iterable(self.programs.values())):
+            if word is not None and not word.isprintable():
+                raise WrongInvocation(f"add: {word!r} is no name: it has more than one line")
+        for url in filter(is_url, self.checks):
+            raise WrongInvocation(f"add --check tests each node; for the application write --app-check {url}")
+        options = [f"--{option}" for option in self.programs] + (["--all-stacks"] if self.all_stacks else [])
+        if len(options) > 1:
+            raise WrongInvocation(f"add: one of {', '.join(options)} is enough")
+
+
+class Programs(NamedTuple):
+    """The applications that the operator has chosen from a list."""
+
+    kind: ApplicationKind
+    names: Sequence[str]
+    takes_all_stacks: bool = False
+
+
+class AddQuestions(Protocol):
+    """What `hbmgr add` wants to know on a terminal, beyond a yes or a no."""
+
+    def choose_programs(self, service: str, running: Mapping[str, Sequence[str]]) -> Programs: ...
+
+    def choose_disk(
+        self, disks: Mapping[str, DiskFacts], default: Optional[str], has_data: bool
+    ) -> Optional[str]:
+        """Return the disk for the data; None for a service without one."""
+
+    def choose_mount(self, default: str) -> str: ...
+
+    def choose_addresses(self, networks: str) -> list[str]: ...

@@ -1,0 +1,57 @@
+"""What does one run of a command work with? This node, the other nodes, and the person who has typed it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Callable, Container, ContextManager, Optional, Protocol, Sequence
+
+from opensvc_hb.admin.nodes.request import Reply, Request
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.node.paths import Root
+
+
+class Operator(Protocol):
+    """The person or the script that has typed a command. `cli/hbmgr/terminal.py` speaks with them."""
+
+    is_interactive: bool  # False if no question may be put
+    changed: bool  # True once the command has changed something that was not undone
+    result: dict[str, object]  # the facts for a program, as the keys of --format json
+
+    def report(self, text: str) -> None: ...
+
+    def report_error(self, text: str) -> None:
+        """Tell of a failure that does not fail the command."""
+
+    def confirm(self, question: str, default: bool = True) -> bool: ...
+
+    def choose(self, question: str, choices: Sequence[str], default: Optional[str]) -> str: ...
+
+    def progress(self, label: str) -> ContextManager[Callable[[str], None]]:
+        """Show that a long work goes on; the function of the context changes its label."""
+
+    def require_shell_outside(self, root: Root, service: str) -> None:
+        """Refuse to stop a service in whose data the operator's shell stands."""
+
+
+@dataclass(frozen=True)
+class Session:
+    """One run of a command."""
+
+    root: Root
+    nodes: Nodes
+    operator: Operator
+    is_dry_run: bool = False
+    has_consent: bool = False  # the option --yes
+
+    @property
+    def node(self) -> str:
+        return self.nodes.names[0]
+
+    def report(self, text: str) -> None:
+        self.operator.report(text)
+
+    def send_here(self, request: Request[Reply]) -> Reply:
+        return self.nodes.send(self.node, request)
+
+    def on_nodes(self, names: Container[str]) -> Session:
+        return replace(self, nodes=self.nodes.only(names))

@@ -1,0 +1,1 @@
+"""`hbmgr sync`: the source offers what a service uses, and each other node compares and installs."""

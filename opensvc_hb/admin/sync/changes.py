@@ -1,0 +1,303 @@
+"""What must change on this node, so that it has what another one offers? Changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import dataclass, replace
+from itertools import chain
+from pathlib import Path
+from typing import Iterator, NamedTuple, Optional
+
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.sync.entries import Scope, owner_ids, read_entry
+from opensvc_hb.admin.sync.install import incoming_folder
+from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, Entry, FileType, Offer, doubt_of
+from opensvc_hb.admin.sync.needs import Services
+from opensvc_hb.admin.sync.users import with_users
+from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_created_ns, image_id, probe
+from opensvc_hb.agent.adapters.comparison.sources import files_in
+from opensvc_hb.agent.adapters.comparison.stacks import holds_settings
+from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, library_command, requirement_command
+from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.support.last_equal import (
+    MISSING,
+    LastEqual,
+    has_changed,
+    image_name,
+    newer_of,
+    read_last_equal,
+)
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.clients import DockerClient
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.finding.checks import fetch_fix
+from opensvc_hb.node.paths import Root
+
+
+@dataclass(frozen=True)
+class CompareOffer(Request[Comparison]):
+    """Tell what an offer would change on the receiving node."""
+
+    verb = "service sync compare"
+
+    service: str
+    offer: Offer
+
+    def answer(self, root: Root, node: str) -> Comparison:
+        return _compare_offer(root, node, self)
+
+
+def _compare_offer(root: Root, node: str, request: CompareOffer) -> Comparison:
+    offer = request.offer
+    services = Services(root, node)
+    skipped = [*offer.skipped, *services.all_mount_points()]
+    accepted = list(offer.accepted)
+    with contextlib.suppress(HbError):  # this node's version of the file may be missing or invalid
+        accepted += services.accepted(request.service, node)
+        skipped += services.skipped(request.service, node)
+    finder = _ChangeFinder(offer, Scope(root, skipped, accepted), read_last_equal(root, offer.source))
+    changes = [*finder.of_entries(), *finder.removals(), *finder.of_images()]
+    manual = [*_unmet_requirements(offer), *finder.manual]
+    for tree, paths in finder.kept.items():
+        files = paths[0] if len(paths) == 1 else f"{len(paths)} files in {tree}"
+        fetch = fetch_fix(request.service, node).line
+        manual.append(
+            f"{offer.source} lacks {files}. Sync does not remove that; delete it yourself, or: {fetch}"
+        )
+    return Comparison(
+        changes=tuple(with_users(changes, services, request.service)),
+        manual=tuple(dict.fromkeys(manual)),
+        missing_system_files=tuple(path for path in offer.system_files if not Path(path).is_file()),
+        is_unfinished=incoming_folder(root, request.service).exists(),
+        kept=tuple(chain.from_iterable(finder.kept.values())),
+        equal=finder.equal(),
+    )
+
+
+def _unmet_requirements(offer: Offer) -> Iterator[str]:
+    """Yield each command once, although several files have one package."""
+    commands = set()
+    for fact in sorted(offer.requirements, key=lambda fact: REQUIREMENT_KINDS.index(fact.kind)):
+        own_value = probe(Fact(fact.kind, fact.name))
+        if not fact.value or own_value is True or own_value == fact.value:
+            continue
+        command = requirement_command(fact, str(own_value or ""))
+        if command not in commands:
+            commands.add(command)
+            state = f"is {own_value} ({offer.source}: {fact.value})" if own_value else "is missing"
+            yield f"{fact.kind} {fact.name} {state}: {command}"
+
+
+class _Version(NamedTuple):
+    """One node's file or image."""
+
+    version: str
+    written_ns: Optional[int]
+
+
+class _ChangeFinder:
+    """One offer, compared with this node."""
+
+    def __init__(self, offer: Offer, scope: Scope, last_equal: LastEqual) -> None:
+        self._offer = offer
+        self._records = [last_equal, offer.last_equal]
+        self._scope = scope
+        self._offered = {scope.etc / entry.path: entry for entry in offer.entries}
+        self._blocked: list[str] = []  # the paths that stay as they are, with all below them
+        self._leading_to_files: set[Path] = set()  # the directories with an offered file or link below them
+        for path, entry in self._offered.items():
+            if entry.type is not FileType.DIRECTORY:
+                self._leading_to_files.update(path.parents)
+        self._equal_versions: dict[str, str] = {}
+        self._differing: list[str] = []  # the portable names of the paths whose contents differ
+        self.manual: list[str] = []
+        self.kept: dict[Path, list[str]] = {}  # by tree, the files that the source lacks, and that stay
+
+    def _may_touch(self, path: Path) -> bool:
+        if self._scope.etc in path.parents and path.suffix in SUFFIXES and not self._tree_of(path):
+            return True  # no pattern accepts a difference of the service's file
+        is_in_scope = self._scope.has(path) and self._scope.has(_in_real_folder(path))
+        return is_in_scope and not is_below(str(path), self._blocked)
+
+    def _tree_of(self, path: Path) -> Optional[str]:
+        return next((tree for tree in self._trees if self._scope.etc / tree in path.parents), None)
+
+    @property
+    def _trees(self) -> tuple[str, ...]:
+        return (*self._offer.trees, *self._offer.guarded_trees)
+
+    def _block(self, path: Path, reason: str) -> None:
+        self._blocked.append(str(path))
+        self._differing.append(self._scope.portable(path))
+        self.manual.append(f"{path} {reason}")
+
+    def of_entries(self) -> Iterator[Change]:
+        for path, theirs in self._offered.items():
+            if theirs.type is FileType.OTHER or not self._may_touch(path):
+                continue
+            try:
+                change = self._change(path, theirs)
+            except UnsafeLink as error:
+                self._block(path, f"stays: {error}")
+                continue
+            if change is None:
+                continue
+            if owner_ids(theirs) is None:
+                self._block(path, f"needs the owner {theirs.user}:{theirs.group}: create it, and sync again")
+            else:
+                yield change
+
+    def _change(self, path: Path, theirs: Entry) -> Optional[Change]:
+        is_directory = theirs.type is FileType.DIRECTORY
+        is_without_files = is_directory and path not in self._leading_to_files and not theirs.remedy
+        if (is_directory or theirs.remedy) and path.exists():  # this node may keep it behind a link
+            path = real_path(path)
+        ours = read_entry(path, theirs.path, theirs.remedy)
+        if ours is None and theirs.remedy:
+            self._block(path, f"is missing: {theirs.remedy}")
+        elif ours is None:
+            self._differing.append(theirs.path)
+            return Change(Action.CREATE, str(path), theirs, record_name=theirs.path, found_version=MISSING)
+        elif ours.type is not theirs.type and {ours.type, theirs.type} != {FileType.FILE, FileType.LINK}:
+            self._block(path, self._other_type(ours, theirs, is_without_files))
+        elif ours.version != theirs.version and not theirs.remedy:
+            self._differing.append(theirs.path)
+            change = Change(
+                Action.REPLACE, str(path), theirs, record_name=theirs.path, found_version=ours.version
+            )
+            doubt = self._doubt(
+                theirs.path, _Version(theirs.version, theirs.mtime_ns), _Version(ours.version, ours.mtime_ns)
+            )
+            return change.with_doubt(doubt or (Doubt.EMPTY_SOURCE if theirs.is_empty_file else None))
+        else:
+            if theirs.version:
+                self._equal_versions[theirs.path] = theirs.version
+            # Docker makes a missing directory, with root as the owner.
+            is_stand_in = is_without_files and not theirs.is_partial and self._has_files_of_a_tree(path)
+            is_permitted = ours.permissions == theirs.permissions or ours.type is FileType.LINK
+            if not (is_permitted or is_stand_in) and self._may_touch(path):
+                return Change(Action.PERMIT, str(path), theirs, former=ours.permissions)
+        return None
+
+    def _other_type(self, ours: Entry, theirs: Entry, is_without_files: bool) -> str:
+        source = self._offer.source
+        if is_without_files and ours.type is FileType.FILE:  # docker makes a directory for a missing file
+            return f"is a file, but an empty directory on {source}: if it is needed, put a copy in its place"
+        return f"is a {ours.type.value} ({source}: {theirs.type.value}): move it away"
+
+    def _has_files_of_a_tree(self, folder: Path) -> bool:
+        trees = (self._scope.etc / tree for tree in self._offer.guarded_trees)
+        return any(is_below(str(tree), [str(folder)]) and files_in(str(tree)) for tree in trees)
+
+    def _doubt(self, name: str, theirs: _Version, ours: _Version) -> Optional[Doubt]:
+        return doubt_of(
+            newer_of(
+                has_changed(self._records, name, theirs.version),
+                has_changed(self._records, name, ours.version),
+                theirs.written_ns,
+                ours.written_ns,
+            )
+        )
+
+    def removals(self) -> Iterator[Change]:
+        # On this node a link may lead to an offered file by another way.
+        seen = {_in_real_folder(path) for path in self._offered}
+        for path, tree in self._candidates():
+            is_file = path.is_file() or path.is_symlink()
+            if _in_real_folder(path) in seen or not (is_file and self._may_touch(path)):
+                continue
+            seen.add(_in_real_folder(path))
+            try:
+                change = self._removal(path, tree)
+            except UnsafeLink as error:
+                self._block(error.link, f"stays: {error}")
+                continue
+            if change is not None:
+                yield change
+
+    def _candidates(self) -> Iterator[tuple[Path, Optional[str]]]:
+        """Yield the paths that the source may lack, each with its tree; the stricter rule comes first."""
+        for name in self._offer.absent:
+            yield self._scope.etc / name, None
+        for tree in (*self._offer.guarded_trees, *self._offer.trees):
+            folder = self._scope.etc / tree
+            if not (folder.is_dir() and self._may_touch(folder)):
+                continue
+            if tree in self._offer.guarded_trees and not holds_settings(str(folder)):
+                copy = library_command(str(folder), self._offer.source)
+                self._block(folder, f"has far more files than on {self._offer.source}; to copy them: {copy}")
+            else:
+                yield from ((path, tree) for path in self._scope.walk(folder))
+        for unit in self._offer.units:
+            for name in paths_of_unit(unit, with_ours=False):
+                if is_below(name, ["/etc", "/usr/local"]):
+                    yield Path(name), None
+
+    def _removal(self, path: Path, tree: Optional[str]) -> Optional[Change]:
+        name = self._scope.portable(path)
+        ours = read_entry(path, name)
+        if ours is None:
+            return None
+        self._differing.append(name)
+        is_changed = has_changed(self._records, name, ours.version)
+        if tree is not None and tree in self._offer.guarded_trees:
+            folder = self._scope.etc / tree
+            if is_changed is not False or folder not in self._leading_to_files:
+                self.kept.setdefault(folder, []).append(str(path))
+                return None
+        is_deleted_there = self._is_provably_older(path, ours) if is_changed is None else not is_changed
+        change = Change(Action.REMOVE, str(path), record_name=name, found_version=ours.version)
+        return change.with_doubt(
+            None if is_deleted_there and name not in self._offer.absent else Doubt.ONLY_THERE
+        )
+
+    def _is_provably_older(self, path: Path, ours: Entry) -> bool:
+        """If the source has deleted a file, its directory there has changed later than the file here."""
+        tree = self._tree_of(path)
+        if tree is None or path.parent not in self._offered:
+            return False
+        # An empty directory may be a stand-in. A link has no content to lose, and is often the only entry
+        # of its directory, as in sites-enabled.
+        must_have_files = self._scope.etc / tree if ours.type is FileType.LINK else path.parent
+        if must_have_files not in self._leading_to_files:
+            return False
+        return ours.mtime_ns < self._offered[path.parent].mtime_ns
+
+    def of_images(self) -> Iterator[Change]:
+        for image in self._offer.images:
+            try:
+                own_id = image_id(image.engine, image.name)
+            except ActionError as error:
+                self.manual.append(f"image {image.name} cannot be sent: {error}")
+                continue
+            name = image_name(image.engine, image.name)
+            content = (
+                self._offer.image_contents.get(image.name, "") if image.engine == DockerClient.engine else ""
+            )
+            if own_id == image.id or has_image_content(image.engine, image.name, content):
+                self._equal_versions[name] = own_id
+                continue
+            change = Change(Action.CREATE, image.name, image=image, image_content=content, record_name=name)
+            if own_id:
+                theirs = _Version(image.id, self._offer.images_created_ns.get(image.name))
+                ours = _Version(own_id, image_created_ns(image.engine, image.name))
+                change = replace(change, action=Action.REPLACE, former=own_id)
+                change = change.with_doubt(self._doubt(name, theirs, ours))
+            yield change
+
+    def equal(self) -> LastEqual:
+        """Return what the other methods have found equal."""
+        trees = []
+        for tree in self._trees:
+            is_compared = self._may_touch(self._scope.etc / tree)
+            if is_compared and not any(is_below(name, [tree]) for name in self._differing):
+                trees.append(tree)
+        return LastEqual(self._equal_versions, tuple(trees))
+
+
+def _in_real_folder(path: Path) -> Path:
+    return Path(os.path.realpath(path.parent), path.name)

@@ -1,0 +1,247 @@
+"""`hbmgr sync SVC`: the other nodes get the files and images that the running node has."""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Optional, Sequence
+
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import Plan, mark_finished, results_of, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
+from opensvc_hb.admin.sync.messages import Change, Placement
+from opensvc_hb.admin.sync.requests import ListPlacements, Recheck, SendLater
+from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
+
+EARLIER_SYNC_S = 600.0  # how long a sync waits for another one; two renewals may end at the same time
+
+
+class UnknownService(HbError):
+    """No node has a file for a service."""
+
+    exit_code = ExitCode.NOT_RUNNING
+
+
+class WantedSync(NamedTuple):
+    """The options of `hbmgr sync`."""
+
+    services: Sequence[str]
+    all: bool = False
+    source: Optional[str] = None  # the node with the right files of a service that is off
+    fetch_from: Optional[str] = None
+
+    @property
+    def command(self) -> list[str]:
+        """The words that repeat it. A consent is not among them: it was given for that moment."""
+        words = ["sync", *(["--all"] if self.all else self.services)]
+        for option, node in (("--from", self.source), ("--fetch-from", self.fetch_from)):
+            if node is not None:
+                words += [option, node]
+        return words
+
+
+def sync_services(session: Session, wanted: WantedSync) -> None:
+    if bool(wanted.services) == wanted.all:
+        raise WrongInvocation("sync: name the services, or write --all")
+    with service_lock(session.root, "hb.sync", EARLIER_SYNC_S, "hbmgr sync"):
+        SyncCommand(session, wanted).execute()
+
+
+class SyncCommand:
+    """One run of `hbmgr sync`."""
+
+    def __init__(self, session: Session, wanted: WantedSync) -> None:
+        self._session = session
+        self._wanted = wanted
+        self._nodes = session.nodes.names
+        self._run = SyncRun(session)
+        self._views: dict[str, dict[str, Placement]] = {}  # by svcname, and by the node that has answered
+        self._with_node_data: set[str] = set()  # the svcnames
+        self._unreachable: dict[str, str] = {}  # the reason, by node
+        self._declined: list[str] = []
+
+    def execute(self) -> None:
+        for option, node in (("--from", self._wanted.source), ("--fetch-from", self._wanted.fetch_from)):
+            if node not in (None, *self._nodes):
+                raise WrongInvocation(f"sync {option}: write {' or '.join(sorted(self._nodes))}")
+        if self._wanted.source and self._wanted.fetch_from:
+            raise WrongInvocation("sync: write --from for a service that is off, or else --fetch-from")
+        self._ask_for_services()
+        self._plan()
+        self._run.settle_shared_files()
+        self._run.show_plan()
+        self._record_plan()
+        if not self._session.is_dry_run:
+            withheld = self._run.drop_declined(self._is_declined)
+            self._declined += withheld
+            self._deliver()
+        self._report_result()
+
+    def _deliver(self) -> None:
+        deliveries = self._run.deliveries
+        changed = dict.fromkeys(delivery.service for delivery in deliveries if delivery_steps([delivery]))
+        results = run_plan(
+            self._session, Plan(self._wanted.command, list(changed), delivery_steps(deliveries))
+        )
+        self._run.left += [failure.text for failure in results_of(Undelivered, results)]
+        self._run.remember()
+        for delivery in deliveries:
+            mark_finished(self._session, "sync", delivery.service)
+
+    def _ask_for_services(self) -> None:
+        for node in self._nodes:
+            try:
+                reply = self._session.nodes.send(node, ListPlacements())
+            except HbError as error:
+                self._unreachable[node] = str(error)
+                continue
+            self._with_node_data.update(reply.with_node_data)
+            for svcname, placement in reply.by_svcname.items():
+                self._views.setdefault(svcname, {})[node] = placement
+
+    def _plan(self) -> None:
+        if not self._wanted.all:
+            for svcname in dict.fromkeys(map(self._svcname_of, self._wanted.services)):
+                self._plan_service(svcname)
+            return
+        self._run.left += self._unreachable.values()
+        for svcname in sorted(self._views):
+            with self._run.noting_failure():
+                self._plan_service(svcname)
+
+    def _svcname_of(self, name: str) -> str:
+        if name in self._views:
+            return name
+        for svcname, views in self._views.items():
+            if any(view.hb_name == name for view in views.values()):
+                return svcname
+        problem = f"sync: no service {name} has a file (have: {', '.join(sorted(self._views)) or 'none'})"
+        raise UnknownService("\n".join([problem, *self._unreachable.values()]))
+
+    def _plan_service(self, svcname: str) -> None:
+        source = self._source_of(svcname)
+        if source is None:
+            named = self._wanted.fetch_from or "NODE"
+            remedy = f"name the node that has the right files: hbmgr sync {svcname} --from {named}"
+            if not self._wanted.all:
+                raise Refused(f"{svcname} runs on no node; {remedy}")
+            self._run.notes.append(f"{svcname} runs on no node, and is left out; {remedy}")
+            return
+        if source not in self._views[svcname]:
+            raise Refused(self._unreachable.get(source) or f"{source} has no file of {svcname}")
+        if self._wanted.fetch_from:
+            self._plan_fetch(svcname, self._wanted.fetch_from, source)
+            return
+        view = self._views[svcname][source]
+        if view.file_error:
+            raise Refused(f"{svcname} is not sent, because of its file on {source}: {view.file_error}")
+        nodes = [node for node in self._nodes if node in view.nodes and node != source]
+        self._run.left += [self._unreachable[node] for node in nodes if node in self._unreachable]
+        for node in nodes:
+            if node in self._unreachable and not self._session.is_dry_run:
+                self._leave_to_daemon(svcname, source, node)
+        self._run.plan(svcname, source, [node for node in nodes if node not in self._unreachable])
+
+    def _plan_fetch(self, svcname: str, spare_node: str, running_node: str) -> None:
+        if spare_node == running_node:
+            self._run.notes.append(
+                f"{svcname} runs on {spare_node} itself; to send from there: hbmgr sync {svcname}"
+            )
+            return
+        if spare_node not in self._views[svcname]:
+            raise Refused(self._unreachable.get(spare_node) or f"{spare_node} has no file of {svcname}")
+        for node in (spare_node, running_node):
+            file_error = self._views[svcname][node].file_error
+            if file_error:
+                raise Refused(f"nothing is fetched, because of the file of {svcname} on {node}: {file_error}")
+        self._run.plan_fetch(svcname, spare_node, running_node)
+
+    def _leave_to_daemon(self, svcname: str, source: str, node: str) -> None:
+        with self._run.noting_failure():
+            self._run.notes += self._session.nodes.send(source, SendLater(svcname, node)).lines
+
+    def _source_of(self, svcname: str) -> Optional[str]:
+        running: set[str] = set()
+        for view in self._views[svcname].values():
+            if view.moving:
+                raise Refused(f"{svcname} starts or stops on {view.moving[0]}: wait, and repeat the command")
+            running.update(view.running)
+        chosen: Optional[str] = self._wanted.source
+        if not running:
+            return chosen
+        where = f"{svcname} runs on {' and '.join(sorted(running))}"
+        if len(running) > 1:
+            raise Refused(f"{where}, so no node is the source: see hbmgr status")
+        if chosen not in (None, *running) and not self._wanted.all:
+            fetch = f"hbmgr sync {svcname} --fetch-from {chosen}"
+            remedy = f"leave out --from, or take only what is newer on {chosen}: {fetch}"
+            raise Refused(f"{where}, and --from never writes there: {remedy}")
+        return running.pop()
+
+    def _record_plan(self) -> None:
+        rows = []
+        for delivery in self._run.deliveries:
+            route = {"service": delivery.service, "from": delivery.source, "to": delivery.node}
+            for change in delivery.changes:
+                question = "; ".join(doubts(delivery, change))
+                rows.append(
+                    {**route, "action": change.action.name.lower(), "name": change.name, "asks": question}
+                )
+        self._session.operator.result["changes"] = rows
+
+    def _is_declined(self, delivery: Delivery, change: Change) -> bool:
+        operator = self._session.operator
+        if not doubts(delivery, change) or self._session.has_consent:
+            return False
+        if operator.is_interactive and operator.confirm(doubt_question(delivery, change), default=False):
+            return False
+        self._declined.append(refusal_text(delivery, change, is_source_named=bool(self._wanted.source)))
+        return True
+
+    def _remaining_findings(self) -> list[str]:
+        """Each source asks for the comparison, so that its new description travels with the request."""
+        lines: list[str] = []
+        deliveries = self._run.deliveries
+        for source in dict.fromkeys(delivery.source for delivery in deliveries):
+            names = tuple(delivery.service for delivery in deliveries if delivery.source == source)
+            with self._run.noting_failure():
+                lines += self._session.nodes.send(source, Recheck(names)).lines
+        return lines
+
+    def _report_result(self) -> None:
+        report = self._session.report
+        findings = [] if self._session.is_dry_run else self._remaining_findings()
+        left = list(dict.fromkeys((*self._run.left, *self._declined)))
+        self._session.operator.result["left"] = left
+        for note in dict.fromkeys(self._run.notes):
+            report(note)
+        if self._session.is_dry_run and self._run.changes:
+            report("nothing was written")
+        elif not left:
+            for delivery in self._run.deliveries:
+                has_node_data = delivery.service in self._with_node_data
+                report(f"{delivery.service}: {_result_text(delivery, has_node_data)}")
+            if not self._run.deliveries:
+                report("there is nothing to send")
+        if left:
+            error = HbError if self._run.left else Refused
+            raise error("\n  ".join(["this is left to do:", *left]))
+        for line in findings:
+            report(f"warning: {line}")
+
+
+def _result_text(delivery: Delivery, has_node_data: bool) -> str:
+    node = delivery.node
+    if has_node_data and not delivery.is_fetch:
+        return (
+            f"{node} has the settings and images of {delivery.source}; its data were not compared. "
+            f"For those of a [sync#N], on {delivery.source}: svcmgr -s {delivery.service} syncnodes --force"
+        )
+    if not delivery.is_fetch:
+        verb = "now has" if delivery.changes else "already has"
+        return f"{node} {verb} the files and images of {delivery.source}"
+    if not delivery.changes:
+        return f"{delivery.source} has nothing newer than {node}"
+    restart = f"hbmgr off {delivery.service} && hbmgr on {delivery.service}"
+    return f"{node} now has the newer files and images of {delivery.source}; to restart with them: {restart}"

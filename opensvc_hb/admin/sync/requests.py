@@ -1,0 +1,287 @@
+"""Which requests does one node answer for `hbmgr sync`?"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Mapping, Optional
+
+from opensvc_hb.admin.daemon import reload_daemon
+from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.host.programs import run_ok
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.sync.install import incoming_folder, install, require_room
+from opensvc_hb.admin.sync.messages import Change, Image, Placement, Placements
+from opensvc_hb.admin.sync.needs import Services
+from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.support.last_equal import LastEqual, remember
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.agent.sync.debts import note_unsent
+from opensvc_hb.client import DaemonDown
+from opensvc_hb.core.model.states import TRANSITIONAL
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.safe_paths import pinned
+from opensvc_hb.linux.tracking import used_places
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_status
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import runs_on, states_of
+
+_MOVING = {state.name for state in TRANSITIONAL}
+_OPEN_FILES_MAX = 500  # a process may have 1024 descriptors
+_RELOAD_MARK = "reload"  # in the incoming directory; it outlasts a sync that is killed before its reloads
+
+
+@dataclass(frozen=True)
+class Folder:
+    """A directory on the node that answers."""
+
+    path: Optional[str] = None
+
+
+@dataclass(frozen=True)
+class ImageId:
+    """The reply to `FindImage`."""
+
+    id: str  # `MISSING` if the node lacks the image
+
+
+@dataclass(frozen=True)
+class Lines:
+    """What a node has to tell the operator."""
+
+    lines: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class ListPlacements(Request[Placements]):
+    """Tell where each service runs."""
+
+    verb = "service sync services"
+    limit_s = REPLY_TIMEOUT_S
+
+    def answer(self, root: Root, node: str) -> Placements:
+        return _placements(root, node)
+
+
+@dataclass(frozen=True)
+class Prepare(Request[Folder]):
+    """Check the room for some changes, and make the directory in which their files arrive."""
+
+    verb = "service sync prepare"
+
+    service: str
+    changes: tuple[Change, ...]
+
+    def answer(self, root: Root, node: str) -> Folder:
+        _require_rsync()
+        require_room(root, self.service, self.changes)
+        return Folder(str(_made_incoming_folder(root, self.service)))
+
+
+@dataclass(frozen=True)
+class SendContents(Request[None]):
+    """Copy files into another node's incoming directory, where each is named by its digest."""
+
+    verb = "service sync send"
+
+    service: str
+    changes: tuple[Change, ...]
+    destination: str  # the node and its directory, as rsync takes them
+
+    def answer(self, root: Root, node: str) -> None:
+        _require_rsync()
+        entries = [change.entry for change in self.changes if change.entry]
+        paths = {entry.content: root.etc / entry.path for entry in entries}
+        digests = list(paths)
+        for start in range(0, len(digests), _OPEN_FILES_MAX):
+            part = {digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}
+            _send_files(part, self.destination)
+
+
+@dataclass(frozen=True)
+class Install(Request[Folder]):
+    """Put the files that have arrived in their places; the reply has the directory with the old ones."""
+
+    verb = "service sync install"
+
+    service: str
+    changes: tuple[Change, ...]
+    is_fetch: bool = False  # True if this node runs the service
+
+    def answer(self, root: Root, node: str) -> Folder:
+        svcname = self.service
+        # Two services may share a directory. Under the name `syncnodes`, a start takes the lock away.
+        with service_lock(root, "hb.install"):
+            folder = _made_incoming_folder(root, svcname)
+            etc = root.etc.resolve()
+            paths = [Path(change.name) for change in self.changes]
+            if any(etc in path.parents or "systemd" in path.parts for path in paths):
+                (folder / _RELOAD_MARK).touch()
+            _require_spare(root, node, svcname, self.is_fetch)
+            # A service that lacks the fetched files may be restarted all the time, and so hold its lock.
+            with (
+                contextlib.nullcontext() if self.is_fetch else service_lock(root, svcname, action="syncnodes")
+            ):
+                _require_spare(root, node, svcname, self.is_fetch)  # a start may have held the lock
+                backup = install(root, svcname, self.changes)
+            if (folder / _RELOAD_MARK).exists():
+                _reload(root, node, svcname)
+            shutil.rmtree(folder)
+        return Folder(None if backup is None else str(backup))
+
+
+@dataclass(frozen=True)
+class FindImage(Request[ImageId]):
+    """Return a node's ID of an image; the source's if the content is equal, as in another image store."""
+
+    verb = "service sync image"
+
+    service: str
+    image: Image
+    image_content: str
+    is_fetch: bool = False
+
+    def answer(self, root: Root, node: str) -> ImageId:
+        _require_spare(root, node, self.service, self.is_fetch)
+        image = self.image
+        is_equal = has_image_content(image.engine, image.name, self.image_content)
+        return ImageId(image.id if is_equal else image_id(image.engine, image.name))
+
+
+@dataclass(frozen=True)
+class Remember(Request[None]):
+    """Record what is equal to another node now."""
+
+    verb = "service sync remember"
+
+    node: str
+    equal: LastEqual
+
+    def answer(self, root: Root, node: str) -> None:
+        remember(root, self.node, self.equal)
+
+
+@dataclass(frozen=True)
+class Recheck(Request[Lines]):
+    """Have the daemons compare the nodes, so that the findings end at once; return those that stay."""
+
+    verb = "service sync recheck"
+
+    services: tuple[str, ...]
+
+    def answer(self, root: Root, node: str) -> Lines:
+        reply = compare_nodes(root)
+        rows = (*reply.get("errors", ()), *reply["warnings"])
+        return Lines(
+            tuple(f"{name}: {text}" for name, where, text in rows if where and name in self.services)
+        )
+
+
+@dataclass(frozen=True)
+class SendLater(Request[Lines]):
+    """Have a node's daemon send a service's own files to a node that cannot be reached now."""
+
+    verb = "service sync later"
+
+    service: str
+    node: str
+
+    def answer(self, root: Root, node: str) -> Lines:
+        services = Services(root, node)
+        if not services.is_embedded or not services.loader.service(self.service).of_group("hb"):
+            return Lines()
+        note_unsent(services.loader, self.service, [self.node])
+        promise = f"{self.node} gets its files in /etc/opensvc when it returns"
+        return Lines((f"{self.service}: {promise}; for the rest, repeat the command then",))
+
+
+def _placements(root: Root, node: str) -> Placements:
+    """Return where each service runs. Without the daemon, this node knows only what it has started."""
+    services = Services(root, node)
+    placements = {}
+    for svcname in services.names:
+        running = (node,) if is_started(root, svcname) else ()
+        try:
+            placements[svcname] = Placement(
+                svcname, tuple(services.loader.read_config(svcname).nodes), running, ()
+            )
+        except HbError as error:  # a sync may be the repair of this file
+            placements[svcname] = Placement(svcname, (), running, (), str(error))
+    with contextlib.suppress(DaemonDown):
+        for hb_name, service in query_status(root)["services"].items():
+            svcname = service["service"]
+            if svcname in placements and states_of(service).get(node, "UNKNOWN") != "UNKNOWN":
+                moving = tuple(name for name, state in states_of(service).items() if state in _MOVING)
+                placements[svcname] = placements[svcname]._replace(
+                    hb_name=hb_name, running=tuple(runs_on(service)), moving=moving
+                )
+    return Placements(placements, tuple(name for name in placements if _has_node_data(root, services, name)))
+
+
+def _has_node_data(root: Root, services: Services, svcname: str) -> bool:
+    try:
+        return bool(data_sections(services.loader.read_config(svcname)) or used_places.read(root, svcname))
+    except HbError:  # a sync may be the repair of this file
+        return False
+    except (OSError, ValueError):  # the record cannot be read
+        return True
+
+
+def _require_spare(root: Root, node: str, svcname: str, is_fetch: bool) -> None:
+    """Refuse to write to a node that runs the service; for a fetch, only while it starts or stops there."""
+    placement = _placements(root, node).by_svcname.get(svcname)
+    if is_fetch:
+        if placement is not None and node in placement.moving:
+            raise StepFailed(f"{svcname} starts or stops on this node: wait, and repeat the command")
+        return
+    is_active = is_started(root, svcname)
+    if placement is not None:
+        is_active = node in (*placement.running, *placement.moving)
+    if is_active:
+        raise StepFailed(f"{svcname} has come to this node, so nothing is written here")
+
+
+def _require_rsync() -> None:
+    if shutil.which("rsync") is None:
+        raise StepFailed(f"rsync is not installed: {install_command('rsync')}")
+
+
+def _made_incoming_folder(root: Root, svcname: str) -> Path:
+    folder = incoming_folder(root, svcname)
+    folder.mkdir(0o700, parents=True, exist_ok=True)
+    return folder
+
+
+def _send_files(path_by_digest: Mapping[str, Path], destination: str) -> None:
+    """Rsync gets pinned names, because a user may have put a link in a file's place since the plan."""
+    with tempfile.TemporaryDirectory(prefix="hbmgr-sync-") as links, contextlib.ExitStack() as stack:
+        for digest, path in path_by_digest.items():
+            file = stack.enter_context(pinned(path))
+            if not file.is_file():
+                raise StepFailed(f"{path} has changed since the plan: repeat the command")
+            Path(links, digest).symlink_to(file)
+        options = ("--recursive", "--copy-links", "--checksum", "--chmod=F600", "--protect-args")
+        result = run(remote.rsync_argv(options, [f"{links}/"], destination), COMMAND_LIMIT_S)
+    if result.status != 0:
+        reason = remote.reason_of(result.stderr, "", result.status)
+        raise StepFailed(f"rsync to {destination.partition(':')[0]}: {reason}")
+
+
+def _reload(root: Root, node: str, svcname: str) -> None:
+    if is_run_by_systemd(root.top):
+        run_ok("systemctl", "daemon-reload")
+    if is_service_name(svcname) and svcname in Services(root, node).names:
+        installed.make_command_links(root, node, svcname)
+    reload_daemon(root)

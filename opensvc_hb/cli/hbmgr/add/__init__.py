@@ -1,1 +1,0 @@
-"""hbmgr add and remove: a service's file, from what a person knows, on all nodes."""

@@ -1,0 +1,164 @@
+"""The options of `hbmgr add`, and its questions. Enter accepts what the nodes suggest."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.admin.data.paths import parse_mount
+from opensvc_hb.admin.kinds.base import DiskFacts
+from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION
+from opensvc_hb.admin.requests import cluster_members
+from opensvc_hb.admin.services.add import add_service
+from opensvc_hb.admin.services.wanted import Programs, WantedService
+from opensvc_hb.cli.hbmgr import questions
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value, as_list
+from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import size_text
+
+
+class AddDialogue:
+    """The `AddQuestions` on a terminal."""
+
+    def choose_programs(self, service: str, running: Mapping[str, Sequence[str]]) -> Programs:
+        """Propose the application that is named like the service, all stacks, or the only one."""
+        candidates: list[Programs] = []
+        for option, names in running.items():
+            candidates += [Programs(APPLICATION_KINDS[option], [name]) for name in names]
+        lines = [f"{each.names[0]}  ({each.kind.description} that runs here)" for each in candidates]
+        matches = [
+            number
+            for number, each in enumerate(candidates, 1)
+            if service in re.split(r"[/@.]", each.names[0])
+        ]
+        default = int(len(candidates) == 1)
+        stacks = [each for each in candidates if each.kind.is_stack]
+        if len(stacks) > 1:
+            lines.append(f"all {len(stacks)} compose stacks, on one disk and one address")
+            candidates.append(Programs(NO_APPLICATION, [], takes_all_stacks=True))
+            default = len(candidates)
+        if len(matches) == 1:
+            default = matches[0]
+        for kind in APPLICATION_KINDS.values():
+            if kind.unlisted_text is not None:
+                lines.append(kind.unlisted_text)
+                candidates.append(Programs(kind, []))
+
+        def parse_numbers(answer: str) -> list[Programs]:
+            words = answer.replace(",", " ").split() or [""]
+            chosen = [candidates[questions.parse_number(len(lines), word) - 1] for word in words]
+            if len(chosen) > 1 and not all(
+                each.kind is chosen[0].kind and each.kind.is_repeated for each in chosen
+            ):
+                raise ValueError("only systemd units can be combined, or only compose files")
+            return chosen
+
+        print(
+            "\nWhat is to run on one node at a time? "
+            "For several units, type their numbers in the order of start."
+        )
+        questions.show_list(lines)
+        chosen = questions.prompt("Number", str(default or ""), parse_numbers)
+        if chosen[0].takes_all_stacks:
+            return chosen[0]
+        question = "Its path" if chosen[0].kind.is_path else "Its name"
+        names = [
+            each.names[0] if each.names else questions.prompt(question, "", questions.word) for each in chosen
+        ]
+        return Programs(chosen[0].kind, names)
+
+    def choose_disk(
+        self, disks: Mapping[str, DiskFacts], default: Optional[str], has_data: bool
+    ) -> Optional[str]:
+        """Only an application without data has "none" proposed."""
+        print(
+            "\nAll nodes see these disks, and nobody uses them:"
+            if disks
+            else "\nThe nodes share no free disk."
+        )
+        name_width = max(map(len, disks), default=0)
+        for name, disk in disks.items():
+            content = " ".join(filter(None, (disk.type or "empty", disk.label and f"'{disk.label}'")))
+            print(f"  {name:<{name_width}}  {size_text(disk.size_bytes):>9}  {content}")
+        return _prompt_optional("Disk for its data", (default or "") if has_data else "none")
+
+    def choose_mount(self, default: str) -> str:
+        return questions.prompt("Directory on which the disk is mounted", default, parse_mount)
+
+    def choose_addresses(self, networks: str) -> list[str]:
+        answer = _prompt_optional(f"Address that moves with it, a free one of {networks}", "none")
+        return [] if answer is None else [answer]
+
+
+def _prompt_optional(question: str, default_answer: str) -> Optional[str]:
+    answer = questions.prompt(f"{question}, or none", default_answer, questions.word)
+    return None if answer == "none" else answer
+
+
+def wanted_service(options: argparse.Namespace) -> WantedService:
+    programs = {}
+    for option, kind in APPLICATION_KINDS.items():
+        value = getattr(options, option)
+        if value:
+            programs[option] = value if kind.is_repeated else [value]
+    return WantedService(
+        options.service,
+        programs,
+        all_stacks=options.all_stacks,
+        disk=options.disk,
+        mounts=options.mount,
+        mkfs=options.mkfs,
+        move_data=options.move_data,
+        data_from=options.data_from,
+        addresses=options.ip,
+        keywords=options.kw,
+        checks=options.check,
+        app_check=options.app_check,
+        failback=options.failback,
+        after=options.after,
+        start=options.start,
+        sync=options.sync,
+    )
+
+
+def add(options: argparse.Namespace, root: Root) -> ExitCode:
+    terminal = Terminal(options)
+
+    def run_add() -> None:
+        session = terminal.session(root, cluster_members(root))
+        wanted = wanted_service(options)
+        terminal.result.update(said=terminal.output, file="")
+        add_service(session, wanted, AddDialogue())
+
+    return terminal.run(run_add)
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+    for option, kind in APPLICATION_KINDS.items():
+        (add_repeated if kind.is_repeated else add_single)(
+            parser, f"--{option}", kind.metavar, kind.option_help
+        )
+    add_flag(parser, "--all-stacks", "each compose stack that runs here without a service")
+    add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")
+    add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; may be repeated")
+    add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
+    add_flag(parser, "--move-data", "move its volumes and other data there, too")
+    add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
+    add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
+    add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
+    add_single(parser, "--app-check", "URL|COMMAND", "succeeds while the application answers")
+    add_value(parser, "--failback", "SECONDS", "after which it returns to its first node")
+    add_value(
+        parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
+    )
+    add_flag(parser, "--start", "start it, too")
+    add_flag(parser, "--sync", "give the other nodes its settings and images, without a question")
+    add_plan_options(parser, "agree to the plan, with the start; no question is put")
+
+
+COMMANDS = {"add": Command(add, _add_options, needs_cluster=True, has_json_errors=True)}

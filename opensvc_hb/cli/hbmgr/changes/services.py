@@ -1,0 +1,86 @@
+"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount` and `sync`."""
+
+from __future__ import annotations
+
+import argparse
+from functools import partial
+from typing import Callable
+
+from opensvc_hb.admin.requests import cluster_members
+from opensvc_hb.admin.services.leave import remove_stacks
+from opensvc_hb.admin.services.mount import mount_disks, unmount_disks
+from opensvc_hb.admin.services.move_data import move_data
+from opensvc_hb.admin.services.remove import remove_service
+from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.command import WantedSync, sync_services
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value
+from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.paths import Root
+
+
+def _run(
+    task: Callable[[Session, argparse.Namespace], None], options: argparse.Namespace, root: Root
+) -> ExitCode:
+    terminal = Terminal(options)
+    return terminal.run(lambda: task(terminal.session(root, cluster_members(root)), options))
+
+
+def _remove(session: Session, options: argparse.Namespace) -> None:
+    if options.compose:
+        remove_stacks(session, options.service, options.compose)
+    else:
+        remove_service(session, options.service)
+
+
+def _move_data(session: Session, options: argparse.Namespace) -> None:
+    move_data(session, options.service, options.directories, options.data_from or None)
+
+
+def _mount(session: Session, options: argparse.Namespace) -> None:
+    mount_disks(session, options.service)
+
+
+def _unmount(session: Session, options: argparse.Namespace) -> None:
+    unmount_disks(session, options.service)
+
+
+def _sync(session: Session, options: argparse.Namespace) -> None:
+    sync_services(session, WantedSync(options.services, options.all, options.source, options.fetch_from))
+
+
+def _add_service_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+    add_plan_options(parser)
+
+
+def _add_remove_options(parser: argparse.ArgumentParser) -> None:
+    add_repeated(parser, "--compose", "FILE|PROJECT", "only this stack leaves; the others keep running")
+    _add_service_options(parser)
+
+
+def _add_move_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+    add_value(parser, "directories", "DIRECTORY", nargs="+")
+    add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_plan_options(parser)
+
+
+def _add_sync_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "services", "SVC", nargs="*")
+    add_flag(parser, "--all", "all services")
+    add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
+    add_value(parser, "--fetch-from", "NODE", "give the running node what is newer on this spare node")
+    add_plan_options(parser, "also replace what is newer there, or used by others")
+
+
+COMMANDS = {
+    name: Command(partial(_run, task), add_options, needs_cluster=True, has_json_errors=True)
+    for name, task, add_options in (
+        ("remove", _remove, _add_remove_options),
+        ("move-data", _move_data, _add_move_options),
+        ("mount", _mount, _add_service_options),
+        ("unmount", _unmount, _add_service_options),
+        ("sync", _sync, _add_sync_options),
+    )
+}

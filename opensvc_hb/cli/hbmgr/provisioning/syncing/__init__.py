@@ -1,1 +1,0 @@
-"""What each node does for `hbmgr sync`: the source offers, and each other node compares and installs."""

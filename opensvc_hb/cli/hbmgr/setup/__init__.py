@@ -1,1 +1,0 @@
-"""`hbmgr setup`: from two nodes with the package to a cluster that runs."""

@@ -1,0 +1,104 @@
+"""Which commands have begun on this node, and have not finished?
+
+A command that changes the cluster stores its plan before its first step, and deletes it after its last one.
+While it runs, it holds the plan's lock. So a plan whose lock is free is an unfinished command. Only reads.
+
+Runs in: the thread file-check, or the process of a command.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Any, Iterator, Mapping, NamedTuple
+
+from opensvc_hb.client import is_locked
+from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
+from opensvc_hb.node.paths import Root
+
+
+class StoredPlan(NamedTuple):
+    """The file of one command."""
+
+    path: Path
+    verb: str
+    subject: str  # the service; for `setup`, the other node
+    command: tuple[str, ...]  # the words after `hbmgr` that continue it
+    decisions: Mapping[str, Any]  # what the command could not find out a second time
+
+    @property
+    def fix(self) -> Fix:
+        return command("hbmgr", *self.command)
+
+
+def plans_folder(root: Root) -> Path:
+    return root.var / "hb/adding"
+
+
+def plan_path(root: Root, verb: str, subject: str) -> Path:
+    return plans_folder(root) / f"{subject}.{verb}.json"
+
+
+def plan_lock_name(verb: str, subject: str) -> str:
+    return f"{subject}.{verb}.plan"
+
+
+def is_plan_running(root: Root, plan: StoredPlan) -> bool:
+    return is_locked(str(root.locks / plan_lock_name(plan.verb, plan.subject)))
+
+
+def stored_plans(root: Root) -> list[StoredPlan]:
+    """Return all plans. If a file cannot be read, its name still tells the command."""
+    try:
+        paths = sorted(plans_folder(root).iterdir())
+    except OSError:  # no command has made the folder yet, or this user may not read it
+        return []
+    plans = []
+    for path in paths:
+        if path.suffix == ".json":
+            plans.append(_read_plan(path))
+        elif path.suffix in (".plan", ".stacks"):
+            plans.append(_read_released_plan(path))
+    return plans
+
+
+def _read_plan(path: Path) -> StoredPlan:
+    subject, _, verb = path.stem.rpartition(".")
+    document = _read_document(path)
+    words = tuple(document.get("command", (verb, subject)))
+    return StoredPlan(path, verb, subject, words, document.get("decisions") or {})
+
+
+def _read_released_plan(path: Path) -> StoredPlan:
+    """Up to release 0.5.0, only `add` and `remove --compose` stored a plan, and only its decisions."""
+    decisions = _read_document(path)
+    verb = decisions.get("verb", "add")
+    words = [verb, path.stem]
+    for file in decisions.get("files", ()):
+        words += ["--compose", file]
+    if decisions.get("verb") == "add":
+        words.append("--start")
+    return StoredPlan(path, verb, path.stem, tuple(words), decisions)
+
+
+def _read_document(path: Path) -> Mapping[str, Any]:
+    try:
+        document = json.loads(path.read_bytes())
+    except (OSError, ValueError):  # only root may read it, because a service's file may have passwords
+        return {}
+    return document if isinstance(document, dict) else {}
+
+
+def unfinished_commands(root: Root) -> Iterator[Finding]:
+    """Report each command that has ended before its last step, with the words that continue it."""
+    for plan in stored_plans(root):
+        if is_plan_running(root, plan) or not os.path.lexists(plan.path):  # it may have finished just now
+            continue
+        facts = {"name": plan.subject, "verb": plan.verb, "path": plan.path}
+        subject = f"hbmgr {plan.verb} {plan.subject}"
+        # Without its plan, a command that moves data may not find them again.
+        moves_data = plan.verb == "add" or bool(plan.decisions.get("text"))
+        kind = "needs-repair/unfinished-change" if moves_data else "needs-repair/unfinished"
+        finding = Finding.of(kind, WARNING, plan.fix, service="", subject=subject, **facts)
+        yield finding if plan.verb == "add" else finding.as_advisory()
