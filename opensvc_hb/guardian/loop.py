@@ -17,7 +17,6 @@ import os
 import selectors
 import socket
 import time
-from collections import deque
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Callable, Optional, Sequence
@@ -44,7 +43,6 @@ from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
-UNSENT_REPORTS_MAX = 200  # reports of the guardian's actions that are kept until a daemon has read them
 _SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
 
@@ -111,7 +109,6 @@ class GuardianLoop:
         self._config: Optional[wire.Know] = None
         self._daemon_connection: Optional[DaemonConnection] = None
         self._owes_idle_message = False
-        self._unsent_reports: deque[wire.Acted] = deque(maxlen=UNSENT_REPORTS_MAX)
         # The services of the first order, until that is renewed. They may already be stopped, because a new
         # daemon guards all stored services before it probes them.
         self._adopted: dict[str, str] = {}
@@ -317,7 +314,7 @@ class GuardianLoop:
             return self._greet_daemon(connection)
         if connection is not self._daemon_connection:
             raise wire.WireError("no hello yet", request.number)
-        self._unsent_reports.clear()  # a request after the hello proves that the daemon has read the reports
+        self._log.forget_reports()  # a request after the hello proves that the daemon has read the reports
         if isinstance(request, wire.Know):
             self._apply_config(request)
         elif isinstance(request, wire.Noticed):
@@ -339,7 +336,7 @@ class GuardianLoop:
         self._processes.spare(connection.pid)
         self._log.write(f"the daemon, process {connection.pid}, is connected")
         self._owes_idle_message = self._measures.is_busy
-        reports = tuple(self._unsent_reports)
+        reports = self._log.unread_reports
         order = self._memory.order
         return wire.Greeting(os.getpid(), self._install_id, order, reports, self._owes_idle_message)
 
@@ -404,9 +401,8 @@ class GuardianLoop:
     # -- reports to the daemon ------------------------------------------------------------------------
 
     def _report(self, services: tuple[str, ...], text: str, alarm: bool = False) -> None:
-        self._log.write(text)
         action_report = wire.Acted(services, text, alarm)
-        self._unsent_reports.append(action_report)
+        self._log.write_report(action_report)
         if self._daemon_connection is not None:
             self._server.answer(self._daemon_connection, action_report)
 

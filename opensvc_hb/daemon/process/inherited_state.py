@@ -9,7 +9,7 @@ import logging
 import os
 import sys
 from dataclasses import dataclass
-from typing import Mapping, Optional, Union
+from typing import Mapping, Optional, Sequence, Union
 
 from opensvc_hb.core.model.events import DaemonStarted, GuardianActed, Stored
 from opensvc_hb.daemon.configuration.composing import Loaded
@@ -19,6 +19,7 @@ from opensvc_hb.daemon.journal.last_reset import last_reset
 from opensvc_hb.daemon.process import boot_detection
 from opensvc_hb.daemon.store.spare import STORE_NAME, SpareStore
 from opensvc_hb.guardian.client import Guardian
+from opensvc_hb.guardian.log import UnreadReport, take_unread_reports
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
 from opensvc_hb.linux.clock import boottime
@@ -45,6 +46,7 @@ class Inherited:
     supervisor: GuardianSupervisor  # starts and watches the guardian process
     found_guardian: Union[FoundGuardian, str]  # the guardian, or why there is none
     reset: Optional[GuardianActed] = None  # the guardian's reset that ended the last boot, if any
+    unread_reports: Sequence[UnreadReport] = ()  # what guardians have done while no daemon read their reports
 
     @property
     def incarnations(self) -> Mapping[str, int]:
@@ -61,9 +63,14 @@ class Inherited:
         action_reports = () if found_guardian is None else found_guardian.reports
         reset_events = () if self.reset is None else (self.reset,)
         guardian_events = [
+            GuardianActed(report.services, f"at {wall}: {report.what}", report.alarm)
+            for wall, report in self.unread_reports
+            if report not in action_reports  # a guardian that still runs repeats its reports itself
+        ]
+        guardian_events += [
             GuardianActed(report.services, report.what, report.alarm) for report in action_reports
         ]
-        return (started, *reset_events, *guardian_events)
+        return (started, *guardian_events, *reset_events)
 
     def make_guardian(self, loaded: Loaded) -> Guardian:
         supervisor = self.supervisor
@@ -90,7 +97,10 @@ def load_inherited_state(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inh
     found_guardian = supervisor.connect_or_start(guardian_config(loaded_config))
     if isinstance(found_guardian, FoundGuardian):
         found_guardian = supervisor.await_idle(found_guardian)
-    return Inherited(state_store, stored_state, new_boot_id, supervisor, found_guardian, guardian_reset)
+    reports = take_unread_reports(root.log / GUARDIAN_LOG_NAME)
+    return Inherited(
+        state_store, stored_state, new_boot_id, supervisor, found_guardian, guardian_reset, reports
+    )
 
 
 def guardian_config(loaded_config: Loaded) -> Know:

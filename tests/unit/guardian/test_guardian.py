@@ -17,6 +17,7 @@ from opensvc_hb.client import with_address
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import client, supervisor, wire
 from opensvc_hb.guardian.freezer import Freezer
+from opensvc_hb.guardian.log import take_unread_reports
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
@@ -72,6 +73,32 @@ def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
     last = "nothing is guarded, and no daemon is connected"
     wait_for(lambda: last in site.log(), "the last line of the log, which a child writes")
     assert "the guardian stops svc1" in site.log()
+
+
+def test_reports_that_no_daemon_has_read_outlast_their_guardian(site):
+    daemon = site.daemon()
+    daemon.order(due(STOP_SHARE, 0.1))
+    daemon.event("the guardian has stopped svc1")  # a daemon that hangs sends no further request
+    daemon.close()
+    wait_for(lambda: "no daemon is connected" in site.log() and not lives(daemon.pid), "the guardian's end")
+    unread = site.root.log / "guardian.log.unread"
+    wait_for(
+        lambda: unread.exists() and "has stopped" in unread.read_text(), "the file, which a child writes"
+    )
+    begun, ended = take_unread_reports(site.root.log / "guardian.log")
+    assert (begun.report.services, begun.report.alarm, ended.report.alarm) == (("svc1",), True, False)
+    assert f"{begun.wall} {begun.report.what}" in site.log()
+    assert take_unread_reports(site.root.log / "guardian.log") == []
+
+
+def test_reports_that_a_daemon_has_read_are_not_left_for_the_next_one(site):
+    daemon = site.daemon()
+    daemon.order(due(STOP_SHARE, 0.1))
+    daemon.event("the guardian has stopped svc1")
+    unread = site.root.log / "guardian.log.unread"
+    wait_for(unread.exists, "the file of the reports")
+    daemon.order(boottime() + 60)
+    wait_for(lambda: not unread.exists(), "its removal")
 
 
 def test_stalled_daemon_is_treated_like_dead_daemon(site):
