@@ -148,13 +148,23 @@ class UnitApp(ExternallyManagedResource):
         resume_containers(self, self.belongings)
         try:
             super().start()
-        except ActionError:
-            with contextlib.suppress(ActionError):  # withdraw the start permit, or a shared unit stays up
-                if unit_groups.is_permitted(self.context.runtime, self.managed.name):
+        except ActionError as error:
+            is_permitted = unit_groups.is_permitted(self.context.runtime, self.managed.name)
+            if not is_permitted:
+                raise
+            if not self._is_left_to_systemd():
+                with contextlib.suppress(ActionError):  # withdraw the start permit, or a shared unit stays up
                     self.belongings.withdraw()
-            raise
+                raise
+            self.context.warning(f"{error}; no other node can take the service, so systemd goes on trying")
+            self.activated = True
         self.belongings.note_start()
         keep_containers_up(self, self.belongings)
+
+    def _is_left_to_systemd(self) -> bool:
+        """Tell whether a start outlasts the unit's failure: systemd tries sooner than the cluster would."""
+        reply = self.context.ask_daemon({"request": "instance", "service": self.context.svcname})
+        return bool(reply.get("starts_on_last_node")) and self.managed.keeps_trying()
 
     def held(self) -> tuple[str, ...]:
         held = super().held()

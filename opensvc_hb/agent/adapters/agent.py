@@ -30,7 +30,7 @@ from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
-from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.states import Avail, Cause
 from opensvc_hb.core.queries.health import (
     AgentStatus,
     Health,
@@ -267,7 +267,8 @@ def _with_awaited(result: ProbeResult, service: Service, health: Health) -> Prob
         member = members.get(report.rid)  # an installed agent may report a resource that has no section
         limit_s = READY_LIMIT_S if member is None else ready_within_s(member)
         awaits.append((report.rid, limit_s))
-        if member is not None and limit_s < member.ready_limit_s:
+        is_cut_short = member is not None and limit_s < member.ready_limit_s
+        if is_cut_short or report.cause is Cause.RESTARTING:
             because += f"; the program of {report.rid} has ended"
             result = replace(result, has_ended=True)
     # A down resource counts as down, even if it is unknown whether parts of it are still active.

@@ -39,6 +39,8 @@ class StartFailure:
     retry_at: Optional[float]  # the time of the next retry; None if an operator has to fix something
     context: tuple[str, ...] = ()  # the circumstances of the failure; a change allows an early retry
     undo_at: Optional[float] = None  # when a start that may only be slow is stopped; see `failed_start`
+    has_program_ended: bool = False  # whether only a manager could bring that start up before `undo_at`
+    shared_with: frozenset[str] = frozenset()  # the peers whose starts have failed in the same outage
 
 
 @dataclass(frozen=True)

@@ -68,7 +68,9 @@ class Entry:
     check_answer: int = 0  # the highest request that the sender's checks have answered; bumps it too
     followers: str = ""  # the services that name this one in `hard_affinity`, separated by blanks
     stops_children: bool = False  # whether the service stops for a move, and its children must stop first
-    has_down_resource: bool = False  # whether one of `failed_resources` is down, and not merely unknown
+    # Whether one of `failed_resources` is down, and not merely unknown.
+    # In STARTING: whether a program has ended during the start.
+    has_down_resource: bool = False
     # `Service.file_unsent_to`, separated by blanks. Older releases do not send it; it is part of the digest.
     file_unsent_to: str = ""
     # Whether another node can read the disk that hangs on the sender: the number of that question, and of the

@@ -175,6 +175,8 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
     is_started = instance.state is State.STARTED and instance.verified
     # No event reports that a lost disk is back.
     may_change = is_started or instance.health.missing_prerequisite
+    failure = next_start.failure
+    awaits_manager = failure is not None and failure.undo_at is not None and failure.has_program_ended
     is_in = {
         "guarded": requires_lease,
         "ending": requires_lease and instance.state is State.STOPPING,
@@ -188,7 +190,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "moving": instance.move,
         "moved": instance.monitored.moves,
         "watched": service is not None
-        and (service.check_timeout_s or (may_change and service.monitoring.resources)),
+        and (service.check_timeout_s or awaits_manager or (may_change and service.monitoring.resources)),
         "idle": instance.state in IDLE,
         "in_maintenance": instance.state is State.FROZEN_START,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
@@ -288,6 +290,8 @@ def start_delay(state: NodeState, instance: Instance) -> str:
 
 
 def _has_down_resource(instance: Instance) -> bool:
+    if instance.state is State.STARTING:
+        return instance.action is not None and instance.action.has_program_ended
     reports = instance.health.failed_resources
     return instance.state in UP and any(report.status is ProbeStatus.DOWN for report in reports)
 

@@ -10,6 +10,8 @@ The table then decides as for a stopped service. A new daemon begins with the fi
 
 from __future__ import annotations
 
+from typing import Optional
+
 from opensvc_hb.core.model.instance import Instance, StartFailure, obstacle
 from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
@@ -28,13 +30,18 @@ BACKOFF_S = (5.0, 10.0, 20.0, *[SLOW_RETRY_S] * 30, 60.0, 120.0, 300.0)
 def note_failure(state: NodeState, instance: Instance, now: float, exit_status: int = 0) -> Instance:
     """Record a start that has just failed."""
     last_failure = instance.next_start.failure
-    failures = last_failure.count + 1 if last_failure is not None and failed_lately(last_failure, now) else 1
+    failures = 1
+    shared_with: frozenset[str] = frozenset()
+    if last_failure is not None and failed_lately(last_failure, now):
+        failures += last_failure.count
+        shared_with = last_failure.shared_with
     backoff_s = BACKOFF_S[min(failures, len(BACKOFF_S)) - 1]
     retry_at = None if exit_status == NEEDS_A_PERSON else now + backoff_s
     new_error = instance.state in (State.STARTING, State.STARTED)  # False for a repeated probe of the failure
     if new_error or instance.next_start.last_error is None:
         instance = with_last_error(instance, instance.health.detail)
-    return with_failure(instance, StartFailure(failures, now, retry_at, _retry_context(state, instance)))
+    context = _retry_context(state, instance)
+    return with_failure(instance, StartFailure(failures, now, retry_at, context, shared_with=shared_with))
 
 
 def begin_pause(instance: Instance, now: float) -> Instance:
@@ -59,6 +66,8 @@ def retry_state(state: NodeState, instance: Instance, now: float) -> RetryTiming
         return RetryTiming.NEVER
     if _has_owner_run_throughout(state, instance):
         return RetryTiming.NEEDLESS
+    if recovered_peer(state, instance) is not None:
+        return RetryTiming.SHARED
     context_changed = now >= failure.at + BACKOFF_S[0] and failure.context != _retry_context(state, instance)
     if failure.retry_at is None:
         return RetryTiming.DUE if context_changed else RetryTiming.NEVER
@@ -74,6 +83,21 @@ def _has_owner_run_throughout(state: NodeState, instance: Instance) -> bool:
         if entry.state in UP and entry.resources_up and entry.epoch < instance.epoch:
             return True
     return False
+
+
+def recovered_peer(state: NodeState, instance: Instance) -> Optional[str]:
+    """Return the peer on which the start has failed too, and on which all of the service is up now."""
+    failure = instance.next_start.failure
+    if failure is None or failure.retry_at is None:  # its driver knows that this node needs a repair
+        return None
+    for node in sorted(failure.shared_with & state.peers.keys()):
+        peer = state.peers[node]
+        entry = peer.table.get(instance.service)
+        if entry is None or peer.liveness is not Liveness.ALIVE or not peer.table_current:
+            continue
+        if entry.state in UP and entry.resources_up and not entry.has_down_resource:
+            return node
+    return None
 
 
 def retry_sooner(instance: Instance, now: float) -> Instance:

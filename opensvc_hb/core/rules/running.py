@@ -172,7 +172,7 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
     Rule(
         "O16",
         Verdict.LIFT,
-        "its start failed here some time ago, and part of it is down on the node that runs it: "
+        "its start failed here some time ago, and a part or a check fails on the node that runs it: "
         "this node would try again",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.DEGRADED_ON_PEER, stopping=False),
     ),
@@ -181,6 +181,12 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Verdict.LIFT,
         "its start failed here while another node still ran it: this node is a spare again",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.NEEDLESS, stopping=False),
+    ),
+    Rule(
+        "O19",
+        Verdict.LIFT,
+        "its start failed here and on the node that runs it now: this node is a spare again",
+        Condition(own=states(State.START_FAILED), retry=RetryTiming.SHARED, stopping=False),
     ),
     Rule(
         RETRY_LATER_ID,

@@ -73,10 +73,11 @@ class RetryTiming(enum.Enum):
     NEVER = "never"  # an operator must act
     LATER = "later"
     DUE = "due"  # retry now: the rules would start the service if it were stopped
-    # The retry is due, and the service runs on a peer with a resource down, so this node may have to take the
-    # service over.
+    # The retry is due, and the service runs on a peer with a resource down or a failing check, so this node
+    # may have to take the service over.
     DEGRADED_ON_PEER = "ails there"
     NEEDLESS = "needless"  # the start was a takeover from a peer that has never stopped the service
+    SHARED = "shared"  # the start has also failed on the peer on which the service runs now
 
 
 class DuplicateNode(enum.Enum):

@@ -110,8 +110,9 @@ def on_start_pending(turn: Turn, event: StartWaits) -> None:
     if not action.unready:
         text = f"not ready yet: {event.unready}"
         turn.journal(event.service, "action", text, "it has ready_timeout for that")
+    put = turn.put_quiet if event.has_ended == action.has_program_ended else turn.announce
     action = replace(action, unready=event.unready, ready_by=event.until, has_program_ended=event.has_ended)
-    turn.put_quiet(replace(instance, action=action))
+    put(replace(instance, action=action))
 
 
 def abandon_hung_probes(turn: Turn) -> None:

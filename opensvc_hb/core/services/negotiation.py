@@ -16,7 +16,7 @@ from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Role, State, Verb
+from opensvc_hb.core.model.states import UP, ActionVerb, Avail, ProbeStatus, Role, State, Verb
 from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
@@ -111,11 +111,18 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
     )
     failure = instance.next_start.failure
     situation = _postpone_retry(situation, _would_preempt_disks(service, situation, peer))
-    peer_degraded = peer.liveness is Liveness.ALIVE and peer_entry is not None and peer_entry.failed_resources
     is_retry_due = failure is not None and failure.retry_at is not None and now >= failure.retry_at
-    if situation.retry is RetryTiming.LATER and peer_degraded and is_retry_due:
+    if situation.retry is RetryTiming.LATER and is_retry_due and _is_degraded_on(peer, instance.service):
         return replace(situation, retry=RetryTiming.DEGRADED_ON_PEER)
     return situation
+
+
+def _is_degraded_on(peer: Peer, name: str) -> bool:
+    """Tell whether a service runs on a peer with a resource that has failed, or with a check that fails."""
+    entry = peer.table.get(name)
+    if entry is None or peer.liveness is not Liveness.ALIVE:
+        return False
+    return bool(entry.failed_resources or (entry.state in UP and entry.failed_check))
 
 
 def _precedence_over(state: NodeState, instance: Instance, peer: Peer, same_order: bool) -> Precedence:

@@ -57,8 +57,7 @@ def _within_limits(state: NodeState, instance: Instance, move: Move, now: float)
     reason = why_pinned(state, move.group)
     if reason:
         return Move("R10", f"{move.text}: {reason}", is_alarm=not is_failback)
-    has_stayed = any(state.instances[name].pending_stop.why_stayed for name in move.group)
-    if not is_failback and (has_stayed or start_failed_on(state, move.group, move.to)):
+    if not is_failback and _has_failed_before(state, move):
         move = replace(move, is_counted=True)  # a move that fails must not be repeated for ever
     used = resource_monitor.moves_count(state, instance, now) if move.is_counted or is_failback else 0
     if is_failback:
@@ -70,6 +69,16 @@ def _within_limits(state: NodeState, instance: Instance, move: Move, now: float)
         text = f"{move.text}: it stays, because max_moves is used up; by hand: {command}"
         return Move("A1", text, is_alarm=not is_failback, is_over_limit=True)
     return move
+
+
+def _has_failed_before(state: NodeState, move: Move) -> bool:
+    """Tell whether a planner's move was tried in vain. A start that failed at another occasion is no try."""
+    members = [state.instances[name] for name in move.group]
+    if any(member.pending_stop.why_stayed for member in members):
+        return True
+    last_moves = [member.switchover for member in members]
+    was_tried = any(last.rule_id in PLACEMENT_RULES and last.failure for last in last_moves)
+    return was_tried and start_failed_on(state, move.group, move.to)
 
 
 def needs_update(turn: Turn, move: Optional[Move]) -> bool:

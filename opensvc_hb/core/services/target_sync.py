@@ -79,8 +79,8 @@ def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
     new_state = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
     if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
         new_state = State.UNKNOWN
-    if rule.when.retry is RetryTiming.NEEDLESS:  # that failure says nothing about this node
-        instance = next_start.with_last_error(next_start.with_failure(instance, None), None)
+    if rule.when.retry is RetryTiming.NEEDLESS:
+        instance = next_start.forget_failure(instance)
     change_state(turn, instance, new_state, rule.sentence, rule.id)
 
 

@@ -27,6 +27,17 @@ def postpone_undo(instance: Instance, until: Optional[float]) -> Instance:
     return with_failure(instance, replace(failure, undo_at=until))
 
 
+def note_program_end(instance: Instance, has_ended: bool) -> Instance:
+    failure = instance.next_start.failure
+    assert failure is not None, "its start has failed"
+    return with_failure(instance, replace(failure, has_program_ended=has_ended))
+
+
+def forget_failure(instance: Instance) -> Instance:
+    """Forget a failed start that says nothing about this node."""
+    return replace(instance, next_start=replace(instance.next_start, failure=None, last_error=None))
+
+
 def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, last_error=message))
 

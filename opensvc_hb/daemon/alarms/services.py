@@ -168,8 +168,13 @@ def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> tuple
 def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:
     """Tell whether a failed start awaits a retry or is being retried; both show the same alarm."""
     failure = instance.next_start.failure
-    is_starting = instance.state in (State.START_READY, State.STARTING)
-    return rule.id == RETRY_LATER_ID or (is_starting and failure is not None and failed_lately(failure, now))
+    if rule.id == RETRY_LATER_ID:
+        return True
+    if failure is None:
+        return False
+    if instance.state is State.START_FAILED:
+        return failure.has_program_ended and failure.undo_at is not None
+    return instance.state in (State.START_READY, State.STARTING) and failed_lately(failure, now)
 
 
 def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Finding:
@@ -205,7 +210,7 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Finding:
             times=times,
             reason=retry_obstacle,
         )
-    left_s = round(max(0.0, (failure.retry_at or now) - now))
+    left_s = round(max(0.0, (failure.undo_at or failure.retry_at or now) - now))
     return Finding.of(
         "start-retried", ERROR, fix, service=name, detail=cause_text, times=times, left_s=left_s
     )

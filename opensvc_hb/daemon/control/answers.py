@@ -18,10 +18,11 @@ from opensvc_hb.core.model.effects import Reply
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_round_trip
+from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
@@ -195,12 +196,14 @@ class RequestHandler:
         by_operator = instance.state in FAILED
         if instance.action is not None:
             by_operator = instance.action.purpose in (Purpose.OPERATOR, Purpose.TARGET)
+        is_last_start = instance.state is State.STARTING and not has_other_node(state, instance.service)
         return {
             "ok": True,
             "nodes": nodes,
             "may_run_on": allowed_nodes,
             "up_on": self._up_on(state, instance.service),
             "by_operator": by_operator,
+            "starts_on_last_node": is_last_start,
             **self._instance_documents(state, [instance.service])[instance.service],
         }
 

@@ -35,6 +35,7 @@ PATIENT_POLL_S = 60.0  # a start without a limit of ours asks this often whether
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
 SETTLE_S = 0.1
 _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
+_PATIENT_PAUSE_S = 1.0  # with a shorter RestartSec=, a unit that fails at once soon reaches its start limit
 QUERIES_S = 15.0  # enough time for four state queries and the pauses between them
 
 # The results of a failed unit whose names do not explain them.
@@ -52,7 +53,7 @@ _UNIT_PROPERTIES = (
     *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload"),
     *("TriggeredBy", "PartOf", "RequiredBy"),
     *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
-    "NRestarts",
+    *("NRestarts", "RestartUSec"),
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
     *_START_TIMESTAMPS,
     "StartLimitIntervalUSec",
@@ -188,6 +189,14 @@ class Unit(external_manager.ExternallyManaged):
         properties = self._last_properties
         is_recent = _state_age_s(properties, time.clock_gettime(time.CLOCK_MONOTONIC)) < seconds
         return bool(self.restart_count) and properties["ActiveState"] == "active" and is_recent
+
+    def keeps_trying(self) -> bool:
+        """Tell whether systemd is about to restart the unit, and will not give up within moments."""
+        if not self.query().is_restarting:
+            return False
+        properties = self._last_properties
+        has_limit = properties.get("StartLimitIntervalUSec") != "0"
+        return not has_limit or timespan_s(properties.get("RestartUSec", "")) >= _PATIENT_PAUSE_S
 
     def has_ended(self) -> bool:
         """Tell whether the unit is down, and systemd is neither starting it nor about to."""

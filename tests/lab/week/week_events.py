@@ -94,6 +94,9 @@ def hang_daemon(week: Week) -> None:
     hung_pid = week.active.status(main_pid)
     week.active.run(SIGNAL_DAEMON.format(signal="STOP"))
     week.active.wait_for(lambda: week.active.status(main_pid) not in (hung_pid, "0"), "a new daemon")
+    week.active.wait_for(
+        lambda: "the guardian" in week.active.status("hbmgr events pg --last 20"), "its reports"
+    )
 
 
 def restart_both_daemons(week: Week) -> None:
@@ -142,10 +145,6 @@ def mistype_and_reboot(week: Week) -> None:
     mistake = f"echo 'gzipp on;' >{typo}; ! systemctl restart nginx"
     type_on(week.servers, f"{mistake}; sleep 25; rm {typo}; systemctl restart nginx")
     week.wait_until_protected()
-    _reboot_node_of_shop(week)
-
-
-def _reboot_node_of_shop(week: Week) -> None:
     (node,) = (node for node in week.pair if "shop" in week.services_on(node))
     node.shut_down()
     week.wait_until_served()
@@ -173,8 +172,6 @@ def wait_for_dependency(week: Week) -> None:
     type_on(week.nodes, "rm /run/away")
     week.wait_until_served()
     type_on(week.nodes, f"rm {folder}/late.conf; systemctl daemon-reload")
-    # The other node's last start may have failed. Its alarm lasts until it has taken over, as it must now.
-    _reboot_node_of_shop(week)
 
 
 def restart_network(week: Week) -> None:
@@ -350,7 +347,7 @@ LEASE_EVENTS = (
 PATIENCE_EVENTS = (
     Event("a typing error, and a reboot of the other node", mistype_and_reboot, Outcome.MAY_MOVE),
     Event("the spare is off, and PHP crashes three times", crash_three_times_without_spare, Outcome.STAYS),
-    Event("PHP waits 70 s for another server, and its node reboots", wait_for_dependency, Outcome.MAY_MOVE),
+    Event("PHP waits 70 s for another server", wait_for_dependency, Outcome.MAY_MOVE),
     Event("the network is restarted four times", restart_network, Outcome.UNTOUCHED),
     Event("the database recovers for 140 s", recover_slowly, Outcome.STAYS),
     Event("all workers are busy for 55 s", occupy_all_workers, Outcome.UNTOUCHED),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 
@@ -66,6 +67,27 @@ def test_failed_start_leaves_the_permit_only_where_the_service_goes_on_running(t
     with pytest.raises(ActionError):
         app.start()
     assert unit_groups.is_permitted(app.context.runtime, NAME) is stays_here
+
+
+@pytest.mark.parametrize(
+    ("is_last_node", "settings", "goes_on"),
+    [
+        (True, {"RestartUSec": "3s"}, True),
+        (True, {"RestartUSec": "100ms", "StartLimitIntervalUSec": "0"}, True),
+        (True, {"RestartUSec": "100ms", "StartLimitIntervalUSec": "10s"}, False),
+        (True, {"RestartUSec": "3s", "ActiveState": "failed", "SubState": "failed"}, False),
+        (False, {"RestartUSec": "3s"}, False),
+    ],
+)
+def test_only_the_last_node_leaves_a_failing_unit_to_a_systemd_that_keeps_trying(
+    tmp_path, is_last_node, settings, goes_on
+):
+    app, systemd = unit_app(tmp_path, {**RESTARTING, **settings})
+    app.context = app.context._replace(ask_daemon=lambda _: {"starts_on_last_node": is_last_node})
+    systemd.fails = True
+    with contextlib.nullcontext() if goes_on else pytest.raises(ActionError):
+        app.start()
+    assert (app.activated, unit_groups.is_permitted(app.context.runtime, NAME)) == (goes_on, goes_on)
 
 
 def test_start_waits_as_long_as_systemd_does_and_tells_the_runner(tmp_path):

@@ -142,6 +142,22 @@ def test_moves_after_failed_health_check_obey_resource_monitor_limits(scene, rul
     assert (cluster.where(), cluster.rule("deb1")) == ("deb1", rule)
 
 
+@pytest.mark.parametrize("repair", [(), ("retry svc1 on deb1",)], ids=["START_FAILED", "STOPPED"])
+def test_failed_check_moves_to_a_node_with_an_earlier_failed_start_although_the_moves_are_used_up(repair):
+    cluster = Cluster(f"{CHECKED} monitor=switch max_moves=1")
+    cluster.do("action svc1 start on deb2 fails", "resource svc1 down on deb1", "run 60s")
+    cluster.do("action svc1 start on deb2 works", *repair, "run 10s")
+    assert cluster.where() == "deb1"
+    assert len(cluster.core("deb1").instances["svc1"].monitored.moves) == 1
+    assert cluster.do("check svc1 on deb1 fails", "run 40s").where() == "deb2"
+
+
+def test_move_for_a_failed_check_is_not_repeated_for_ever_if_the_start_fails_there():
+    cluster = Cluster(f"{CHECKED} max_moves=2")
+    cluster.do("action svc1 start on deb2 fails", "check svc1 on deb1 fails", "run 300s")
+    assert (cluster.where(), cluster.rule("deb1"), len(cluster.stops())) == ("deb1", "A1", 3)
+
+
 def test_failback_delay_restarts_when_preferred_node_fails_again():
     cluster = after_a_reboot().do("kill deb1", "run 8s", "boot deb1", "run 19s")
     assert (cluster.where(), cluster.rule("deb2")) == ("deb2", "A6")

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.events import (
 from opensvc_hb.core.model.instance import Purpose, RunningAction
 from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S, STABLE_S, MonitoredResources
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State
+from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
 from tests.core_builders import NOW, make_config, only
 from tests.unit.core.services.test_core_monitoring import DOWN, STOPPED, UP, running_node
@@ -185,6 +186,29 @@ def test_start_on_the_last_node_is_repeated_sooner_if_its_program_has_ended(has_
     node.give(StartWaits("svc1", 1, "app#1", NOW + 4.0, has_ended), 1.0)
     node.give(ActionFinished("svc1", 1, ActionVerb.START, ActionResult.DONE, Avail.MIXED), 3.0)
     assert node.state.instances["svc1"].next_start.failure.undo_at == NOW + patience_s
+
+
+@pytest.mark.parametrize(
+    ("peer_state", "cause", "verbs"),
+    [
+        (State.FROZEN_STOP, Cause.RESTARTING, []),
+        (State.FROZEN_STOP, None, [ActionVerb.STOP]),
+        (State.START_FAILED, Cause.RESTARTING, [ActionVerb.STOP]),
+    ],
+    ids=["it tries", "it has given up", "the peer waits for its turn"],
+)
+def test_start_on_the_last_node_is_left_to_a_manager_that_keeps_trying(peer_state, cause, verbs):
+    node = Node(APP, peer_state=peer_state)
+    action = RunningAction(1, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
+    starting = replace(node.state.instances["svc1"], state=State.STARTING, action=action)
+    node.state = replace(node.state, instances={"svc1": starting})
+    node.give(StartWaits("svc1", 1, "app#1", NOW + 4.0, has_ended=True), 1.0)
+    assert summary_of(node.state).parts["svc1"].entry.has_down_resource
+    node.give(ActionFinished("svc1", 1, ActionVerb.START, ActionResult.DONE, Avail.MIXED), 3.0)
+    down = ResourceReport("app#1", DOWN, cause=cause)
+    for _ in range(50):
+        node.give(ResourcesReported("svc1", Avail.MIXED, failed=(down,)), 2.0)
+    assert node.verbs == verbs
 
 
 # -- a manager that restarts its program ------------------------------------------------------------

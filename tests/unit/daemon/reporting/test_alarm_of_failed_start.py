@@ -1,9 +1,11 @@
-"""A failed start is reported on all nodes until a start has succeeded on that node."""
+"""A failed start is reported on all nodes until a start has succeeded there, or where it had failed too."""
 
 from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.services.failed_start import _failing_peers
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.services import earlier_failure_alarms
@@ -103,3 +105,24 @@ def test_failed_start_on_node_in_standby_advises_online_and_that_starts_the_serv
     assert alarm.command == "hbmgr online deb2"
     cluster.do("standby deb2 on deb2 online")
     assert cluster.world.nodes_running("svc1") == ["deb2"]
+
+
+def test_failure_on_both_nodes_is_forgotten_when_the_service_runs_again():
+    cluster = Cluster()
+    cluster.do("action svc1 start on deb1 fails", "action svc1 start on deb2 fails", "switch svc1 on deb1")
+    cluster.world.run(60.0)
+    cluster.do("action svc1 start on deb1 works", "action svc1 start on deb2 works")
+    cluster.world.run(40.0)
+    states = sorted(cluster.world.state(node, "svc1") for node in NONE)
+    assert (states, cluster.ids()) == (["STARTED", "STOPPED"], NONE)
+    assert {host.stored.instances["svc1"].start_error for host in cluster.world.hosts.values()} == {None}
+
+
+def test_failure_of_an_earlier_outage_on_the_peer_excuses_no_new_one():
+    cluster = Cluster()
+    cluster.do("action svc1 start on deb2 fails", "switch svc1 on deb1", "action svc1 start on deb2 works")
+    assert cluster.world.state("deb2", "svc1") == "START_FAILED"
+    core = cluster.world.hosts["deb1"].core
+    instance = core.instances["svc1"]
+    assert _failing_peers(core, instance) == {"deb2"}
+    assert _failing_peers(core, replace(instance, epoch=instance.epoch + 1)) == set()
