@@ -129,7 +129,7 @@ class FenceLog:
         facts["advice"] = within_advice(device, took_s)
         is_default = device.within_s == DEFAULT_OFF_TIMEOUT_S
         if not is_default and took_s > off_action_limit_s(device):
-            return Finding("cannot-start", ERROR, subject=device.section, facts=facts, variant="fence-slow")
+            return Finding("needs-repair", ERROR, subject=device.section, facts=facts, variant="fence-slow")
         if is_default and takes_turns(config) and fitting_within_s(took_s) < device.within_s:
             return Finding(HINT, ADVICE, subject=device.section, facts=facts, variant="fence-fast")
         return None

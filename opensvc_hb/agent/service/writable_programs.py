@@ -28,11 +28,11 @@ _PASSWORD = re.compile(rf"{_SENSITIVE_KEY}=[^\s,;{{$]|--[\w-]*{_SENSITIVE_KEY}\s
 def permission_notices(service: Service, config_file: Configuration) -> Iterator[ConfigurationError]:
     """Yield a notice if other users can change a service's file or programs, or read a password in it."""
     problem_text = writable_warning(config_file.path)
-    if problem_text:
+    if problem_text is not None:
         yield ConfigurationError(config_file.path, 1, DEFAULT, problem_text)
     password_entry = find_password(config_file)
-    reader = non_root_reader(config_file.path) if password_entry is not None else ""
-    if password_entry is not None and reader:
+    reader = non_root_reader(config_file.path) if password_entry is not None else None
+    if password_entry is not None and reader is not None:
         problem_text = f"{reader} can read this password: chmod 600 {config_file.path}, on each node"
         yield ConfigurationError(
             config_file.path,
@@ -43,7 +43,7 @@ def permission_notices(service: Service, config_file: Configuration) -> Iterator
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
     for section, keyword, program in _service_programs(service):
         problem_text = writable_warning(program)
-        if problem_text:
+        if problem_text is not None:
             config_entry = config_file.lookup(section, keyword, tuple(scopes))
             line = config_file.section_lines.get(section, 0) if config_entry is None else config_entry.line
             yield ConfigurationError(config_file.path, line, f"{section}.{keyword}", problem_text)
@@ -69,37 +69,37 @@ def _service_programs(service: Service) -> Iterator[tuple[str, str, str]]:
             yield member.rid, keyword, argv[0]
 
 
-def writable_warning(program: str) -> str:
-    """Return which part of a path a user other than root can write, with a remedy; "" for none."""
+def writable_warning(program: str) -> Optional[str]:
+    """Return which part of a path a user other than root can write, with a remedy; None for none."""
     try:
         writer = other_writer(program) if program.startswith("/") else None
     except OSError:
-        return ""
+        return None
     if writer is None:
-        return ""
+        return None
     fix_hint = f"chown root {writer.path}; chmod go-w {writer.path}"
     if writer.path.is_symlink():  # chown and chmod would follow it
         fix_hint = "name the file without this link"
     return f"{writer.path} can be written by {writer.name}, who thus acts as root here: {fix_hint}"
 
 
-def non_root_reader(file_path: str) -> str:
+def non_root_reader(file_path: str) -> Optional[str]:
     try:
         path = Path(file_path).resolve()
         file_stat = path.stat()
         if any(not folder.stat().st_mode & (stat.S_IXGRP | stat.S_IXOTH) for folder in path.parents):
-            return ""
+            return None
     except OSError:
-        return ""
+        return None
     return _non_root_user(file_stat, stat.S_IROTH, stat.S_IRGRP)
 
 
-def _non_root_user(file_stat: os.stat_result, other_bit: int, group_bit: int) -> str:
-    """Name who, other than root and the current user, owns a file or has these permissions; else ""."""
+def _non_root_user(file_stat: os.stat_result, other_bit: int, group_bit: int) -> Optional[str]:
+    """Name who, other than root and the current user, owns a file or has these permissions."""
     if file_stat.st_uid not in (0, os.geteuid()):
         return f"user {owner_name(file_stat.st_uid, is_group=False)}"
     if file_stat.st_mode & other_bit:
         return "everybody"
     if file_stat.st_mode & group_bit and file_stat.st_gid != 0:
         return f"group {owner_name(file_stat.st_gid, is_group=True)}"
-    return ""
+    return None

@@ -30,6 +30,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.started_flag import started_services
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, has_package, query_status
+from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
 
@@ -170,7 +171,9 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
             root, [*(installation.install_steps() if is_install else installation.removal_steps())]
         )
         warnings = [f"{path} was changed here, and is kept" for path in installation.edited]
-        warnings += [*incomplete_units(root), writable_warning(str(SHIPPED))] if is_install else []
+        if is_install:
+            warnings += [finding.line for finding in incomplete_units(root)]
+            warnings += filter(None, [writable_warning(str(SHIPPED))])
         if service_units and not is_install and not has_package(root):
             warnings.append(
                 "the next boot may start units of former services, even if another node runs them: "
@@ -187,23 +190,24 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
     return terminal.run(check_and_act)
 
 
-def outdated_installation(root: Root) -> Iterator[str]:
-    """Yield a line if `hbmgr install` is due on a node that has its units from pip."""
+def outdated_installation(root: Root) -> Iterator[Finding]:
+    """Yield a finding if `hbmgr install` is due on a node that has its units from pip."""
     if has_package(root) and (root.top / RECORD).exists():
-        remedy = f"/usr/local/bin/hbmgr uninstall, then: systemctl enable --now {DAEMON} {TIMER}"
-        yield f"the installation with pip hides that of the packages; to keep only the packages: {remedy}"
+        units = f"{DAEMON} {TIMER}"
+        yield Finding.of("needs-repair/pip-hides-packages", WARNING, subject="installation", units=units)
     with contextlib.suppress(InstallRefused):
         is_installed = (root.top / UNITS / DAEMON).exists() or (root.top / RECORD).exists()
         if not is_installed:
             return
         installation = Installation(root)
-        if installation.is_due:
-            paths = installation.outdated
-            detail = f"{paths[0]} is out of date" if paths else "the daemon may run the old program"
-            yield f"the installation with pip is not complete, {detail}: hbmgr install"
+        if installation.outdated:
+            path = installation.outdated[0]
+            yield Finding.of("needs-repair/pip-old-file", WARNING, subject="installation", path=path)
+        elif installation.is_due:
+            yield Finding.of("needs-repair/pip-old-daemon", WARNING, subject="installation")
 
 
-def incomplete_units(root: Root) -> Iterator[str]:
+def incomplete_units(root: Root) -> Iterator[Finding]:
     """Yield a warning for each of our units in /etc that lacks settings of this release."""
     for shipped in sorted((SHIPPED / "systemd").iterdir()):
         path = root.top / UNITS / shipped.name
@@ -212,7 +216,9 @@ def incomplete_units(root: Root) -> Iterator[str]:
         missing = "; ".join(setting for setting in settings if setting not in lines)
         if lines and missing:
             command = "systemctl daemon-reload" if has_package(root) else "hbmgr install"
-            yield f"{path} lacks {missing}. Move your lines to a drop-in, remove the file, then: {command}"
+            kind = "needs-repair/unit-lacks-settings"
+            finding = Finding.of(kind, WARNING, subject="units", path=path, settings=missing, command=command)
+            yield finding.as_advisory()
 
 
 def _leave_steps(root: Root) -> Iterator[Step]:

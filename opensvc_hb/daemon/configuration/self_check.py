@@ -1,6 +1,7 @@
 """What is wrong with a configuration that a daemon accepts? Sources of findings for it and `hbmgr check`.
 
-The daemon reports each of them as advisory, because the cluster still works. No program is run.
+The daemon reports each fault as an advisory warning, because the cluster still works; it leaves advice out.
+No program is run.
 
 Runs in: the thread file-check, or the process of a command.
 """
@@ -9,16 +10,21 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Callable, Iterator, Optional
+from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.core.model.config import Config, LinkType, Protocol
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.fencing.device import Device
+from opensvc_hb.fencing.tried import FenceLog, first_level_devices
+from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding, command
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.service_limits import OPENHA_NODES_MAX, replica_nodes_problem
 from opensvc_hb.node.stored_plans import unfinished_commands
+from opensvc_hb.parsing import text_file
 
 WITNESS_INTERVAL_S = 3600.0
 WITNESS_RETRY_S = 60.0  # the interval while the witness has a finding, or a member has not answered
@@ -71,6 +77,37 @@ def exceeded_node_limits(config: Config) -> Iterator[Finding]:
             )
 
 
+def long_files(root: Root) -> Iterator[Finding]:
+    """Report each file that has too many lines, and whose reader accepts that."""
+    tables = [root.hb / name for name in ("nodes", "monitor", "services", "key")]
+    for path in (*tables, root.etc / "node.conf"):
+        with contextlib.suppress(OSError, ConfigurationError):  # the file's reader reports these
+            error = text_file.line_count_error(text_file.read(path).text, str(path))
+            if error is not None:
+                yield Finding.of("needs-repair/long-file", WARNING, subject=str(path), reason=error)
+
+
+def watchdog_findings(settings: Settings, config: Config) -> Iterator[Finding]:
+    """Describe the watchdog that hb.conf names; warn if it would not reset a hung node before a takeover."""
+    device = settings.watchdog_in_use
+    if device is None:
+        return
+    facts = read_facts(device)
+    [reason] = watchdog_notes(device, config.longest_timeout_s, facts)
+    if len(config.nodes) < 2 or resets_in_time(device, config.longest_timeout_s, facts):
+        yield Finding.of("advice/watchdog", ADVICE, subject="watchdog", reason=reason)
+    else:
+        yield Finding.of("needs-repair/watchdog", WARNING, subject="watchdog", reason=reason).as_advisory()
+
+
+def fence_trials(root: Root, devices: Sequence[Device], config: Config) -> Iterator[Finding]:
+    """Report the devices of other nodes that were never tried, or whose `within` does not fit their trial."""
+    for device in first_level_devices([device for device in devices if device.node != config.node]):
+        finding = FenceLog(root.var).warning(device, config)
+        if finding is not None:
+            yield finding.with_facts(place=device.location)
+
+
 class SelfCheck:
     """Runs the sources for the daemon. The witness is examined seldom, because that needs the network."""
 
@@ -98,8 +135,12 @@ class SelfCheck:
             *unfenced_nodes(self._root, files.settings, config),
             *exceeded_node_limits(config),
             *unfinished_commands(self._root),
+            *long_files(self._root),
+            *watchdog_findings(files.settings, config),
+            *fence_trials(self._root, files.settings.fences, config),
         )
-        self.findings = tuple(finding.as_advisory() for finding in found)
+        faults = [finding for finding in found if finding.severity is not ADVICE]
+        self.findings = tuple(finding._replace(severity=WARNING).as_advisory() for finding in faults)
 
     def _examine_witness(self, files: ClusterFiles, node: str) -> None:
         self._witness_due_at = self._clock() + WITNESS_INTERVAL_S
@@ -118,6 +159,6 @@ class SelfCheck:
                 unanswered.remove(url)
             if url in self._expiries:
                 found += check.expiry_findings(url, self._expiries[url])
-        self._of_witness = tuple(finding for finding in found if finding.severity is WARNING)
+        self._of_witness = tuple(finding for finding in found if finding.severity is not ADVICE)
         if self._of_witness or unanswered:
             self._witness_due_at = min(self._witness_due_at, self._clock() + WITNESS_RETRY_S)

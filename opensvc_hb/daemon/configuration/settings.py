@@ -81,6 +81,12 @@ class Settings:
         remedy = "name a control_admin_group to part the two"
         return (f"hb.conf: members of {self.control_group} may act, not only look: {remedy}",)
 
+    @property
+    def watchdog_in_use(self) -> Optional[str]:
+        """The watchdog device that the guardian feeds; None for none."""
+        uses_watchdog = self.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
+        return self.watchdog if uses_watchdog and self.watchdog else None
+
 
 # The settings that a running daemon cannot change, because its threads and socket were created from them.
 RESTART_FIELDS = ("status_interval_s", "monitor_interval_s", "max_parallel", "agent")

@@ -492,7 +492,7 @@ _FENCES = {
         "never tried with --off: it is not known whether it really powers {peer} off, or how long that "
         "takes (docs/fencing.md)"
     ),
-    "cannot-start/fence-slow": _TOOK + ", so within = {within_s} is too short: {advice}",
+    "needs-repair/fence-slow": _TOOK + ", so within = {within_s} is too short: {advice}",
     "hint/fence-fast": _TOOK + ". For a shorter wait before a takeover, {advice}",
 }
 
@@ -541,6 +541,68 @@ _VERDICT = {
     "node-not-reporting/unheard": "the daemon of {subject} has ended, restarts, or was not heard yet",
 }
 
+_NO_GUARD = (
+    "no guard: if every link is cut while the nodes live, more than one starts the services (split brain); "
+    "keep the links on separate paths, "
+)
+_FENCE_FIRST = (
+    "{nodes} must be off before its services start here: if its device does not answer, nothing is taken "
+    "over ([fence#N] in hb.conf)"
+)
+_PAUSE = (
+    "a pause of this whole machine (snapshot, move, fault) costs nothing up to {free_s} s; after {timeout_s} "
+    "s another node starts its services, and when this one wakes, both run them, "
+)
+# What valid settings mean for the cluster's safety.
+_SETTINGS = {
+    "advice/boot-wait": (
+        "wait_for_peer = {wait_s} is shorter than restart_within = {restart_s}: a node that boots while the "
+        "other one's daemon restarts may start what still runs there; set it to {restart_s} or more in "
+        "hb.conf"
+    ),
+    "advice/fence-beside-lease": _FENCE_FIRST + "; with fence_fallback = lease, the lease would then decide",
+    "advice/fence-only": _FENCE_FIRST,
+    "advice/fence-or-lease": (
+        "{nodes} is powered off before its services start here: if its device does not answer, its expired "
+        "lease permits the takeover (fence_fallback in hb.conf)"
+    ),
+    "advice/fence-without-lease": (
+        _FENCE_FIRST + "; fence_fallback = lease has no effect, because this cluster has no lease"
+    ),
+    "advice/lease": (
+        "lease on {device}: a node that nobody hears, and that cannot write there, ends its services, also "
+        "when the other node is dead"
+    ),
+    "advice/lease-of-many": (
+        "lease on {device}: a node that not all others hear, and that cannot write there, ends its services, "
+        "also when these are dead (hbmgr confirm-dead NODE prevents that)"
+    ),
+    "advice/many-services": (
+        "{count} services are many for a timeout of {timeout_s} s: a node that is busy with all of them may "
+        "be taken for dead, or stop them; set {advised_s} s or more in /etc/opensvc/hb/monitor"
+    ),
+    "advice/no-guard": (
+        _NO_GUARD + "add a disk or etcd line for {nodes}, name what switches each off ([fence#N] in "
+        "hb.conf), or set takeover = ask"
+    ),
+    "advice/no-guard-by-protocol": (
+        _NO_GUARD + "leave protocol = {protocol}, which knows no lease, as soon as no node needs it, or set "
+        "takeover = ask"
+    ),
+    "advice/pause-and-kill": (
+        _PAUSE + "for {overlap_s} s at most: then they are killed here. With a watchdog device (hb.conf) the "
+        "node is reset instead, and writes nothing more"
+    ),
+    "advice/pause-and-reset": _PAUSE + "for {overlap_s} s at most: then this one is reset",
+    "advice/pause-without-lease": (
+        _PAUSE + "UNTIL THEY HAVE STOPPED on one; a shared disk, etcd or fencing would shorten that"
+    ),
+    "advice/reserved-disks": (
+        "reserved disks ({services}): a start first reserves the service's disks, and a node that has lost "
+        "them stops the service at once"
+    ),
+}
+
 # The findings of the sources of `hbmgr check`, some of which the daemon runs too.
 _SELF_CHECK = {
     "advice/disabled": "{subject}: its file disables it, or its heartbeat: it is not taken over here",
@@ -563,6 +625,7 @@ _SELF_CHECK = {
         "a timeout of {timeout_s} s is short for these machines: {silence}, and nothing had failed. With "
         "{advised_s} s in monitor, on all nodes, such a silence stops no service"
     ),
+    "advice/watchdog": "{reason}",
     "advice/writable": "<{place}: >{reason}",
     "configuration-error/contradiction": "{reason}",
     "hint/apart": "it stays down if only the node of {subject} is left: see soft_anti_affinity",
@@ -575,12 +638,23 @@ _SELF_CHECK = {
     ),
     "needs-repair/cannot-move": "{subject}: it cannot move: {reason}",
     "needs-repair/degraded": "services may fail to start here: {reason}",
+    "needs-repair/long-file": "{reason}",
     "needs-repair/node": "{reason}",
     "needs-repair/openha-nodes": (
         "{subject}: DEFAULT.nodes: has {count} nodes, but OpenHA knows {limit} for a service: remove the "
         "others, or set protocol = native once no node runs OpenHA"
     ),
     "needs-repair/peer-degraded": "services may fail to start on {subject}: see hbmgr check there",
+    "needs-repair/pip-hides-packages": (
+        "the installation with pip hides that of the packages; to keep only the packages: "
+        "/usr/local/bin/hbmgr uninstall, then: systemctl enable --now {units}"
+    ),
+    "needs-repair/pip-old-daemon": (
+        "the installation with pip is not complete, the daemon may run the old program: hbmgr install"
+    ),
+    "needs-repair/pip-old-file": (
+        "the installation with pip is not complete, {path} is out of date: hbmgr install"
+    ),
     "needs-repair/replica-nodes": "{subject}: DEFAULT.nodes: {reason}",
     "needs-repair/unfenced": (
         "{folder}/hb.conf: no [fence#N] switches {subject} off, only {fenced}: each node needs one"
@@ -593,6 +667,10 @@ _SELF_CHECK = {
         "{subject}: with networks alone nothing proves that a silent node is off, and its replicated disks "
         "stay there: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"
     ),
+    "needs-repair/unit-lacks-settings": (
+        "{path} lacks {settings}. Move your lines to a drop-in, remove the file, then: {command}"
+    ),
+    "needs-repair/watchdog": "{reason}",
     "not-checked/nodes": "the nodes were not compared: {reason}",
     "notify-fails/missing": (
         "hb.conf: hb.notify: {program}: there is no such file: nobody is told of a takeover"
@@ -610,6 +688,7 @@ TEXTS = {
     **_SERVICE_FILES,
     **_CHECKS,
     **_ETCD,
+    **_SETTINGS,
     **_SELF_CHECK,
     **_FENCES,
     **_COMPARISON,

@@ -114,9 +114,10 @@ def test_a_node_that_leaves_waits_for_the_longest_stop_timeout(site, hb_conf, wi
 
 
 def test_missing_lease_under_openha_protocol_is_reported_with_remedy(site):
-    [note] = safety_notes(compose_config("n1", read(site("protocol = both")), services(1)))
+    [finding] = safety_notes(compose_config("n1", read(site("protocol = both")), services(1)))
+    note = finding.line
     assert "leave protocol = both, which knows no lease" in note
-    assert "lease on /dev/none" in safety_notes(compose_config("n1", read(site()), services(1)))[0]
+    assert "lease on /dev/none" in safety_notes(compose_config("n1", read(site()), services(1)))[0].line
 
 
 def test_links_to_openha_peer_are_never_reported_as_one_way():

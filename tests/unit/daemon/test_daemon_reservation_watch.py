@@ -49,8 +49,11 @@ def test_check_reports_split_brain_protection_of_each_service():
     assert (bare.services, bare.protection) == (("svc0",), "NOTHING keeps it from running twice")
     assert reserved.services == ("svc1",)
     assert reserved.protection.startswith("its reserved disks accept only one node's writes")
-    assert [note.partition(":")[0] for note in safety_notes(mixed)] == ["reserved disks (svc1)", "no guard"]
-    assert [note.partition(":")[0] for note in safety_notes(config)] == ["reserved disks (svc0, svc1)"]
+    assert [note.line.partition(":")[0] for note in safety_notes(mixed)] == [
+        "reserved disks (svc1)",
+        "no guard",
+    ]
+    assert [note.line.partition(":")[0] for note in safety_notes(config)] == ["reserved disks (svc0, svc1)"]
 
 
 @pytest.fixture

@@ -18,14 +18,21 @@ from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.history.moves import last_moves
 from opensvc_hb.client import is_locked
-from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
+from opensvc_hb.core.model.config import Config, LinkType, Service
 from opensvc_hb.core.queries.fence_turns import takes_turns
 from opensvc_hb.daemon.advice.failure_forecast import Forecast, forecast
 from opensvc_hb.daemon.advice.fence_wait import configured_wait_note
 from opensvc_hb.daemon.advice.settings import machine_pause_notes, permanent_warnings
 from opensvc_hb.daemon.configuration.composing import compose_config, protocol_errors, unmanaged_service_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.configuration.self_check import exceeded_node_limits, notify_findings, unfenced_nodes
+from opensvc_hb.daemon.configuration.self_check import (
+    exceeded_node_limits,
+    fence_trials,
+    long_files,
+    notify_findings,
+    unfenced_nodes,
+    watchdog_findings,
+)
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
@@ -33,8 +40,7 @@ from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
-from opensvc_hb.fencing.tried import FenceLog, first_level_devices
-from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.guardian.watchdog import read_facts, resets_in_time
 from opensvc_hb.node.finding.causes import degraded_node
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.file_errors import first_of_each_file, located_errors, raised_errors
@@ -125,7 +131,7 @@ class _ConfigChecker:
         config = compose_config(self._node, files, services)
         self._add_file_errors(located_errors(protocol_errors(self._root, files, config)))
         self._check_limits(config)
-        self._add(sources.remarks("settings", permanent_warnings(config)))
+        self._add(permanent_warnings(config))
         config = self._with_fence_limits(config, files.settings)
         wait_note = configured_wait_note(config)
         if wait_note is not None:
@@ -133,16 +139,17 @@ class _ConfigChecker:
         self._add(sources.relation_warnings(config))
         if not self._check_machine:
             return
-        self._add(sources.remarks("pause", machine_pause_notes(config)))
+        self._add(machine_pause_notes(config))
         holdings = {service.svcname: service.holds for service in services}
         self._add(slow_stops(self._root, config, holdings))
         self._add(timeout_notes(self._root, config))
         self._add(sources.remarks("moves", last_moves(self._root, config.services)))
-        watchdog_device = watchdog_device_in_use(files.settings)
-        watchdog_args = (watchdog_device, config.longest_timeout_s, read_facts(watchdog_device))
-        self._add(sources.remarks("watchdog", watchdog_notes(*watchdog_args)))
+        self._add(watchdog_findings(files.settings, config))
+        watchdog = files.settings.watchdog_in_use
+        timeout_s = config.longest_timeout_s
+        has_watchdog = watchdog is not None and resets_in_time(watchdog, timeout_s, read_facts(watchdog))
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
-        self._failure_forecast = forecast(config, resets_in_time(*watchdog_args), can_query)
+        self._failure_forecast = forecast(config, has_watchdog, can_query)
         self._add(permission_warnings(self._root, files.settings, files.service_lines))
         self._add(notify_findings(files.settings))
         self._add(sources.missing_metrics_directory(files.settings))
@@ -154,7 +161,7 @@ class _ConfigChecker:
 
     def _check_limits(self, config: Config) -> None:
         """Report the limits that a daemon tolerates; they fail only the check of the files."""
-        exceeded = (*sources.long_files(self._root), *exceeded_node_limits(config))
+        exceeded = (*long_files(self._root), *exceeded_node_limits(config))
         if self._check_machine:
             self._add(finding.as_advisory() for finding in exceeded)
         else:
@@ -182,13 +189,14 @@ class _ConfigChecker:
         """Report devices that could not power a node off, or were never tested."""
         is_embedded = self._agent_choice.driver is Driver.EMBEDDED
         fence_devices = (*settings.fences, *(devices_of(self._node, (), services) if is_embedded else ()))
-        remote = first_level_devices([fence for fence in fence_devices if fence.node != self._node])
+        wrong_sections = set()
         for fence in fence_devices:
             errors = config_errors(fence)
             self._add(sources.faults(fence.section, errors))
-            test = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errors else None
-            if test is not None:
-                self._add([test.with_facts(place=fence.location)])
+            if errors:
+                wrong_sections.add(fence.section)
+        trials = fence_trials(self._root, fence_devices, config)
+        self._add(finding for finding in trials if finding.subject not in wrong_sections)
 
     def _check_node(self, declarations: Declarations) -> None:
         """Report missing prerequisites, and programs that interfere."""
@@ -236,12 +244,6 @@ class _ConfigChecker:
         for notice in ignored_key_notices(self._root, self._agent_choice.active):
             if (notice.path, str(notice.line)) not in wrong_lines:
                 self._add([Finding.of("hint/not-obeyed", ADVICE, subject=notice.path, reason=notice)])
-
-
-def watchdog_device_in_use(settings: Settings) -> str:
-    """Return the watchdog device that the guardian feeds, "" for none."""
-    uses_watchdog = settings.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
-    return settings.watchdog if uses_watchdog else ""
 
 
 def local_declarations(root: Root, node: str) -> Declarations:

@@ -29,7 +29,7 @@ def permission_warnings(root: Root, settings: Settings, lines: Sequence[ServiceL
     yield from replaceable_scripts(root, lines)
     for place, path in _secret_files(settings):
         readers = non_root_reader(path)
-        if readers:
+        if readers is not None:
             yield Finding.of("advice/readable-secret", ADVICE, subject=path, place=place, readers=readers)
 
 
@@ -42,7 +42,7 @@ def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> Iterator[Fi
 
 def _if_writable(path: str, place: str = "") -> Iterator[Finding]:
     reason = writable_warning(path)
-    if reason:
+    if reason is not None:
         yield Finding.of("advice/writable", ADVICE, subject=path, place=place, reason=reason)
 
 

@@ -27,7 +27,7 @@ from opensvc_hb.links.threads.slot_watch import SlotWatch
 from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal
 from opensvc_hb.links.wire.slot_format import SlotProblem
-from opensvc_hb.node.status_types import LinkStatus, NodeStatus
+from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import duration_text
 
 _BLKROGET = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
@@ -60,26 +60,29 @@ def check_lease(
         except OSError as error:
             reason = error_text(error)
             return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _io_advice(link, late_links))
-        if problem and node != config.node:
+        if problem is not None and node != config.node:
             return LeaseCheck(False, f"the slot of {node}: {problem}", (_slot_advice(node, problem),))
         peer = status.get("peers", {}).get(node)
         link_status = status_by_link.get(link.id)
         if peer and peer["liveness"] == "alive" and link_status and link_status["status"] == "DOWN":
             message = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
             return LeaseCheck(False, message, (f"hbmgr guard test, on {node}",))
-        write_ages.append(_write_age_text(node, status_by_link.get(link.id)))
+        if link_status is not None and link_status["age_s"] is not None:
+            write_ages.append(f"{node} wrote {duration_text(link_status['age_s'])} ago")
     own_link = status_by_link.get(config.lease_links[config.node].id)
     if own_link is not None and own_link["status"] == "DOWN":
         reason = own_link["last_error"] or "it has not been written for its timeout"
         return LeaseCheck(False, f"the daemon does not write there: {reason}", ("see hbmgr links",))
     if status and own_link is None:
         return LeaseCheck(False, "the daemon does not use it yet", ("hbmgr reload",))
-    ages = ", ".join(filter(None, write_ages)) or "no daemon answers here, so this node's slot is not written"
+    ages = ", ".join(write_ages) or "no daemon answers here, so this node's slot is not written"
     return LeaseCheck(True, f"the slots of all nodes were read; {ages}")
 
 
-def _slot_problem(config: Config, keyring: Keyring, disk_access: Access, link: Link, is_ours: bool) -> str:
-    """Return why a slot cannot serve as a lease, "" if it can; raises OSError if it is unreachable."""
+def _slot_problem(
+    config: Config, keyring: Keyring, disk_access: Access, link: Link, is_ours: bool
+) -> Optional[str]:
+    """Return why a slot cannot serve as a lease, None if it can; raises OSError if it is unreachable."""
     make_carrier = {**CARRIERS, **etcd_carriers(disk_access)}[link.type]
     link_io = make_carrier(link, keyring.cluster_tag, carrier_format(link, config.protocol, config.links))
     assert isinstance(link_io, SlotCarrier), "a lease is in a slot"
@@ -92,17 +95,18 @@ def _slot_problem(config: Config, keyring: Keyring, disk_access: Access, link: L
         link_io.close()
     if is_ours and link.type.is_disk:
         veto = write_veto_reason(link, config.links, config.node, config.protocol)
-        reason = veto or _read_only_text(link.device)
-        if reason:
-            raise OSError(reason)
+        if veto:
+            raise OSError(veto)
+        if _is_read_only(link.device):
+            raise OSError(f"{link.device} is read-only here")
     slot_watch = SlotWatch(LeaseSeal(keyring, link.node, link_tag(link.id)), keyring.cluster_tag, floor=0)
     now = time.monotonic()
     slot_watch.on_read(slot_bytes, now, now)
-    return slot_watch.note
+    return slot_watch.note or None
 
 
-def _read_only_text(device: str) -> str:
-    """Return a message if a device is read-only, else ""; the device is not opened for writing."""
+def _is_read_only(device: str) -> bool:
+    """Ask without opening the device for writing."""
     device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         (is_read_only,) = struct.unpack("i", fcntl.ioctl(device_fd, _BLKROGET, bytes(4)))
@@ -110,13 +114,7 @@ def _read_only_text(device: str) -> str:
         is_read_only = not os.access(device, os.W_OK)
     finally:
         os.close(device_fd)
-    return f"{device} is read-only here" if is_read_only else ""
-
-
-def _write_age_text(node: str, link: Optional[LinkStatus]) -> str:
-    if link is None or link["age_s"] is None:
-        return ""
-    return f"{node} wrote {duration_text(link['age_s'])} ago"
+    return bool(is_read_only)
 
 
 def _io_advice(link: Link, late_links: Sequence[str]) -> tuple[str, ...]:

@@ -38,7 +38,7 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     requested_names = None if options.services is None else service_names(options)
     context = read_context(root, node_name(), requested_names)
     is_json = options.format == "json"
-    if not is_json and context.heading:
+    if not is_json and context.heading is not None:
         print_text(context.heading, sys.stdout)
     checks: list[GuardTestRun] = []
     for guard in guard_steps(context):
@@ -52,7 +52,7 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     none_fails = all(outcome.verdict is not GuardVerdict.FAILS for _, outcome, _ in checks)
     all_pass = context.is_guarded and none_fails
     if is_json:
-        document = {"ok": all_pass, "node": context.node, "text": context.heading}
+        document = {"ok": all_pass, "node": context.node, "text": context.heading or ""}
         print_json({**document, "guards": [as_json(*test_run) for test_run in checks]})
     return ExitCode.DONE if all_pass else ExitCode.FAILED
 

@@ -19,7 +19,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.support.parallel import run_forked
-from opensvc_hb.cli.hbmgr.check.command import local_declarations, watchdog_device_in_use
+from opensvc_hb.cli.hbmgr.check.command import local_declarations
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, lease_check_limit_s
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
@@ -95,15 +95,15 @@ class GuardContext:
         )
 
     @property
-    def heading(self) -> str:
-        """A remark about all guards; "" for none."""
+    def heading(self) -> Optional[str]:
+        """A remark about all guards."""
         if len(self.config.nodes) < 2:
             return f"{self.node} is the only node: nobody takes anything over, so there is nothing to guard"
         if not self.is_guarded:
-            return f"{safety_notes(self.config)[-1]}: docs/safety.md"
+            return f"{safety_notes(self.config)[-1].line}: docs/safety.md"
         if self.config.policies.takeover is TakeoverPolicy.ASK:
             return "a person decides first, since takeover = ask in hb.conf: hbmgr start SVC"
-        return ""
+        return None
 
 
 def read_context(root: Root, node: str, requested_names: Optional[Sequence[str]]) -> GuardContext:
@@ -148,9 +148,9 @@ def _unconfigured_step(context: GuardContext, kind: str, name: str, hint: str) -
 
 
 def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
-    device = watchdog_device_in_use(context.files.settings)
+    device = context.files.settings.watchdog_in_use
     timeout_s = context.config.longest_timeout_s
-    if not device:
+    if device is None:
         return _unconfigured_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
     def run_check() -> GuardResult:

@@ -42,24 +42,24 @@ def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holdi
             service=name,
             took_s=f"{longest_stop_s[name]:.1f}",
             limit_s=f"{stop_limit_s:.1f}",
-            work=work_text,
+            work=", ".join(work),
             timeout_s=math.ceil(longest_stop_s[name] / _TIME_SHARE),
         )
-        for name, work_text in sorted(unseen.items())
-        if work_text and longest_stop_s.get(name, 0.0) > stop_limit_s
+        for name, work in sorted(unseen.items())
+        if work and longest_stop_s.get(name, 0.0) > stop_limit_s
     ]
 
 
-def _hidden_work(holdings: Sequence[Holding], active_rids: set[str]) -> str:
-    """Return the programs and start scripts whose work the guardian cannot see; "" for none."""
+def _hidden_work(holdings: Sequence[Holding], active_rids: set[str]) -> list[str]:
+    """Return the programs and start scripts whose work the guardian cannot see."""
     scripts = [
         hold
         for hold in holdings
         if hold.kind is HoldingKind.LAUNCHER and not active_rids & ({hold.name} if hold.name else active_rids)
     ]
-    return ", ".join(
+    return [
         hold.name or "its script" for hold in holdings if hold.kind is HoldingKind.UNSEEN or hold in scripts
-    )
+    ]
 
 
 def longest_stops(root: Root) -> dict[str, float]:

@@ -6,7 +6,6 @@ runs too are in `daemon/configuration/self_check.py`.
 
 from __future__ import annotations
 
-import contextlib
 from typing import Collection, Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.adapters.declaration import Declaration
@@ -15,31 +14,19 @@ from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
-from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
-from opensvc_hb.parsing import text_file
 
 
 def remarks(subject: str, texts: Iterable[object]) -> list[Finding]:
-    """Return advice for descriptions that other outputs print too, such as the remarks of the status."""
+    """Return advice for the remarks of the files' readers, and of other commands."""
     return [Finding.of("advice/remark", ADVICE, subject=subject, reason=text) for text in texts]
 
 
 def faults(subject: str, errors: Iterable[object]) -> list[Finding]:
     """Return findings for the errors of this node with which another command refuses its work."""
     return [Finding.of("needs-repair/node", WARNING, subject=subject, reason=error) for error in errors]
-
-
-def long_files(root: Root) -> Iterator[Finding]:
-    """Report each file that has too many lines, and whose reader accepts that."""
-    tables = [root.hb / name for name in ("nodes", "monitor", "services", "key")]
-    for path in (*tables, root.etc / "node.conf"):
-        with contextlib.suppress(FileNotFoundError, ConfigurationError):  # the file's reader reports these
-            error = text_file.line_count_error(text_file.read(path).text, str(path))
-            if error is not None:
-                yield from faults(str(path), [error])
 
 
 def relation_warnings(config: Config) -> Iterator[Finding]:
@@ -74,8 +61,7 @@ def missing_metrics_directory(settings: Settings) -> Iterator[Finding]:
 
 def installation_findings(root: Root) -> list[Finding]:
     """Report an installation that is not complete; otherwise, units that lack settings of this release."""
-    outdated = faults("installation", outdated_installation(root))
-    return outdated or [finding.as_advisory() for finding in faults("units", incomplete_units(root))]
+    return list(outdated_installation(root)) or list(incomplete_units(root))
 
 
 def stop_obstacles(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[Finding]:

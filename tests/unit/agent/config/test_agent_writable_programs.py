@@ -29,10 +29,10 @@ def launcher(tmp_path):
 
 
 def test_start_script_writable_only_by_root_gives_no_warning(launcher):
-    assert writable_warning(str(launcher)) == ""
+    assert writable_warning(str(launcher)) is None
     launcher.parent.chmod(0o1777)
-    assert writable_warning(str(launcher)) == ""
-    assert writable_warning("printf") == writable_warning(f"{launcher}/not/here") == ""
+    assert writable_warning(str(launcher)) is None
+    assert writable_warning("printf") is writable_warning(f"{launcher}/not/here") is None
 
 
 @as_root
@@ -54,13 +54,13 @@ def test_start_script_replaceable_through_parent_directory_or_symlink_gives_warn
             assert writable_warning(str(way)).startswith(f"{words}, who thus acts as root here: chown root ")
         os.chown(path, 0, 0)
         path.chmod(0o755)
-        assert writable_warning(str(launcher)) == ""
+        assert writable_warning(str(launcher)) is None
 
 
 def test_permission_check_terminates_on_symlink_loop(tmp_path):
     (tmp_path / "a").symlink_to("b")
     (tmp_path / "b").symlink_to("a")
-    assert writable_warning(str(tmp_path / "a")) == ""
+    assert writable_warning(str(tmp_path / "a")) is None
 
 
 def test_service_check_warns_of_writable_start_script_trigger_and_service_file(tmp_path):

@@ -21,8 +21,8 @@ def many(count, timeout_s, nodes=("deb1", "deb2")):
 
 def test_check_suggests_longer_timeout_when_it_is_too_short_for_number_of_services():
     [note] = service_count_notes(many(1001, 0.3))
-    assert note.startswith("1001 services are many for a timeout of 0.3 s: ")
-    assert note.endswith("; set 1.1 s or more in /etc/opensvc/hb/monitor")
+    assert note.line.startswith("1001 services are many for a timeout of 0.3 s: ")
+    assert note.line.endswith("; set 1.1 s or more in /etc/opensvc/hb/monitor")
     assert service_count_notes(many(1001, 1.1)) == []
     assert note in permanent_warnings(many(1001, 0.3))
 
@@ -41,8 +41,8 @@ def test_single_node_gets_no_timeout_advice():
 def test_advice_warns_if_boot_wait_is_shorter_than_peer_restart_grace_period():
     short = Policies(wait_for_peer_s=30.0, restart_within_s=60.0)
     [note] = boot_wait_notes(make_config(policies=short))
-    assert note.startswith("wait_for_peer = 30 is shorter than restart_within = 60: ")
-    assert note.endswith("; set it to 60 or more in hb.conf")
+    assert note.line.startswith("wait_for_peer = 30 is shorter than restart_within = 60: ")
+    assert note.line.endswith("; set it to 60 or more in hb.conf")
     asks = Policies(wait_for_peer_s=30.0, restart_within_s=60.0, takeover=TakeoverPolicy.ASK)
     assert boot_wait_notes(make_config(policies=short, links=("net", "dio"))) == []
     assert boot_wait_notes(make_config(policies=asks)) == []
@@ -51,6 +51,6 @@ def test_advice_warns_if_boot_wait_is_shorter_than_peer_restart_grace_period():
 
 def test_check_advice_covers_all_nodes_in_cluster_of_more_than_two():
     three = make_config(links=("net", "dio"), nodes=("deb1", "deb2", "deb3"))
-    assert "a node that not all others hear" in safety_notes(three)[0]
-    assert "hbmgr confirm-dead" in safety_notes(three)[0]
+    assert "a node that not all others hear" in safety_notes(three)[0].line
+    assert "hbmgr confirm-dead" in safety_notes(three)[0].line
     assert any("all lose power" in line for line in forecast(three).table())

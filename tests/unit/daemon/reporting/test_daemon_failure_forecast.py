@@ -88,7 +88,7 @@ def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
     config = replace(config, links=links)
     predicted = {case.failure: case.fate for case in forecast(config).cases}
     assert predicted[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 5, overlaps_on_resume=True)
-    assert f"add a disk or etcd line for {NODES[1]}, too" in safety_notes(config)[-1]
+    assert f"add a disk or etcd line for {NODES[1]}, too" in safety_notes(config)[-1].line
 
 
 @pytest.mark.parametrize(

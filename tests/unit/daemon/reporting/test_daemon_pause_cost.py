@@ -26,7 +26,7 @@ from tests.core_builders import make_config
 )
 def test_check_warns_what_happens_if_a_node_is_paused_longer_than_timeout(links, policies, message):
     (note,) = machine_pause_notes(make_config(links=links, timeout_s=10.0, policies=Policies(**policies)))
-    assert message in note
+    assert message in note.line
 
 
 def test_check_omits_pause_warning_when_live_node_cannot_be_taken_over():

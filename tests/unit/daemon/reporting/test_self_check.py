@@ -12,10 +12,14 @@ from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.configuration import self_check
 from opensvc_hb.daemon.configuration.self_check import WITNESS_INTERVAL_S, WITNESS_RETRY_S, SelfCheck
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.notifications.selection import is_sent_by, notable_findings
+from opensvc_hb.fencing.device import Device
+from opensvc_hb.fencing.tried import FenceLog
+from opensvc_hb.guardian.watchdog import Facts
 from opensvc_hb.links.etcd import check
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.node.finding.entries import make_entries
@@ -125,3 +129,26 @@ def test_old_authority_beside_a_lasting_one_is_only_advice(monkeypatch, days, se
     monkeypatch.setattr(check, "_expiries_in", lambda _path: [time.time() + day * DAY_S for day in days])
     findings = check.local_findings([], "deb1", Access(ca="/ca.pem"), ())
     assert [finding.severity for finding in findings] == severities
+
+
+@pytest.mark.parametrize(
+    ("facts", "variants"),
+    [(Facts(exists=False), ["watchdog"]), (Facts(min_timeout_s=30), ["watchdog"]), (Facts(), [])],
+    ids=["missing", "too slow", "in time"],
+)
+def test_status_knows_of_a_watchdog_that_protects_nothing(bed, monkeypatch, facts, variants):
+    monkeypatch.setattr(self_check, "read_facts", lambda _device: facts)
+    bed.found_ids(watchdog="/dev/watchdog")
+    assert [finding.variant for finding in bed.self_check.findings] == variants
+    assert not any(is_fault(each) for each in bed.status()["findings"] if each["id"] == "needs-repair")
+
+
+def test_status_knows_of_a_fence_device_that_was_too_slow_until_its_limit_fits(bed, tmp_path):
+    device = Device("deb2", "fence_dummy", "", (), 1, 20.0, "hb.conf", 3, "fence#1")
+    own_device = replace(device, node="deb1", section="fence#2")
+    assert bed.found_ids(fences=(own_device, device)) == []  # an untried device is only advice
+    Root(tmp_path).var.mkdir(parents=True)
+    FenceLog(Root(tmp_path).var).record_success([device], SimpleNamespace(says={device.name: True}), 25.0)
+    assert bed.found_ids(fences=(own_device, device)) == ["needs-repair"]
+    assert not any(is_fault(each) for each in bed.status()["findings"] if each["id"] == "needs-repair")
+    assert bed.found_ids(fences=(own_device, replace(device, within_s=90.0))) == []
