@@ -99,7 +99,7 @@ OTHER_GROUPS: Groups = {
         Entry("health", "monitoring", "answer as a check of Nagios, Icinga or Checkmk"),
         Entry("metrics", "status.command", "print what Prometheus reads of this node"),
         Entry("notify", "monitoring", "send a test through the command of notify"),
-        Entry("support", "support", "pack files, status and logs of all nodes, without secrets"),
+        Entry("support", "support.command", "pack files, status and logs of all nodes, without secrets"),
     ],
     "from OpenHA, and tools": [
         Entry(

@@ -8,9 +8,9 @@ import tarfile
 
 import pytest
 
-from opensvc_hb.cli import masking
-from opensvc_hb.cli.hbmgr import support
 from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.cli.hbmgr.support import command as support
+from opensvc_hb.cli.hbmgr.support import masking
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.journal.format import encode_record
 from opensvc_hb.errors import ExitCode, HbError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.agent.support.run_script import run_program
-from opensvc_hb.cli import masking
+from opensvc_hb.cli.hbmgr.support import masking
 from opensvc_hb.linux.containers.compose import Compose, ComposeFileError
 from opensvc_hb.linux.containers.compose_errors import public_output, refusal_cause
 from opensvc_hb.linux.process.bounded_io import CommandResult

@@ -20,9 +20,9 @@ from typing import Collection, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support.remote import reason_of, ssh_argv
-from opensvc_hb.cli import masking
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.cli.hbmgr.support import masking
 from opensvc_hb.daemon.journal.format import decode_record, wall_clock_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes

@@ -16,7 +16,7 @@ import shlex
 from pathlib import Path
 from typing import Collection, Iterable, Iterator
 
-from opensvc_hb.cli.private_lines import private_lines
+from opensvc_hb.cli.hbmgr.support.private_lines import private_lines
 from opensvc_hb.fencing.device import encodings
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.secret_words import (
