@@ -8,10 +8,13 @@ from __future__ import annotations
 import contextlib
 
 from opensvc_hb.client import DaemonDown
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon, query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
+
+FIRST_REPORT_WAIT_S = 75.0  # if a busy node's first probe has no result, its next one comes within a minute
 
 
 def service_status(status: NodeStatus, name: str) -> ServiceStatus:
@@ -36,6 +39,18 @@ def is_at_rest(root: Root, name: str) -> bool:
     states = set(states_of(service).values())
     should_run = (service.get("wish") or {}).get("word") == "on"
     return not should_run and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
+
+
+def wait_for_first_reports(root: Root, name: str) -> None:
+    """Wait a while for each live node to report a new service, because nothing starts before that."""
+
+    def have_all_reported() -> bool:
+        status = query_status(root)
+        states = states_of(service_status(status, name))
+        live_peers = [node for node, peer in status["peers"].items() if peer["liveness"] == "alive"]
+        return all(states.get(node) != "UNKNOWN" for node in live_peers)
+
+    wait_until(have_all_reported, FIRST_REPORT_WAIT_S, poll_s=0.2)
 
 
 def give_order(root: Root, verb: str, service: str, reason: str, **arguments: object) -> str:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Container, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.change import ServiceChange, new_suffix
-from opensvc_hb.admin.daemon import is_at_rest, nodes_running
+from opensvc_hb.admin.daemon import is_at_rest, nodes_running, wait_for_first_reports
 from opensvc_hb.admin.data.application import ProbeAddresses
 from opensvc_hb.admin.data.contents import FindDiskUse
 from opensvc_hb.admin.data.directories import DirStats
@@ -67,6 +67,7 @@ class StartNewService:
 
     def __call__(self, session: Session) -> None:
         KeepCopies(self.service)(session)
+        wait_for_first_reports(session.root, self.service)
         GiveOrder("on", self.service, "hbmgr add")(session)
         sync_to_peers(session, self.service)
 

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from opensvc_hb.admin import daemon
 from opensvc_hb.admin.data import service_file
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.kinds.container import ContainerKind
@@ -140,6 +141,19 @@ def test_add_command_writes_same_service_file_on_both_nodes(cluster):
 
 
 @pytest.mark.slow
+def test_first_start_waits_for_a_slow_node_and_not_for_an_absent_one(tmp_path, monkeypatch):
+    states_of_n2 = iter(["UNKNOWN", "FROZEN_STOP"])
+
+    def status(_root):
+        instances = {"n2": {"state": next(states_of_n2)}, "n3": {"state": "UNKNOWN"}}
+        peers = {"n2": {"liveness": "alive"}, "n3": {"liveness": "silent"}}
+        return {"peers": peers, "services": {"web": {"service": "web", "instances": instances}}}
+
+    monkeypatch.setattr(daemon, "query_status", status)
+    daemon.wait_for_first_reports(Root(tmp_path), "web")
+    assert list(states_of_n2) == []
+
+
 def test_add_dry_run_writes_nothing(cluster):
     code, output = cluster.add("--script", cluster.script, "--dry-run")
     assert (code, cluster.files()) == (ExitCode.DONE, {"n1": [], "n2": []})
