@@ -119,3 +119,24 @@ def test_running_container_can_be_added_as_service(readers, containers):
     readers.type(n2, "hbmgr remove shop")
     assert [_found(readers, node)["State"]["Running"] for node in readers.nodes] == [False, False]
     assert [list(node.root.glob("etc/opensvc/shop*")) for node in readers.nodes] == [[], []]
+
+
+def test_killed_command_is_in_the_status_of_the_other_node_until_it_is_typed_again(readers):
+    n1, n2 = readers.nodes
+    readers.type(n1, f"{SET_UP} --disk {BEATS} --timeout 2")
+    for node in readers.nodes:
+        node.start_daemon()
+    readers.type(n1, f"hbmgr add shop --disk {DATA} --mount /srv/shop --mkfs --yes")
+    readers.type(n1, "mkdir /srv/rows; echo 17 >/srv/rows/n; echo page >/srv/shop/index")
+    move = "hbmgr move-data shop /srv/rows"
+    readers.type(n1, f"coproc {{ exec {move}; }}; grep -q '^.7/' <&${{COPROC[0]}}; kill -9 $COPROC_PID")
+
+    def is_named():
+        return move in json.dumps(n2.status()["findings"])
+
+    readers.wait(is_named, "the status names the command", 90)
+    readers.type(n1, move)
+    readers.wait(lambda: not is_named(), "the finding has ended", 90)
+    readers.type(n1, "echo '# edited' >>/etc/opensvc/shop.env; hbmgr sync shop --yes; hbmgr switch shop")
+    shown = readers.type(n2, "cat /srv/rows/n /srv/shop/index; tail -1 /etc/opensvc/shop.env")
+    assert shown == "17\npage\n# edited\n"
