@@ -70,6 +70,12 @@ class Passthrough:
         self._server.send_signal(signal.SIGCONT)
         self.hangs = False
 
+    def fail(self) -> None:
+        """Kill the server: every access fails from now on."""
+        self._server.kill()
+        self._server.wait()
+        self.hangs = False
+
     def close(self) -> None:
         """End the server, which ends by itself when nobody has the file open any more."""
         if self.hangs:

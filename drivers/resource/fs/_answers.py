@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-import os
+import sys
 import time
 from pathlib import Path
 
@@ -15,6 +15,20 @@ from opensvc_hb.linux.storage.disks import Disk
 HANG_POLL_S = 0.1
 READ_LIMIT_S = 5.0
 _RESETTING_ACTIONS = ("reboot", "crash")
+# A read may hang, so a process of its own reads. It prints the number of the error. dd will not do:
+# some versions of uutils' dd, which Ubuntu has, fail each direct read before the disk is asked.
+_READ_PROGRAM = """
+import mmap, os, sys
+try:
+    os.readv(os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECT), [mmap.mmap(-1, 4096)])
+except OSError as error:
+    print(error.errno)
+"""
+# How the kernel reports a failed device, transport, target or medium. A reservation conflict is EBADE.
+_DISK_ERRORS = (
+    *(errno.EIO, errno.ENXIO, errno.ENODEV, errno.ENOLINK, errno.ETIMEDOUT),
+    *(errno.EREMOTEIO, errno.ENODATA, errno.EILSEQ),
+)
 
 
 def read_io_counters(sys_dir: Path) -> tuple[int, int]:
@@ -43,8 +57,8 @@ def allows_reset(context: ResourceContext) -> bool:
 
 def is_unreadable(context: ResourceContext, disk: Disk) -> bool:
     """Tell whether a read of a disk hangs or fails. Another node's reservation is no such failure."""
-    argv = ["dd", f"if={disk.path}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct"]
     try:
-        return os.strerror(errno.EIO) in context.run(argv, READ_LIMIT_S).stderr
+        result = context.run([sys.executable, "-IS", "-c", _READ_PROGRAM, disk.path], READ_LIMIT_S)
     except ActionError as error:
         return isinstance(error, TimedOutError)
+    return result.stdout.strip() in map(str, _DISK_ERRORS)

@@ -24,13 +24,17 @@ _WILDCARD = re.compile(rb"[*?\[]|\\#012")
 _SPECIAL = re.compile(rb"\\#012|[*?\[\\]")
 # The script that runs on the peer. It prints a line for each record: its time and its text. Then it reads
 # file names, and prints the time of the last change of each one that is no directory.
+# It asks find, because the stat of older uutils drops the fraction of a second from that time.
 _QUERY_SCRIPT = r"""set -e; dst=$1; shift
 for record; do
-    if test -f "$record"; then echo "record $(stat -c %.9Y "$record") $(cat "$record")"; else echo record; fi
+    if test -f "$record"; then echo "record $(find "$record" -printf %T@) $(cat "$record")"
+    else echo record; fi
 done
-if test -d "$dst"; then cd "$dst"; xargs -r -0 stat --printf '%.9Z %A %n\0' -- 2>/dev/null || test $? = 123
-elif test -e "$dst"; then stat --printf '%.9Z %A ' "$dst"; cat; fi
+print_times='find "$@" -maxdepth 0 -printf "%C@ %M %p\0"'
+if test -d "$dst"; then cd "$dst"; xargs -r -0 sh -c "$print_times" sh 2>/dev/null || test $? = 123
+elif test -e "$dst"; then find "$dst" -printf '%C@ %M '; cat; fi
 """
+_NAME_PREFIX = b"./"  # without it, find would take some names for options
 _RECORD_LINE = re.compile(rb"^record(?: (\d+\.\d+) (.*))?\n", re.MULTILINE)
 _RECORD_COUNT = 3
 
@@ -147,7 +151,7 @@ class PeerWrites:
         )
         paths = [str(Path(peer.top, "var/lib/opensvc", record)) for record in records]
         argv = remote.ssh_argv(peer.node, ("env", "LC_ALL=C", "sh", "-c", _QUERY_SCRIPT, "ask", dst, *paths))
-        question = b"".join(name.replace(_NEWLINE, b"\n") + b"\0" for name in names)
+        question = b"".join(_NAME_PREFIX + name.replace(_NEWLINE, b"\n") + b"\0" for name in names)
         result, answer = run_with_files(self._context, argv, question, limit_s)
         lines = list(_RECORD_LINE.finditer(answer))[:_RECORD_COUNT]
         if result.status != 0 or len(lines) < _RECORD_COUNT:
@@ -158,7 +162,7 @@ class PeerWrites:
         for entry in filter(None, answer[lines[-1].end() :].split(b"\0")):
             time_text, mode, name = entry.split(b" ", 2)
             if not mode.startswith(b"d"):
-                changed_at[name.replace(b"\n", _NEWLINE)] = float(time_text)
+                changed_at[name.removeprefix(_NAME_PREFIX).replace(b"\n", _NEWLINE)] = float(time_text)
         was_sender = bool(stamp) and stamp == last_sent
         return _PeerFacts(float(lines[0][1] or 0.0), stamp, was_sender, last_copy_epoch, changed_at)
 

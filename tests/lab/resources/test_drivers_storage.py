@@ -6,10 +6,12 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
 
+from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.resource import ActionError, Status
 from tests.lab.driver_bed import (
     DEADLINE_S,
@@ -23,6 +25,8 @@ from tests.lab.driver_bed import (
     sh,
     short_name,
 )
+from tests.lab.hung_disk import Passthrough
+from tests.unit.driver_loader import module
 
 LAB = Path(__file__).resolve().parents[1]
 
@@ -322,6 +326,27 @@ def scenario_refusals(work):
     with pytest.raises(ActionError, match="other is already mounted on"):
         made.start()
     sh("umount", str(work / "mnt"))
+
+
+def scenario_unreadable_disk(work):
+    """A disk that hangs, and one that fails each read, are noticed without the help of dd."""
+    (work / "dd").symlink_to("/bin/false")
+    os.environ["PATH"] = f"{work}:{os.environ['PATH']}"
+    answers = module("fs._answers")
+    way = Passthrough(image(work, size_mib=1))
+    with way.opened() as path:
+        device = sh("losetup", "--find", "--show", "--direct-io=on", str(path)).strip()
+    asked = (SimpleNamespace(run=run_tool.run), SimpleNamespace(path=device))
+    try:
+        assert not answers.is_unreadable(*asked)
+        way.hang()
+        with mock.patch.object(answers, "READ_LIMIT_S", 0.5):
+            assert answers.is_unreadable(*asked)
+        way.fail()
+        assert answers.is_unreadable(*asked)
+    finally:
+        way.fail()
+        sh("losetup", "--detach", device)
 
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)

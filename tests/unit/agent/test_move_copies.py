@@ -189,12 +189,12 @@ def test_node_that_missed_a_copy_does_not_remove_it_from_a_third_node(mover):
 
 
 def test_first_copy_replaces_only_what_is_older_on_the_other_node(mover):
-    write(mover.there, {"older": "old", "newer": "only copy", "only there": "only copy", "equal": "same"})
+    write(mover.there, {"older": "old", "newer": "only copy", "-only there": "only copy", "equal": "same"})
     write(mover.here, {"older": "new version", "newer": "old", "equal": "same", "only here": "new"})
     for path in (mover.there / "older", mover.here / "newer", mover.here / "equal"):
         os.utime(path, (1, 1))
     assert "n2 keeps 2 files" in mover.send()
-    assert contents(mover.there) == {**contents(mover.here), "newer": "only copy", "only there": "only copy"}
+    assert contents(mover.there) == {**contents(mover.here), "newer": "only copy", "-only there": "only copy"}
 
 
 def test_empty_source_empties_nothing(mover):

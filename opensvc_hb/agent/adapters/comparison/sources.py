@@ -24,7 +24,7 @@ from opensvc_hb.linux.tracking.used_files import is_system_file
 FILES_MAX = 300  # the most files that are read in one directory tree
 _ENTRIES_MAX = 30  # the most entries of one directory whose owners are read
 _DYNAMIC_UIDS = range(61184, 65536)  # systemd's DynamicUser=, and nobody
-_SHELL = re.compile("(bash|dash|coreutils)[ -]")  # the versions of these packages are not compared
+_SHELL = re.compile("(bash|dash|(gnu-|rust-)?coreutils)[ -]")  # packages whose versions are not compared
 IGNORED_FILE = re.compile(
     r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
 )

@@ -1,5 +1,9 @@
 """File systems and groups on a SAN: the right disk, a disk without paths, and a volume on two nodes."""
 
+import errno
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from opensvc_hb.agent.resource import (
@@ -207,13 +211,22 @@ def test_request_that_hangs_is_a_failure_only_if_the_file_asks_for_a_reset(node,
 
 
 def test_spare_node_is_ready_only_if_it_has_read_the_disk(node):
-    assert (causes(node.file_system(), Occasion.STANDBY), node.calls) == ([], ["dd"])
-    node.hanging.add("dd")
+    assert (causes(node.file_system(), Occasion.STANDBY), node.calls) == ([], [sys.executable])
+    node.hanging.add(sys.executable)
     assert causes(node.file_system(), Occasion.STANDBY) == [
         f"this node cannot read {MAP}: see the kernel's log"
     ]
     node.sysfs.set_paths("transport-offline", ("sde", "sdf"))
     assert "has no path" in causes(node.file_system(), Occasion.STANDBY)[0]
+
+
+@pytest.mark.parametrize(
+    ("number", "is_unreadable"),
+    [(errno.EIO, True), (errno.ENOLINK, True), (errno.EBADE, False), (errno.EACCES, False)],
+)
+def test_only_an_error_of_the_disk_makes_it_unreadable(number, is_unreadable):
+    tools = SimpleNamespace(run=lambda argv, _limit_s: CommandResult(tuple(argv), 0, f"{number}\n", ""))
+    assert module("fs._answers").is_unreadable(tools, SimpleNamespace(path=MAP)) is is_unreadable
 
 
 @pytest.mark.parametrize(("vgname", "status"), [("inactive", Status.DOWN), ("data", Status.WARN)])
