@@ -17,6 +17,9 @@
 %global __os_install_post %{nil}
 %global modules /usr/lib/python%{python_abi}/site-packages/opensvc_hb
 %global sos_plugins /usr/lib/python%{python_abi}/site-packages/sos/report/plugins
+%global dnf_plugins /usr/lib/python%{python_abi}/site-packages/dnf-plugins
+%global hand_over /usr/libexec/opensvc-hb/hand-over
+%global presets /usr/lib/systemd/system-preset
 %global units /usr/lib/systemd/system
 %global completions /usr/share/bash-completion/completions
 %global manual /usr/share/man
@@ -40,17 +43,20 @@ Recommends: python3-lxml >= 4.6
 Suggests: fence-agents-all
 
 %description
-Keeps services running when a node dies. Two nodes tell each other what they run, over several networks and a shared
-disk; when one falls silent on all of them, the other starts its services.
+Keeps services running when a node dies. Two nodes tell each other what they
+run, over several networks and a shared disk; when one falls silent on all of
+them, the other starts its services.
 
-This package has the daemon and its command hbmgr. Services are started and stopped by the OpenSVC agent that is
-installed, into which it puts a driver that shows the heartbeat, or by the embedded one of opensvc-hb-agent.
+This package has the daemon and its command hbmgr. Services are started and
+stopped by the OpenSVC agent that is installed, into which it puts a driver
+that shows the heartbeat, or by the embedded one of opensvc-hb-agent.
 
 %package agent
 Summary: Embedded agent of opensvc-hb, for nodes without OpenSVC agent
 AutoReqProv: no
 Requires: iproute
 Requires: opensvc-hb = %{version}-%{release}
+Requires: python(abi) = %{python_abi}
 Requires: util-linux
 Recommends: openssh-clients
 Recommends: rsync
@@ -63,23 +69,29 @@ Suggests: xfsprogs
 Conflicts: opensvc
 
 %description agent
-Starts, stops and shows services as the OpenSVC agent does, with its files, words and outputs: the commands svcmgr and
-svcmon, and drivers for what services are made of. A timer sends copies of what is up here to the other nodes.
+Starts, stops and shows services as the OpenSVC agent does, with its files,
+words and outputs: the commands svcmgr and svcmon, and drivers for what
+services are made of. A timer sends copies of what is up here to the other
+nodes.
 
 %package openha
 Summary: Commands and file tree of OpenHA, answered by opensvc-hb
 AutoReqProv: no
 Requires: opensvc-hb = %{version}-%{release}
-Provides: openha
+Provides: openha = %{version}-%{release}
 Conflicts: openha
 
 %description openha
-For scripts and habits: the commands openha, service, hb and ezha with OpenHA's words, columns and exit codes, and below
-/usr/local/cluster the tree in which scripts look for them and for the state files. It takes the place of OpenHA's own
-package: install it when the way back to that is not needed any more.
+For scripts and habits: the commands openha, service, hb and ezha with OpenHA's
+words, columns and exit codes, and below /usr/local/cluster the tree in which
+scripts look for them and for the state files. It takes the place of OpenHA's
+own package: install it when the way back to that is not needed any more.
 
 %prep
 %setup -q
+
+%build
+# Nothing is compiled here: the scripts below compile the modules with the Python of the node.
 
 %install
 for folder in /usr/bin %{units} %{completions} %{manual}/man1 %{manual}/man5 /usr/lib/sysusers.d /usr/lib/tmpfiles.d \
@@ -98,6 +110,9 @@ install -m 644 conf.d/logrotate/opensvc-hb %{buildroot}/etc/logrotate.d/
 install -D -m 644 conf.d/logrotate/outputs.conf %{buildroot}%{units}/logrotate.service.d/outputs.conf
 install -D -m 644 -t %{buildroot}/usr/lib/firewalld/services conf.d/firewalld/*
 install -D -m 644 conf.d/sos/plugin %{buildroot}%{sos_plugins}/opensvc_hb.py
+install -D -m 755 packaging/removal/hand-over %{buildroot}%{hand_over}
+install -D -m 644 packaging/removal/dnf_plugin.py %{buildroot}%{dnf_plugins}/opensvc_hb.py
+install -D -m 644 packaging/opensvc-hb.preset %{buildroot}%{presets}/80-opensvc-hb.preset
 install -D -m 644 -t %{buildroot}/etc/profile.d conf.d/profile/*
 install -m 644 conf.d/systemd/* %{buildroot}%{units}/
 mkdir %{buildroot}%{units}/multi-user.target.wants
@@ -133,6 +148,10 @@ done
 %{units}/logrotate.service.d
 /usr/lib/firewalld/services/opensvc-hb*.xml
 %{sos_plugins}/opensvc_hb.py
+%{dnf_plugins}/opensvc_hb.py
+%dir /usr/libexec/opensvc-hb
+%{hand_over}
+%{presets}/80-opensvc-hb.preset
 %{units}/libpod-.scope.d
 %{units}/machine-.scope.d
 /usr/lib/sysusers.d/opensvc-hb.conf
@@ -175,20 +194,19 @@ done
 
 %post
 # An old daemon may fail to take a service over until the old package restarts it. So only the daemon's modules are compiled here.
-python3 -m compileall -q -j 0 -x '/opensvc_hb/(admin|cli|sim|drivers/inspection)/' %{modules} || :
+/usr/bin/python3 -m compileall -q -j 0 -x '/opensvc_hb/(admin|cli|sim|drivers/inspection)/' %{modules} || :
 systemd-sysusers opensvc-hb.conf >/dev/null 2>&1 || :
 systemd-tmpfiles --create opensvc-hb.conf >/dev/null 2>&1 || :
-if [ -d /run/systemd/system ]; then
-    systemctl daemon-reload || :
-    [ $1 -gt 1 ] || systemctl preset opensvc-hb.service >/dev/null 2>&1 || :
-fi
+# A preset needs no running systemd, so it also works while a system is being installed.
+[ $1 -gt 1 ] || systemctl --no-reload preset opensvc-hb.service >/dev/null 2>&1 || :
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
 # An OpenSVC agent that is installed here shows the heartbeat by our driver.
 if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
     hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our driver, so its commands are not guarded" >&2
 fi
 
 %posttrans
-python3 -m compileall -q %{modules} || :
+/usr/bin/python3 -m compileall -q %{modules} || :
 # A page that is served would go on with the old program. The script after a removal is the old package's, and may lack this.
 [ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb-web.service || :
 
@@ -200,80 +218,46 @@ hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our 
 
 %preun
 [ $1 = 0 ] || exit 0
-# The peer would start what still runs here: the services are stopped, and handed over, first.
-if [ -d /run/systemd/system ]; then
-    if systemctl is-active --quiet opensvc-hb && ! hbmgr leave; then
-        echo "opensvc-hb is not removed: this node could not hand over its services (hbmgr status)" >&2
-        exit 1
-    fi
-    # A guardian outlives a stopped daemon. Without this package its stop would fail, and it would reset the node.
-    if [ -e /run/opensvc/guardian.lock ] && ! flock --shared --wait 10 /run/opensvc/guardian.lock true; then
-        echo "opensvc-hb is not removed: its guardian still has services to stop. Run systemctl start opensvc-hb, and try again" >&2
-        exit 1
-    fi
-    systemctl disable --now opensvc-hb.service opensvc-hb-web.service >/dev/null 2>&1 || :
-fi
+# Under dnf, our plugin has already done this, before the transaction began.
+%{hand_over} opensvc-hb || exit 1
+systemctl --no-reload disable opensvc-hb.service opensvc-hb-web.service >/dev/null 2>&1 || :
+[ ! -d /run/systemd/system ] || systemctl stop opensvc-hb.service opensvc-hb-web.service || :
 if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
     hbmgr agent remove >/dev/null || echo "opensvc-hb: its driver is still in the OpenSVC agent" >&2
 fi
 if [ -e /var/lib/opensvc/openha_tree.json ] || [ -e /var/lib/opensvc-hb/openha_tree.json ]; then
     hbmgr compat remove || :
 fi
-find %{modules} -name __pycache__ -prune -exec rm -rf {} +
+find %{modules} -name __pycache__ -prune -exec rm -rf {} + || :
+rm -f %{dnf_plugins}/__pycache__/opensvc_hb.* %{sos_plugins}/__pycache__/opensvc_hb.* || :
 
-%postun
-if [ $1 = 0 ]; then
-    left=$(ls -d /etc/opensvc /etc/opensvc-hb /var/*/opensvc /var/*/opensvc-hb 2>/dev/null | tr '\n' ' ')
-    [ -z "$left" ] || echo "opensvc-hb: files of yours, states and logs are left: $left"
-    # hbmgr import has switched OpenHA off.
-    rm -f /etc/systemd/system/opensvc-openha.service.d/opensvc-hb.conf
-    units=
-    for drop_in in /etc/systemd/system/*.d/zz-opensvc-hb.conf; do
-        [ -e "$drop_in" ] || continue
-        folder=$(dirname "$drop_in")
-        units="$units $(basename "$folder" .d)"
-        rm -f "$drop_in"
-        rmdir "$folder" 2>/dev/null || true
-    done
-    if [ -n "$units" ]; then
-        echo "opensvc-hb: the next boot may start units of former services, even if another node runs them:$units."
-        echo "opensvc-hb: They would lack their services' disks and addresses, and may start on empty directories."
-        echo "opensvc-hb: To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
-    fi
-    [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
-    for programs in /usr/lib/openha/bin /usr/local/cluster/bin; do
-        [ ! -e $programs/nmond ] || [ -x $programs/nmond ] || echo "opensvc-hb: OpenHA stays off: chmod a+x $programs/*"
-    done
-elif [ -d /run/systemd/system ]; then
+%postun -f packaging/removal/clean-up.sh
+if [ $1 -gt 0 ]; then
     # the services run on
-    systemctl try-restart opensvc-hb.service || :
+    [ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb.service || :
+    exit 0
 fi
+left=$(ls -d /etc/opensvc /etc/opensvc-hb /var/lib/opensvc* /var/log/opensvc* /var/tmp/opensvc* 2>/dev/null | tr '\n' ' ')
+[ -z "$left" ] || echo "opensvc-hb: files of yours, states and logs are left: $left"
 
 # -- opensvc-hb-agent ------------------------------------------------------------------------
 
 %post agent
-python3 -m compileall -q %{modules}/drivers/resource || :
-if [ $1 = 1 ] && [ -d /run/systemd/system ]; then
+/usr/bin/python3 -m compileall -q %{modules}/drivers/resource || :
+[ $1 = 1 ] || exit 0
+systemctl --no-reload enable opensvc-hb-sync.timer >/dev/null 2>&1 || :
+if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :
-    systemctl enable --now opensvc-hb-sync.timer >/dev/null 2>&1 || :
+    systemctl start opensvc-hb-sync.timer || :
 fi
 
 %preun agent
 [ $1 = 0 ] || exit 0
-# Without this agent nobody can stop what it started: the services are handed over first.
-if [ -d /run/systemd/system ]; then
-    if systemctl is-active --quiet opensvc-hb && ! hbmgr leave; then
-        echo "opensvc-hb-agent is not removed: this node could not hand over its services (hbmgr status)" >&2
-        exit 1
-    fi
-    # A guardian outlives a stopped daemon. Without this package its stop would fail, and it would reset the node.
-    if [ -e /run/opensvc/guardian.lock ] && ! flock --shared --wait 10 /run/opensvc/guardian.lock true; then
-        echo "opensvc-hb-agent is not removed: its guardian still has services to stop. Run systemctl start opensvc-hb, and try again" >&2
-        exit 1
-    fi
-    systemctl disable --now opensvc-hb-sync.timer >/dev/null 2>&1 || :
-fi
-find %{modules}/drivers/resource -name __pycache__ -prune -exec rm -rf {} +
+# Without this agent nobody can stop what it started. If opensvc-hb was removed first, it has handed the services over.
+[ ! -e %{hand_over} ] || %{hand_over} opensvc-hb-agent || exit 1
+systemctl --no-reload disable opensvc-hb-sync.timer >/dev/null 2>&1 || :
+[ ! -d /run/systemd/system ] || systemctl stop opensvc-hb-sync.timer || :
+find %{modules}/drivers/resource -name __pycache__ -prune -exec rm -rf {} + || :
 
 # -- opensvc-hb-openha -----------------------------------------------------------------------
 
@@ -283,3 +267,7 @@ hbmgr compat install || echo "opensvc-hb-openha: mend that, then: hbmgr compat i
 
 %preun openha
 [ $1 -gt 0 ] || hbmgr compat remove || :
+
+%changelog
+* Fri Jan 01 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.6.0-1
+- Release 0.6.0. CHANGELOG.md lists the changes and the upgrade steps.

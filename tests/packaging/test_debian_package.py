@@ -110,6 +110,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "lib/systemd/system/opensvc-hb-sync.timer",
         "lib/systemd/system/opensvc-hb-boot.service",
         "usr/bin/openha",
+        "usr/libexec/opensvc-hb/hand-over",
         f"{MODULES}/conf_d/hb.conf",
         "etc/logrotate.d/opensvc-hb",
         "etc/profile.d/opensvc-hb-agent.sh",
@@ -208,9 +209,14 @@ def test_package_installs_no_cluster_config_files_of_its_own(control, installed)
 def test_package_removal_hands_services_over_and_upgrade_does_not(control):
     for name in ("opensvc-hb", "opensvc-hb-agent"):
         prerm = (control / name / "prerm").read_text()
-        condition = prerm[: prerm.index("hbmgr leave")].splitlines()
-        assert any('"$1" = remove' in line for line in condition)
+        condition = prerm[: re.search(rf"hand.over {name}\n", prerm).start()].splitlines()
+        assert '"$1" = remove' in condition[-2]
     assert "restart" in (control / "opensvc-hb/postinst").read_text()
+
+
+def test_script_after_a_removal_contains_the_lines_that_the_rpm_has_too(control):
+    shared_lines = (TOP / "packaging/removal/clean-up.sh").read_text()
+    assert shared_lines in (control / "opensvc-hb/postrm").read_text()
 
 
 def test_upgrade_restarts_the_daemon_once_and_before_everything_is_compiled(control):
@@ -362,7 +368,7 @@ def test_hbmgr_install_writes_the_files_of_the_packages(installed, pip_hbmgr, tm
     (tmp_path / "root/usr/lib/python3/dist-packages/sos/report/plugins").mkdir(parents=True)
     assert pip_hbmgr("install").returncode == 0
     by_pip, by_debian = _system_files(tmp_path / "root"), _system_files(installed)
-    assert by_debian - by_pip == {"bin/openha"}
+    assert by_debian - by_pip == {"bin/openha", "libexec/opensvc-hb/hand-over"}
     assert by_pip - by_debian == {
         "share/opensvc-hb/installed",
         "opensvc/hb/hb.conf",

@@ -26,6 +26,16 @@ def test_rpm_packages_build_and_contain_expected_files(tmp_path):
     assert "/usr/bin/openha" in files["opensvc-hb-openha"]
 
 
+@pytest.mark.nightly
+def test_rpmlint_finds_no_problems_in_packages_and_spec(tmp_path):
+    subprocess.run(["env", "RHEL=9", TOP / "packaging/build-rpm", tmp_path], check=True)
+    files = [*tmp_path.glob("*.rpm"), TOP / "packaging/opensvc-hb.spec"]
+    argv = ["rpmlint", "--strict", "--config", TOP / "packaging/rpmlint.toml", *files]
+    judged = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert judged.returncode == 0, judged.stdout + judged.stderr
+    assert "3 packages and 1 specfiles checked; 0 errors, 0 warnings" in judged.stdout
+
+
 def requirements(*definitions):
     """Ask rpm what the packages need, with these macros defined."""
     options = [f"--define={text}" for text in definitions]

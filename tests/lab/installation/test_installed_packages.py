@@ -1,14 +1,14 @@
 """Packages of Debian, Red Hat and pip: installed, they run services on two nodes; removed, they are gone.
 
-The systems are clean: a stock Debian, with nothing in it but what the packages bring. Packages of Red Hat
-are not to be had here: what ours depend on is there by name, and Debian's files stand in for it. So does a
-package of an OpenSVC agent 1.8, made of the lab's stand-in for it.
+The systems are clean: a stock Debian, with nothing in it but what the packages bring. `tests/lab/red_hat.py`
+stands in for Red Hat. A package of an OpenSVC agent 1.8 is made of the lab's stand-in for it.
 """
 
 from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from conftest import LABS
@@ -17,9 +17,11 @@ from opensvc_hb.daemon.configuration.directories import STATE_FOLDERS
 from tests import released
 from tests.built_packages import put_debs
 from tests.lab.agents.trees import make_tree
-from tests.lab.installed_lab import SUITES, CleanSystem, InstalledLab
+from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem, InstalledLab
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import wait_for_takeover
+from tests.lab.red_hat import SITE_PACKAGES, RedHat, oldest_python
+from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
@@ -27,7 +29,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 TIMEOUT_S = 3.0
 INSTALL = "apt-get install -qq --yes --no-install-recommends"
 INSTALLED = "dpkg --get-selections 'opensvc*' | sed -n 's/\\s*install$//p'"
-LIBRARIES = "python3-cryptography python3-psutil"
 DRIVER = "usr/share/opensvc/lib/resHbOpenHA.py"
 NOT_OURS = ("/proc", "/dev", "/src", "/var/log", "/var/lib/dpkg", "'/var/tmp/opensvc-hb-lab*'")
 """What is not looked at when all should be gone; the last is where the lab has its shared disk."""
@@ -35,18 +36,10 @@ FIND_OURS = (
     "find / -xdev \\( -path " + " -o -path ".join(NOT_OURS) + " \\) -prune"
     " -o \\( -iname '*opensvc*' -o -path '/etc/opensvc/*' -o -path '/usr/local/cluster*' \\) -print"
 )
-STUBS = """\
-Name: red-hat
-Version: 9
-Release: 1
-Summary: what is there by name
-License: none
-BuildArch: noarch
-Provides: /bin/sh iproute logrotate systemd util-linux
-Provides: python(abi) = {python} python3-cryptography = 36.0.1 python3-psutil = 5.8.0
-%description
-%files
-"""
+MONITOR = "n1 net eth1 239.131.50.10 5010 10\nn2 net eth1 239.131.50.11 5011 10\n"
+STATES = "hbmgr status | grep ^web"
+RPMS = "rpm --query --all | sort"
+DNF_LIMIT_S = 300.0
 AGENT_SPEC = """\
 Name: opensvc
 Version: 1.8
@@ -79,47 +72,12 @@ def system(workdir, needs_root, suite):
     return CleanSystem(workdir / "system", suite)
 
 
-class RedHat:
-    """A system whose packages are rpm's, and on it what ours depend on, by name."""
-
-    def __init__(self, workdir, system):
-        self.system = system
-        self.folder = workdir / "rpms"
-        self.folder.mkdir()
-        system.run(f"apt-get update -qq && {INSTALL} {LIBRARIES}")
-        self.python = system.run("python3 -c 'import sys; print(\"%d.%d\" % sys.version_info[:2])'").strip()
-        modules = system.root / "usr/lib/python3/dist-packages/red-hat.pth"
-        modules.write_text(f"/usr/lib/python{self.python}/site-packages\n")
-        self.rpm("--install", self.build("red-hat", STUBS.format(python=self.python)))
-
-    def build(self, name, spec):
-        """Build a package of a spec file's text; return its file."""
-        (self.folder / "spec").write_text(spec)
-        before = set(self.folder.glob("RPMS/noarch/*"))
-        top = ("--define", f"_topdir {self.folder}", "--define", "__brp_python_bytecompile %{nil}")
-        subprocess.run(["rpmbuild", "-bb", *top, self.folder / "spec"], check=True, capture_output=True)
-        [made] = set(self.folder.glob("RPMS/noarch/*")) - before
-        return made
-
-    def ours(self):
-        """Build our packages; return their files, by name."""
-        python = ("--define", f"python_abi {self.python}")
-        build = ["env", "RHEL=9", released.TOP / "packaging/build-rpm"]
-        subprocess.run([*build, self.folder / "ours", *python], check=True)
-        return {path.name.partition("-0.")[0]: path for path in (self.folder / "ours").glob("*.rpm")}
-
-    def rpm(self, *words, root=None):
-        """Run rpm on the system; return its output. It must succeed."""
-        argv = ["rpm", "--root", root or self.system.root, *words]
-        done = subprocess.run(argv, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-
 @pytest.fixture
-def red_hat(workdir, system):
-    """As far as it can be had here."""
-    return RedHat(workdir, system)
+def red_hat(workdir, needs_root):
+    python = oldest_python()
+    if python is None:
+        pytest.skip("there is no Python 3.9 here")
+    return RedHat(workdir / "n1", workdir / "rpms", python)
 
 
 def agent_tree(workdir, release):
@@ -191,17 +149,108 @@ def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, sys
     assert sorted(used.run(FIND_OURS).split()) == sorted([*folders, *yours])
 
 
-def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_hat, request):
-    packages = red_hat.ours()
-    red_hat.rpm("--install", *packages.values())
-    assert red_hat.rpm("--verify", *packages) == ""
-    used = take_over(workdir, red_hat.system, request)
-    used.run("install -D /dev/null /etc/systemd/system/backup.timer.d/zz-opensvc-hb.conf")
-    result = red_hat.rpm("--erase", *packages, root=used.root)
-    assert "even if another node runs them: backup.timer." in result
-    assert "are left: /etc/opensvc /var/lib/opensvc /var/log/opensvc" in result
-    places = ("/etc/opensvc", "/var/lib/opensvc", "/var/tmp/opensvc")
-    assert [path for path in used.run(FIND_OURS).split() if not path.startswith(places)] == []
+def dnf_install(folder):
+    return f"dnf --assumeyes install {folder}/*.rpm"
+
+
+def start_cluster_with_openha_commands(n1, n2):
+    for node in (n1, n2):
+        root = node.system.root
+        (root / "etc/opensvc/hb/nodes").write_text("n1\nn2\n")
+        (root / "etc/opensvc/hb/monitor").write_text(MONITOR)
+        (root / "etc/opensvc/web.env").write_text(SERVICE.format(name="web"))
+        (root / "srv/web").write_text(LAUNCHER.format(name="web"))
+        (root / "srv/web").chmod(0o755)
+    n1.run("hbmgr keygen")
+    key = "etc/opensvc/hb/key"
+    subprocess.run(["cp", "--archive", n1.system.root / key, n2.system.root / key], check=True)
+    for node in (n1, n2):
+        node.run("/usr/local/cluster/ezha start")
+    n2.wait(STATES, "FROZEN_STOP   FROZEN_STOP")
+    n1.run("hbmgr unfreeze web")
+    n1.wait(STATES, "STARTED")
+    n2.run("hbmgr unfreeze web")
+    n1.wait(STATES, "STARTED       STOPPED")
+
+
+def must_rejoin_after_power_cut(n1, n2):
+    # If the network namespace of n1 ended with its power, n2 would lose its own end of the cable.
+    with Path(f"/proc/{n1.pid}/ns/net").open("rb"):
+        n1.kill()
+        n2.wait("/srv/web status && echo runs", "runs")
+        n2.run("ip link delete eth1")
+    n1.__enter__()
+    n1.connect(n2)
+    n2.wait(STATES, "STOPPED       STARTED")
+
+
+def must_refuse_removal(node, package, reason):
+    installed = node.run(RPMS)
+    refusal = node.run(f"! dnf --assumeyes remove {package} 2>&1", DNF_LIMIT_S)
+    assert "Removing unused dependencies" in refusal
+    assert f"is not removed: {reason}" in refusal
+    assert node.run(RPMS) == installed
+
+
+def must_refuse_removal_without_daemon(node):
+    node.run("systemctl stop opensvc-hb")
+    must_refuse_removal(node, "opensvc-hb", "its guardian still has services to stop")
+    node.run("systemctl start opensvc-hb")
+    node.wait(STATES, "STOPPED       STARTED")
+
+
+def must_refuse_removal_if_the_peer_cannot_start(node, peer):
+    def is_reported():
+        return "not executable" in node.status("hbmgr check; hbmgr status")
+
+    peer.run("chmod -x /srv/web")
+    node.wait_for(is_reported, "the peer's script is reported")
+    must_refuse_removal(node, "opensvc-hb-agent", "this node could not hand over its services")
+    peer.run("chmod +x /srv/web")
+    node.wait_for(lambda: not is_reported(), "the peer's script is repaired")
+
+
+def test_dnf_installs_upgrades_and_removes_the_packages_of_a_cluster(workdir, red_hat):
+    red_hat.put_ours("/today")
+    red_hat.put_ours("/next", release="9.1")
+    subprocess.run(["cp", "--archive", red_hat.system.root, workdir / "n2"], check=True)
+    second = CleanSystem(workdir / "n2")
+    second.run(dnf_install("/today"))  # without a running systemd, as the installer of a system does it
+    with SystemdNode(red_hat.system, "n1") as n1, SystemdNode(second, "n2") as n2:
+        n1.connect(n2)
+        base_system = n1.run(RPMS)
+        n1.run(dnf_install("/today"), DNF_LIMIT_S)
+        assert "python3-cryptography-36.0.1" in n1.run(RPMS)
+        for node in (n1, n2):
+            node.run("rpm --verify opensvc-hb opensvc-hb-agent opensvc-hb-openha")
+            node.run(f"test -e {SITE_PACKAGES}/opensvc_hb/sim/__pycache__/trial.cpython-39.pyc")
+            assert node.run("systemctl is-enabled opensvc-hb opensvc-hb-sync.timer") == "enabled\n" * 2
+        start_cluster_with_openha_commands(n1, n2)
+        daemon_pid = "$(systemctl show --value --property MainPID opensvc-hb)"
+        assert n1.run(f"readlink /proc/{daemon_pid}/exe") == "/usr/bin/python3.9\n"
+        must_rejoin_after_power_cut(n1, n2)
+
+        process = n2.run("cat /run/web.pid")
+        old_daemon = n2.run(f"echo {daemon_pid}")
+        n2.run(dnf_install("/next"), DNF_LIMIT_S)
+        assert n2.run(f"echo {daemon_pid}") not in (old_daemon, "0\n")
+        n2.run("dnf --assumeyes --setopt=tsflags=test remove opensvc-hb", DNF_LIMIT_S)
+        n2.wait(STATES, "STOPPED       STARTED")
+
+        must_refuse_removal_without_daemon(n2)
+        must_refuse_removal_if_the_peer_cannot_start(n2, peer=n1)
+        assert n2.run("/srv/web status && cat /run/web.pid") == process
+
+        n2.run("install -D /dev/null /etc/systemd/system/backup.timer.d/zz-opensvc-hb.conf")
+        result = n2.run("dnf --assumeyes remove opensvc-hb 2>&1", DNF_LIMIT_S)
+        n1.wait(STATES, "STARTED")
+        n1.run("/srv/web status")
+        n2.run("! /srv/web status")
+        assert "even if another node runs them: backup.timer." in result
+        assert "are left: /etc/opensvc /var/lib/opensvc /var/log/opensvc" in result
+        assert n2.run(RPMS) == base_system
+        places = ("/etc/opensvc", "/var/lib/opensvc", "/var/tmp/opensvc", "/today", "/next")
+        assert [path for path in n2.run(FIND_OURS).split() if not path.startswith(places)] == []
 
 
 def test_dpkg_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_removal(workdir, system):
@@ -228,20 +277,21 @@ def test_dpkg_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_r
 
 def test_rpm_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_removal(workdir, red_hat):
     """rpm has no diversions, so our triggers put the driver back after each upgrade of the agent."""
-    ours = red_hat.ours()["opensvc-hb"]
-    first, second = (
-        red_hat.build("opensvc", AGENT_SPEC.format(release=release, tree=agent_tree(workdir, release)))
-        for release in (1, 2)
-    )
-    red_hat.rpm("--install", first, ours)
-    assert "loads our driver" in red_hat.system.run("hbmgr agent check")
-    red_hat.rpm("--upgrade", second)
-    assert "loads our driver" in red_hat.system.run("hbmgr agent check")
-    red_hat.rpm("--erase", "opensvc-hb")
-    assert red_hat.rpm("--verify", "opensvc") == ""
-    red_hat.rpm("--install", ours)
-    red_hat.rpm("--erase", "opensvc", "opensvc-hb")
-    left = (red_hat.system.root / "usr/share/opensvc").rglob("*.*")
+    system = red_hat.system
+    red_hat.put_ours("/today")
+    for release in (1, 2):
+        spec = AGENT_SPEC.format(release=release, tree=agent_tree(workdir, release))
+        red_hat.put_built(f"/agent-{release}", spec)
+    install = "dnf --assumeyes install /today/opensvc-hb-[0-9]*.rpm"
+    system.run(f"{install} /agent-1/*.rpm")
+    assert "loads our driver" in system.run("hbmgr agent check")
+    system.run(dnf_install("/agent-2"))
+    assert "loads our driver" in system.run("hbmgr agent check")
+    system.run("dnf --assumeyes remove opensvc-hb")
+    assert system.run("rpm --verify opensvc") == ""
+    system.run(install)
+    system.run("rpm --erase opensvc opensvc-hb")
+    left = (system.root / "usr/share/opensvc").rglob("*.*")
     assert {path.suffix for path in left} <= {".pyc"}, "the agent's own byte code may stay"
 
 

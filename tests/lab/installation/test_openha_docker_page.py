@@ -167,6 +167,7 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut(workdir, needs_root
                 if REAL:
                     n2.run(["grep", "-r", "has found 192.0.2.25 free", "/var/log/opensvc"]).check()
                 lab.boot("n1")
+                reader.run(n1, "$EZ/ezha start").check()  # these nodes have no systemd, which would do that
             reader.follow(sentence, textwrap.dedent(block))
         assert (holdings(n1), holdings(n2)) == ((2, 2, 3), (0, 0, 0))
         if reader.agent != "2.1":  # its sync#i0 always warns here

@@ -94,7 +94,12 @@ def must_live_apart(n1, n2):
 def must_refuse_removal_without_daemon(node):
     process = node.run("cat /run/web.pid")
     node.run("systemctl disable --now opensvc-hb")
-    assert "its guardian still has services to stop" in node.run(f"! {PURGE} 2>&1", APT_LIMIT_S)
+    node.run("apt-mark auto python3-cryptography python3-psutil")
+    packages = "dpkg-query --show --showformat='${db:Status-Status} ${Package}\\n'"
+    installed = node.run(packages)
+    refusal = node.run(f"! {PURGE} --autoremove 2>&1", APT_LIMIT_S)
+    assert "its guardian still has services to stop" in refusal
+    assert node.run(packages) == installed, "a refused removal must not take the libraries"
     node.run("systemctl start opensvc-hb")
     node.wait(STATES, "STARTED       STOPPED")
     assert node.run("/srv/web status && cat /run/web.pid") == process
