@@ -37,6 +37,7 @@ FIND_OURS = (
     " -o \\( -iname '*opensvc*' -o -path '/etc/opensvc/*' -o -path '/usr/local/cluster*' \\) -print"
 )
 MONITOR = "n1 net eth1 239.131.50.10 5010 10\nn2 net eth1 239.131.50.11 5011 10\n"
+CHECK = "\n[check#1]\ncheck = /usr/bin/test ! -e /run/unfit\ntimeout = 20\n"
 STATES = "hbmgr status | grep ^web"
 RPMS = "rpm --query --all | sort"
 DNF_LIMIT_S = 300.0
@@ -158,7 +159,7 @@ def start_cluster_with_openha_commands(n1, n2):
         root = node.system.root
         (root / "etc/opensvc/hb/nodes").write_text("n1\nn2\n")
         (root / "etc/opensvc/hb/monitor").write_text(MONITOR)
-        (root / "etc/opensvc/web.env").write_text(SERVICE.format(name="web"))
+        (root / "etc/opensvc/web.env").write_text(SERVICE.format(name="web") + CHECK)
         (root / "srv/web").write_text(LAUNCHER.format(name="web"))
         (root / "srv/web").chmod(0o755)
     n1.run("hbmgr keygen")
@@ -199,15 +200,12 @@ def must_refuse_removal_without_daemon(node):
     node.wait(STATES, "STOPPED       STARTED")
 
 
-def must_refuse_removal_if_the_peer_cannot_start(node, peer):
-    def is_reported():
-        return "not executable" in node.status("hbmgr check; hbmgr status")
-
-    peer.run("chmod -x /srv/web")
-    node.wait_for(is_reported, "the peer's script is reported")
+def must_refuse_removal_if_the_peer_fails_a_check(node, peer):
+    peer.run("touch /run/unfit")
     must_refuse_removal(node, "opensvc-hb-agent", "this node could not hand over its services")
-    peer.run("chmod +x /srv/web")
-    node.wait_for(lambda: not is_reported(), "the peer's script is repaired")
+    node.wait("hbmgr status", "check#1")
+    peer.run("rm /run/unfit")
+    node.wait_for(lambda: "check#1" not in node.report(), "the peer is fit again")
 
 
 def test_dnf_installs_upgrades_and_removes_the_packages_of_a_cluster(workdir, red_hat):
@@ -238,7 +236,7 @@ def test_dnf_installs_upgrades_and_removes_the_packages_of_a_cluster(workdir, re
         n2.wait(STATES, "STOPPED       STARTED")
 
         must_refuse_removal_without_daemon(n2)
-        must_refuse_removal_if_the_peer_cannot_start(n2, peer=n1)
+        must_refuse_removal_if_the_peer_fails_a_check(n2, peer=n1)
         assert n2.run("/srv/web status && cat /run/web.pid") == process
 
         n2.run("install -D /dev/null /etc/systemd/system/backup.timer.d/zz-opensvc-hb.conf")
