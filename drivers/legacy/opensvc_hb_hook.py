@@ -58,6 +58,11 @@ def with_resources(module):
             for resource in resources:  # only our daemon may restart resources, not OpenSVC's
                 if not resource.is_standby:
                     resource.nb_restart = 0
+        if os.environ.get(CALLER) == "1":
+            import opensvc_hb_steps
+            from opensvc_hb_permission import svcname_of
+
+            opensvc_hb_steps.patch(service, svcname_of(service), sys.modules["core.resource"].ex.Error)
         return errors
 
     module.add_resources = add_with_hb
@@ -78,6 +83,7 @@ def with_orders(module):
             return act(self, other_verb or verb, dict(options or {}, local=True) if other_verb else options)
 
         if os.environ.get(CALLER) == "1":
+            stay_idle(self)
             status = run_command(verb, by_agent)
         elif self.kind == "vol":
             status = on_volume(self, verb, options, by_agent)
@@ -88,6 +94,20 @@ def with_orders(module):
         return 0 if verb == "shutdown" and is_from_agent_daemon() else status
 
     module.BaseSvc.action = action
+
+
+def stay_idle(service):
+    """Keep our daemon's actions out of the monitor of the agent's daemon; [hb#N] shows their state.
+
+    That monitor would say `starting` for ever if it missed an action's end, and `start failed` after a recovery.
+    """
+    report = getattr(type(service), "set_service_monitor", None)
+
+    def set_service_monitor(status=None, **others):
+        return report(service, status=status and "idle", **others)
+
+    if report is not None:
+        service.set_service_monitor = set_service_monitor
 
 
 def with_permission(module):

@@ -49,6 +49,7 @@ load_ours("opensvc_hb_detached")
 permission = load_ours("opensvc_hb_permission")
 orders = load_ours("opensvc_hb_orders")
 addresses = load_ours("opensvc_hb_addresses")
+steps = load_ours("opensvc_hb_steps")
 DAEMON = daemon.DAEMON
 
 
@@ -173,6 +174,7 @@ class Hb(resHb.Hb):
             orders.let_programs_wait(service)
             addresses.spare_pings(service)
             addresses.spare_arping(service)
+            steps.patch(service, service.svcname, ex.excError)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]
             is_checked = meaning in (actions.MONITOR, actions.WHEN_OFF) and os.environ.get(permission.CALLER) != "1"

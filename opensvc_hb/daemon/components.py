@@ -55,6 +55,7 @@ from opensvc_hb.daemon.verdict.records import Evidence, Protection
 from opensvc_hb.daemon.versions.catch_up import FileCatchUp, run_transfer
 from opensvc_hb.daemon.versions.follower import ServiceFollower
 from opensvc_hb.daemon.versions.keeper import ProvenFileKeeper
+from opensvc_hb.daemon.watchers.agent_screens import AgentScreens
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.failures import FailureWatch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
@@ -158,6 +159,12 @@ class Components:
             watch_interval_s=settings.monitor_interval_s,
             on_action=self._failures.on_action,
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
+        )
+        self._screens = AgentScreens(
+            self._agent.with_kept_status,
+            action_env,
+            settings.status_interval_s,
+            self._status_cache.probe_next,
         )
         self._adapt_commands = partial(reword, root, choose_agent(root).active)
         self._reports = ReportExchange(
@@ -332,6 +339,8 @@ class Components:
             self._clients,
             *self._version_workers,
         ]
+        if self._agent.with_kept_status is not None:
+            workers.append(self._screens)
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
             workers.append(WriteWatch(self._root, lambda: self.configuration.loaded.holdings))
         return workers
@@ -358,7 +367,7 @@ class Components:
         if self._new_boot_id and state.sequence > 0 and self.executor.has_stored:
             self.errands.run("boot", partial(save_boot_id, self._root, self._new_boot_id))
             self._new_boot_id = ""
-        self._agent.follow(state, self._protection_of, self._status_cache.probe_next)
+        self._screens.follow(state, self._protection_of)
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
         self._fences.follow(state)
@@ -431,6 +440,7 @@ class Components:
     # -- callbacks between the components --------------------------------------------------------
 
     def _on_resource_report(self, event: ResourcesReported) -> None:
+        self._screens.on_report(event)
         state = self.board.state
         instance = state.instances.get(event.service) if state is not None else None
         if event.missing == "" and instance is not None and instance.state not in UP:

@@ -27,6 +27,8 @@ AGENT_DIRS = ("usr/share/opensvc", "opt/opensvc")
 # node.
 AUTO_SUFFIX = ".by-itself"
 AUTO_S = 5.0  # a freeze flag set within this time of our hook's is agent 2.1's, not an operator's
+CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
+QUERY_TIMEOUT_S = 50.0  # shorter than the runner's limit of 60 s, so that a hung agent is reported
 # This file in `var/lib` names the installed agent that last ran the services. If that agent is removed, no
 # other agent may act on the services, because they may still be running.
 LAST_AGENT_FILE = "hb.agent"
@@ -79,9 +81,29 @@ class InstalledAgent(NamedTuple):
         return 2 if self.family is Family.V2 else 4
 
     @property
-    def shows_cached_status(self) -> bool:
-        """Tell whether the agent's own daemon shows a cached status of a service."""
-        return self.family is Family.V2
+    def is_1_8(self) -> bool:
+        """Whether this is agent 1.8, which has --force, references and cached statuses."""
+        return self.family is Family.V1 and (self.library / "svcmgr.py").exists()
+
+    @property
+    def is_1_5(self) -> bool:
+        """Whether this is agent 1.5, which has no docker."""
+        return self.family is Family.V1 and not self.is_1_8 and not (self.library / "rcDocker.py").exists()
+
+    @property
+    def keeps_status(self) -> bool:
+        """Whether the agent keeps the last status of each service in a file, and shows that one."""
+        return self.family is Family.V2 or self.is_1_8
+
+    def status_file(self, svcname: str) -> Path:
+        folder = self._service_var_dir(svcname) if self.family is Family.V2 else self.var / svcname
+        return folder / "status.json"
+
+    def status_argv(self, svcname: str) -> list[str]:
+        """Return the command line for a refreshed status; agent 1.5 always refreshes it."""
+        names = [object_path(svcname)] if self.family is Family.V2 else ["-s", svcname]
+        words = ["print", "status", "--format", "json"] if self.keeps_status else ["json", "status"]
+        return [str(self.command), *names, *words, *([] if self.is_1_5 else ["--refresh"])]
 
     @property
     def node_flag(self) -> Path:

@@ -209,6 +209,14 @@ class DiskVg(Resource):
         if self.tag in volume_group.tags:
             self._remove_tag()
 
+    def forget_layout(self) -> None:
+        """Prepare the start by an installed agent, which takes an active group as it is."""
+        volume_group = lvm.volume_group(self.context.run, self.name)
+        if volume_group is None or (volume_group.is_up and volume_group.tags == (self.tag,)):
+            return
+        if volume_group.active or self._mapper_names():
+            self._drop_old_layout(volume_group)
+
     def _drop_old_layout(self, volume_group: lvm.VolumeGroup) -> None:
         """Another node may have moved or resized the volumes since they were activated here.
 
@@ -256,7 +264,7 @@ class DiskVg(Resource):
         disks = [sibling for sibling in self.context.service_resources() if sibling.group == "disk"]
         if any(sibling.type_name not in (self.type_name, "disk.scsireserv") for sibling in disks):
             return ""
-        # An installed agent takes the status itself, so ours may not have run.
+        # The status may not have run, or only for another object of this resource.
         if self._unreachable_text is None and multipath_devices(self.sys_path):
             self.status()
         return self._unreachable_text or ""

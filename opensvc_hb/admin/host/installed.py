@@ -13,7 +13,6 @@ import shutil
 from pathlib import Path
 from typing import Iterator
 
-from opensvc_hb.agent.adapters.installed_commands import is_1_5, is_1_8
 from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, value_of
 from opensvc_hb.agent.config.names import list_services, make_heartbeat_command, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -43,7 +42,7 @@ def dialect(agent: InstalledAgent) -> str:
     """Return the oldest release whose files this agent reads."""
     if agent.family is Family.V2:
         return "2.1"
-    return "1.8" if is_1_8(agent) else "1.5" if is_1_5(agent) else "1.6"
+    return "1.8" if agent.is_1_8 else "1.5" if agent.is_1_5 else "1.6"
 
 
 def validation_errors(root: Root, agent: InstalledAgent, config: ResolvedConfig) -> Iterator[str]:
@@ -136,7 +135,7 @@ def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[
     folder = Path(config.file.path).with_suffix(".d")
     hbmgr = shutil.which("hbmgr") or "/usr/bin/hbmgr"
     links = {folder.with_name(name): str(agent.command)} if agent.family is Family.V1 else {}
-    links.update({folder: f"{name}.dir"} if is_1_5(agent) else {})
+    links.update({folder: f"{name}.dir"} if agent.is_1_5 else {})
     stub_scripts = {}
     for sequence_number, (script, is_unit) in enumerate(start_scripts(config), 10):
         if is_unit and agent.family is Family.V1:  # agent 1.x resolves symlinks, so use a stub script
@@ -145,7 +144,7 @@ def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[
             stub_scripts[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"
         elif is_unit:
             links[folder / script] = hbmgr
-        if is_1_5(agent):  # it runs only S*, K* and C* links
+        if agent.is_1_5:  # it runs only S*, K* and C* links
             for link_prefix in "SKC":
                 links[folder / f"{link_prefix}{sequence_number}{Path(script).name}"] = script
     return links, stub_scripts

@@ -92,7 +92,7 @@ class Agent(abc.ABC):
         """Return the status document for the daemon's monitor; raises HbError."""
 
     @abc.abstractmethod
-    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
         """Return a fresh status document of a service whose state is unknown; raises HbError."""
 
     def _status_after_start(self, service: Service, began_at: float) -> dict[str, Any]:
@@ -177,7 +177,7 @@ class Agent(abc.ABC):
         loader = self.loader()
         try:
             service = loader.running(svcname, was_stopped=after_stop)
-            document = self._status_to_verify(service)
+            document = self._status_to_verify(service, after_stop)
         except HbError as error:
             return self._unknown(svcname, error)
         is_started = started_flag.is_started(self._root, svcname)

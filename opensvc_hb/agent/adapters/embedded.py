@@ -156,7 +156,7 @@ class EmbeddedAgent(Agent):
             self._clear_started_flag(svcname, last_lock_use)
         return replace(probe_result, document=None)  # it lacks the heartbeat and the alarms
 
-    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
         """Launchers are probed regardless of the hb status, because the daemon may wait for this result."""
         members = (member for member in service.members if member.group not in ("hb", "sync"))
         probed = service._replace(members=tuple(member._replace(with_alarms=False) for member in members))

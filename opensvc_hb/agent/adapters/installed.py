@@ -1,8 +1,8 @@
 """The installed OpenSVC agent, for the heartbeat daemon's runner: starts, stops, tells the status.
 
-It runs the agent's commands, and itself only stops what the agent has left. The daemon watches the monitored
-resources by the agent's refreshed status, and restarts them with `--rid`; our driver keeps the agent from
-doing the same.
+The agent is called once for a start or a stop. Our drivers judge the resources (`installed_status`), take
+part in the action (`installed_steps`), and stop what the agent has left (`installed_recovery`). The daemon
+restarts the monitored resources; our driver keeps the agent from doing the same.
 
 Runs in: the runner process and the workers it forks; commands.
 """
@@ -16,24 +16,29 @@ import os
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Iterator, Optional, Sequence
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery
-from opensvc_hb.agent.adapters.agent import Agent
+from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery, installed_steps
+from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_timeout_s
 from opensvc_hb.agent.adapters.declare import valid_monitoring
-from opensvc_hb.agent.adapters.installed_commands import QUERY_TIMEOUT_S
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_needs import pings_addresses
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, finish, is_held, moving
+from opensvc_hb.agent.adapters.installed_sections import has_trigger
+from opensvc_hb.agent.adapters.installed_status import Document, Judgement, is_known, judge
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
-from opensvc_hb.agent.resource import ActionError, CommandResult, TimedOutError
+from opensvc_hb.agent.resource import ActionError, CommandResult, Resource, TimedOutError
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
@@ -46,8 +51,6 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
-from opensvc_hb.linux.managers.external_manager import GRACE_S
-from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.last_disks import has_last_disks
 from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
@@ -55,12 +58,14 @@ from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.edge import TOO_SLOW_TEXT
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent
+from opensvc_hb.node.installed_agent import CALLER_VARIABLE, QUERY_TIMEOUT_S, InstalledAgent, find_agent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, read
 
 STOP_SHARE = 0.9  # the part of `stop_timeout` that programs have to end
+AGENT_SHARE = 0.05  # the part that the agent has after them
+KILLED_STATUS = 128  # a higher exit status means that a signal has ended the agent
 CLAIMS_FILE = "hb.claims"  # in the runtime directory; `opensvc_hb_permission.py` reads it
 _EXCLUSIVE_KINDS = (
     HoldingKind.ADDRESS,
@@ -176,14 +181,15 @@ class InstalledAdapter(Agent):
 
     def _start_now(self, svcname: str) -> int:
         if started_flag.was_killed_by_guardian(self._root, svcname):
-            self._stop_by_agent(svcname)  # a script may take its stale lock file for a running program
+            # A script may take its stale lock file for a running program.
+            self._stop_by_agent(svcname, self._readable_service(svcname), self._stop_times(svcname))
             started_flag.clear_started(self._root, svcname)
         if not started_flag.is_started(self._root, svcname):  # after a repair, what ran before still runs
             self._forget_start(svcname)
             with contextlib.suppress(HbError):  # the agent reports a missing file
                 saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
         run_file.remove(self._urgent_stop_flag(svcname))
-        exit_code = self._act(svcname, "start")
+        exit_code = self._act(svcname, "start", self._readable_service(svcname))
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
         return exit_code
@@ -195,75 +201,91 @@ class InstalledAdapter(Agent):
         if at_once:
             with contextlib.suppress(OSError):  # best effort: self-fencing does not depend on this flag
                 run_file.add(self._urgent_stop_flag(svcname), b"")
-        began_at = boottime()
-        if at_once:
-            stop_by = began_at + GRACE_S
-        else:
-            stop_by = began_at + (self._stop_limit_s(svcname) if grace_s is None else grace_s)
-        stop_all = partial(self._stop_all, svcname, stop_by)
-        try:
-            with self._freeze_suspended(svcname):
-                exit_code = stop_all() if grace_s is None else self._stop_within(grace_s, stop_all, svcname)
-        except HbError as error:
-            self._log_error(svcname, error)
-            return 1
-        if exit_code != 0:
-            return exit_code
-        started_flag.clear_started(self._root, svcname)
-        run_file.remove(self._urgent_stop_flag(svcname))
-        return 0
+        times = self._stop_times(svcname, grace_s)
+        return self._stop(svcname, times._replace(stop_by=None) if at_once else times)
 
-    def _stop_limit_s(self, svcname: str) -> float:
+    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+        times = self._stop_times(svcname, grace_s)
+        with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
+            service = self.loader().running(svcname)
+            times = times._replace(patient_rids=self._patient_rids(service, failed_rids))
+        return self._stop(svcname, times)
+
+    def _stop_times(self, svcname: str, grace_s: Optional[float] = None) -> StopTimes:
         timeout_s = float(KEYWORD_BY_NAME["stop_timeout"].default)
         with contextlib.suppress(HbError):  # `declare` reports the error
             timeout_s = read_timeout_s(self.loader().read_config(svcname), "stop_timeout")
-        return STOP_SHARE * timeout_s
+        now = boottime()
+        return StopTimes(
+            stop_by=now + STOP_SHARE * timeout_s,
+            kill_at=None if grace_s is None else now + grace_s,
+            agent_wait_s=min(AGENT_WAIT_S, AGENT_SHARE * timeout_s),
+        )
 
-    def _stop_all(self, svcname: str, stop_by: float) -> int:
+    def _stop(self, svcname: str, times: StopTimes) -> int:
+        try:
+            with self._freeze_suspended(svcname):
+                exit_code = self._stop_all(svcname, times)
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+        if exit_code == 0:
+            started_flag.clear_started(self._root, svcname)
+            run_file.remove(self._urgent_stop_flag(svcname))
+        return exit_code
+
+    def _stop_all(self, svcname: str, times: StopTimes) -> int:
         """Have the agent stop what is in the file, and stop the rest; raises HbError."""
         loader = self.loader()
         removed: list[ServiceResource] = []
         with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
             if loader.started_version(svcname) is not None:
                 removed = installed_recovery.removed_resources(loader.running(svcname))
-        installed_recovery.stop_removed_programs(removed, stop_by)
-        exit_code = self._stop_by_agent(svcname)
-        service = loader.service(svcname)
-        programs = installed_recovery.applications(service.enabled)
-        if exit_code != 0 and any(program.is_running() for program in programs):
-            return exit_code  # a trigger may have refused the stop, and the programs need their storage
-        unreleased = [*installed_recovery.half_released(service), *removed]
-        left = [*programs, *(member.resource for member in (*service.of_group("earlier"), *unreleased))]
-        if not installed_recovery.stop_each(left, stop_by):
+        installed_recovery.stop_removed_programs(removed, times)
+        service = self._readable_service(svcname)
+        exit_code = self._stop_by_agent(svcname, service, times)
+        service = service or loader.service(svcname)
+        members = moving(service.members)
+        if exit_code != 0 and times.is_planned and installed_recovery.may_have_refused(service, members):
+            return exit_code
+        left = [member for member in removed if not member.rid.startswith(("app#", "container#"))]
+        upper, lower = installed_recovery.split_below_file_systems(moving([*service.members, *left[::-1]]))
+        has_failed = 0 < exit_code < KILLED_STATUS
+        has_failed_at_mount = has_failed and any(is_held(member) for member in upper if member.group == "fs")
+        if not finish(upper, times):
             return exit_code or 1
-        # Such a file system may have kept the agent from releasing what lies below it.
-        return self._stop_by_agent(svcname) if exit_code != 0 and unreleased else exit_code
+        if (
+            has_failed_at_mount
+        ):  # the agent has not reached its later triggers, or the disks that only it knows
+            exit_code = self._stop_by_agent(svcname, service, times)
+        return exit_code if finish(lower, times) else exit_code or 1
 
-    def _stop_by_agent(self, svcname: str) -> int:
-        """Agent 1.5 exits with 0 even if a stop script has failed."""
-        return self._act(svcname, "stop") or int(bool(self._error_lines))
+    def _readable_service(self, svcname: str) -> Optional[Service]:
+        with contextlib.suppress(HbError):  # the agent acts without our drivers then
+            return self.loader().service(svcname)
+        return None
 
-    def _stop_within(self, grace_s: float, stop: Callable[[], int], svcname: str, rid: str = "") -> int:
-        """Stop a service or a resource for a recovery."""
-        loader = self.loader()
-
-        def find_processes() -> list[Process]:
-            return installed_recovery.declared_processes(loader.running(svcname), rid)
-
-        return installed_recovery.stop_within(grace_s, stop, find_processes, ServiceLog(svcname))
+    def _stop_by_agent(
+        self, svcname: str, service: Optional[Service], times: StopTimes, rids: Sequence[str] = ()
+    ) -> int:
+        """Stop a service, or its `rids`. Agent 1.5 exits with 0 even if a stop script has failed."""
+        with contextlib.ExitStack() as stack:
+            if service is not None:
+                stack.enter_context(installed_recovery.hurrying(service, _selected(service, rids), times))
+            return self._act(svcname, "stop", service, rids, times) or int(bool(self._error_lines))
 
     def _forget_start(self, svcname: str) -> None:
         former_holdings.forget(str(self._root.run), [svcname])
         saved_config.discard_config(self._root, svcname)
 
     @contextlib.contextmanager
-    def _starting_programs(self, svcname: str, rid: str) -> Iterator[None]:
+    def _starting_programs(self, svcname: str, only_rids: Sequence[str]) -> Iterator[None]:
         """Make a tag for each application, which our driver gives it; then note which have a process."""
         runtime = str(self._root.run)
         rids = []
         with contextlib.suppress(HbError):  # the service's own tag remains
             sections = read(self.loader().path_of(svcname), known=KEYS).sections
-            rids = [name for name in sections if name.startswith("app#") and rid in ("", name)]
+            rids = [name for name in sections if name.startswith("app#") and name in (only_rids or sections)]
         for name in rids:
             process_tags.set_tag(runtime, svcname, "start", name)
         yield
@@ -277,7 +299,7 @@ class InstalledAdapter(Agent):
     @contextlib.contextmanager
     def _freeze_suspended(self, svcname: str) -> Iterator[None]:
         """Remove the agent's freeze flags during a stop, if the agent cannot be forced."""
-        if self._agent.family is not Family.V1 or installed_commands.is_1_8(self._agent):
+        if self._agent.keeps_status:  # agents 1.8 and 2.1
             yield
             return
         self._restore_freeze(svcname)
@@ -300,7 +322,14 @@ class InstalledAdapter(Agent):
             with contextlib.suppress(FileNotFoundError):
                 hidden_path.rename(flag_path)
 
-    def _act(self, svcname: str, verb: str, rid: str = "") -> int:
+    def _act(
+        self,
+        svcname: str,
+        verb: str,
+        service: Optional[Service],
+        rids: Sequence[str] = (),
+        times: Optional[StopTimes] = None,  # None for a start
+    ) -> int:
         log = ServiceLog(svcname)
         try:
             self._require_agent()
@@ -317,13 +346,20 @@ class InstalledAdapter(Agent):
             elif message:
                 errors.append(message)
 
-        argv = installed_commands.action_argv(self._agent, svcname, verb, rid)
-        output_path = self._root.run / f"{svcname}.{verb}.out"
-        mount_lock = MountLock(str(self._root.run), svcname)
-        no_probes = mount_lock.mounting() if verb == "start" else contextlib.nullcontext()
-        programs = self._starting_programs(svcname, rid) if verb == "start" else contextlib.nullcontext()
-        with no_probes, programs, tagged(self._root, svcname, verb), _set_caller_env():
-            agent_exit = self._run(argv, output_path, on_line)
+        def give_times(resource: Resource) -> None:
+            (times or self._stop_times(svcname)).give_to(resource)  # the agent rolls a failed start back
+
+        argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
+        variables = installed_commands.action_environment(verb)
+        with contextlib.ExitStack() as stack:
+            if verb == "start":
+                stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
+                stack.enter_context(self._starting_programs(svcname, rids))
+            if service is not None and self._agent.keeps_status:
+                steps = installed_steps.Steps(verb, _selected(service, rids), give_times)
+                variables.update(stack.enter_context(installed_steps.serving(steps)))
+            with tagged(self._root, svcname, verb), _in_environment(variables):
+                agent_exit = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line)
         if agent_exit.status != 0:
             log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
         return agent_exit.status
@@ -331,38 +367,81 @@ class InstalledAdapter(Agent):
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
-        """Restart a resource; return 0 only if the agent shows it up in time."""
+        """Restart a resource; return 0 only if it is up in time."""
 
-        def run_verb(verb: str) -> int:
-            if self._agent.is_frozen(svcname) or not may_begin():
-                return 1
-            if verb == "start":
-                with self._address_proof(svcname, rid):
-                    return self._act(svcname, verb, rid) if may_begin() else 1
-            grace_s = read_setting(self.loader().read_config(svcname), DEFAULT, "recovery_stop_timeout")
-            return self._stop_within(grace_s, partial(self._act, svcname, verb, rid), svcname, rid)
-
-        def is_up() -> bool:
-            return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
+        def is_permitted() -> bool:
+            return not self._agent.is_frozen(svcname) and may_begin()
 
         def run_action(service: Service) -> int:
             member = next((member for member in service.members if member.rid == rid), None)
             if member is None:
                 raise HbError(f"no resource {rid} in this service")
+
+            def run_verb(verb: str) -> int:
+                _is_locked(self._agent.action_lock(svcname), waits=True)
+                if not is_permitted():
+                    return 1
+                if verb == "stop":
+                    return self._stop_to_restart(service, member)
+                return self._start_again(service, member, is_permitted)
+
+            def is_up() -> bool:
+                judgement = judge(self.loader(), service, False, STATUS_LIMIT_S)
+                must_ask = rid in judgement.foreign_rids | judgement.doubted_rids
+                entry = self._joined(svcname, judgement, must_ask)["resources"].get(rid, {})
+                return bool(entry.get("status") == "up")
+
+            member.resource.stays_here = True
             limit_s = partial(ready_within_s, member)
             exit_code = restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
             belongings = member.resource.belongings
             if exit_code != 0 and belongings is not None and may_begin():
-                # The agent's stop and its rollback withdraw the permit, but the service still runs here.
+                # A unit's script withdraws the permit at its stop, but the service still runs here.
                 with contextlib.suppress(OSError, HbError):
                     belongings.permit(svcname)
             return exit_code
 
         return self._with_service(svcname, run_action)
 
-    def announce(self, svcname: str) -> int:
-        """Do nothing: no agent can announce an address again."""
+    def _stop_to_restart(self, service: Service, member: ServiceResource) -> int:
+        resource = member.resource
+        grace_s = read_setting(service.config, DEFAULT, "recovery_stop_timeout")
+        times = self._stop_times(service.name, grace_s)
+        is_plain = not has_trigger(service.config, [member.rid])
+        if is_plain and isinstance(resource, AgentUnit):
+            if not resource.can_resume():  # a stop would end the containers that still run
+                times.give_to(resource)
+                resource.stop_unit()
+            return 0
+        has_ended = is_plain and isinstance(resource, AgentProgram) and resource.has_ended()
+        exit_code = 0 if has_ended else self._stop_by_agent(service.name, service, times, [member.rid])
+        return 0 if finish([member], times) and (exit_code == 0 or not resource.held()) else exit_code or 1
+
+    def _start_again(self, service: Service, member: ServiceResource, may_begin: Callable[[], bool]) -> int:
+        """A unit or an address without triggers needs no agent, whose own start takes longer than theirs."""
+        resource = member.resource
+        is_ours = isinstance(resource, AgentUnit) or (member.group == "ip" and is_known(service, member))
+        if not is_ours or has_trigger(service.config, [member.rid]):
+            with self._address_proof(service.name, member.rid):
+                return self._act(service.name, "start", service, [member.rid]) if may_begin() else 1
+        try:
+            refusal = resource.may_start()
+            if refusal:
+                resource.context.error(refusal)
+            if refusal or not may_begin():
+                return 1
+            resource.start()
+        finally:
+            resource.clear_up()
         return 0
+
+    def announce(self, svcname: str) -> int:
+        def run_action(service: Service) -> int:
+            for member in _addresses(service):
+                member.resource.announce()
+            return 0
+
+        return self._with_service(svcname, run_action)
 
     # -- status --------------------------------------------------------------------------
 
@@ -383,30 +462,68 @@ class InstalledAdapter(Agent):
             self._forget_start(svcname)
         return result
 
-    def _status_to_verify(self, service: Service) -> dict[str, Any]:
-        document = self._augment(service, self._status(service.name))
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
+        self._take_charge(service)
+        judgement = judge(self.loader(), service, True, VERIFY_PROBE_LIMIT_S)
+        if after_stop:  # the kernel's proof follows
+            judgement = judgement.without_doubts()
+        must_ask = bool(judgement.foreign_rids or judgement.doubted_rids) or not self._agent.keeps_status
+        document = self._augment(service, self._joined(service.name, judgement, must_ask))
         document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         return document
 
     def status(self, svcname: str) -> dict[str, Any]:
-        """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
+        """Return the status in the shape of our own document; raises HbError."""
         lock_path = self._agent.action_lock(svcname)
         is_busy = _is_locked(lock_path)
-        status_doc = self._status(svcname)
-        is_busy = is_busy or _is_locked(lock_path)
-        status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
         loader = self.loader()
         service = loader.running(svcname)
         is_started = started_flag.is_started(self._root, svcname)
-        if is_started and not is_busy:
-            if self._save_changed_file(service):
+        if not is_busy:
+            if is_started and self._save_changed_file(service):
                 service = loader.running(svcname)
-            with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad driver
-                installed_recovery.add_causes(status_doc, service)
+            self._take_charge(service)
+        judgement = judge(loader, service, False, STATUS_LIMIT_S)
+        if not is_started:
+            judgement = judgement.without_doubts()
+        status_doc = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
+        is_busy = is_busy or _is_locked(lock_path)
+        status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
+        if is_started and not is_busy:
+            for member in _addresses(service):
+                with contextlib.suppress(*DRIVER_ERRORS):  # the next status tries again
+                    member.resource.remind()
         status_doc = self._augment(service, status_doc)
         is_idle = not is_busy and not is_started
         complete_status(status_doc, loader, service, is_idle, self._shared_results.pop(svcname, None))
         return status_doc
+
+    def _needs_agent(self, service: Service, judgement: Judgement, is_started: bool) -> bool:
+        """Tell whether a status must wait for the agent; the daemon has its kept status renewed anyway."""
+        if is_started:
+            watched = {resource.rid for resource in valid_monitoring(service).resources}
+            if judgement.failed_rids & {*watched, *(member.rid for member in service.of_group("fs"))}:
+                return False  # a recovery must not wait for an agent that hangs on the same disk
+            if judgement.doubted_rids or judgement.foreign_rids & watched:
+                return True
+        elif judgement.foreign_rids:
+            return True
+        return self._kept_status(service.name) is None
+
+    def _take_charge(self, service: Service) -> None:
+        """Also on a spare node a container must have no restart policy: its engine would start it at boot."""
+        is_started = started_flag.is_started(self._root, service.name)
+        for member in moving(service.members):
+            if (is_started and not member.removed) or isinstance(member.resource, AgentContainer):
+                installed_steps.take_charge(member.resource)
+
+    def _joined(self, svcname: str, judgement: Judgement, must_ask: bool) -> Document:
+        self._require_agent()
+        document = judgement.joined(self._status(svcname) if must_ask else self._kept_status(svcname))
+        return {**document, "frozen": self._agent.is_frozen(svcname)}
+
+    def _kept_status(self, svcname: str) -> Optional[Document]:
+        return installed_commands.kept_status(self._agent, svcname)
 
     def _save_changed_file(self, service: Service) -> bool:
         """Save a running service's new file and return True, if nothing is left of its old sections."""
@@ -438,29 +555,37 @@ class InstalledAdapter(Agent):
             former_holdings.record(str(self._root.run), service.name, exclusive)
         return use.extend_status(status_doc, self._root, service.name)
 
-    def _status(self, svcname: str) -> dict[str, Any]:
-        self._require_agent()
-        argv = installed_commands.status_argv(self._agent, svcname)
+    def _status(self, svcname: str) -> Document:
+        """Return the agent's refreshed status; raises NoStatus."""
         try:
-            status_result = self._run_query(argv, QUERY_TIMEOUT_S, {installed_commands.CALLER_VARIABLE: "1"})
+            result = self._run_query(
+                self._agent.status_argv(svcname), QUERY_TIMEOUT_S, {CALLER_VARIABLE: "1"}
+            )
         except TimedOutError as error:
             problem_text = f"{self._agent.name} {TOO_SLOW_TEXT} {QUERY_TIMEOUT_S:g} s to tell its status"
             raise installed_commands.NoStatus(f"{svcname}: {problem_text}") from error
         except ActionError as error:
             raise installed_commands.NoStatus(f"{svcname}: {error}") from error
-        status_doc = installed_commands.parse_status(svcname, status_result.stdout, status_result.stderr)
-        status_doc["frozen"] = status_doc["frozen"] or self._agent.is_frozen(svcname)
-        return status_doc
+        return installed_commands.parse_status(svcname, result.stdout, result.stderr)
+
+
+def _selected(service: Service, rids: Sequence[str]) -> list[ServiceResource]:
+    """Return the moving resources of a service, or those of its sections `rids`."""
+    return [member for member in moving(service.members) if not rids or member.rid.partition("/")[0] in rids]
+
+
+def _addresses(service: Service) -> list[ServiceResource]:
+    return [member for member in service.enabled if member.group == "ip" and is_known(service, member)]
 
 
 @contextlib.contextmanager
-def _set_caller_env() -> Iterator[None]:
-    """Set the environment variable that identifies us as the caller to the agent and our hook."""
-    os.environ[installed_commands.CALLER_VARIABLE] = "1"
+def _in_environment(variables: Mapping[str, str]) -> Iterator[None]:
+    os.environ.update(variables)
     try:
         yield
     finally:
-        os.environ.pop(installed_commands.CALLER_VARIABLE, None)
+        for name in variables:
+            os.environ.pop(name, None)
 
 
 def _is_locked(lock_path: Path, waits: bool = False) -> bool:

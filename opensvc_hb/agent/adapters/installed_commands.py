@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Mapping, Sequence
+from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.secret_words import without_secrets
-from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
+from opensvc_hb.node.installed_agent import CALLER_VARIABLE, Family, InstalledAgent, object_path
 
-CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
-QUERY_TIMEOUT_S = 50.0  # shorter than the runner's limit of 60 s, so that a hung agent is reported
 # By action: the seconds that the agent waits for the service's lock. We wait for the lock before a start.
 WAITLOCK_S = {"start": "5", "stop": "300"}
 _ERROR_LINE = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
@@ -31,19 +30,15 @@ def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -
     if agent.family is Family.V2:
         return [command, object_path(svcname), verb, "--local", *options]
     # Only a frozen service is stopped with --force, because --force also stops the `always_on` resources.
-    force_args = ["--force"] if verb == "stop" and is_1_8(agent) and agent.is_frozen(svcname) else []
-    return [command, "-s", svcname, "--cluster", *options, *force_args, verb]
+    if verb == "stop" and agent.is_1_8:
+        options += ["--force"] if agent.is_frozen(svcname) else []
+        options.append("--daemon")  # otherwise the agent starts a second copy of itself for the stop
+    return [command, "-s", svcname, "--cluster", *options, verb]
 
 
-def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
-    """Return the command line for a refreshed status; agent 1.5 always refreshes it."""
-    command = str(agent.command)
-    if agent.family is Family.V2:
-        return [command, object_path(svcname), "print", "status", "--format", "json", "--refresh"]
-    if is_1_8(agent):
-        return [command, "-s", svcname, "print", "status", "--format", "json", "--refresh"]
-    refresh_args = [] if is_1_5(agent) else ["--refresh"]
-    return [command, "-s", svcname, "json", "status", *refresh_args]
+def action_environment(verb: str) -> dict[str, str]:
+    """Return the variables that name us as the caller, and keep agent 2.1 from detaching a copy of itself."""
+    return {CALLER_VARIABLE: "1", **({"OSVC_DETACHED": "1"} if verb == "stop" else {})}
 
 
 def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
@@ -63,18 +58,7 @@ def python_argv(agent: InstalledAgent) -> list[str]:
 
 def config_suffix(agent: InstalledAgent) -> str:
     """Return the suffix that this agent expects for services' files."""
-    return ".conf" if agent.family is Family.V2 or is_1_8(agent) else ".env"
-
-
-def is_1_8(agent: InstalledAgent) -> bool:
-    """Tell whether this is agent 1.8, which has --force, references and cached statuses."""
-    return agent.family is Family.V1 and (agent.library / "svcmgr.py").exists()
-
-
-def is_1_5(agent: InstalledAgent) -> bool:
-    """Tell whether this is agent 1.5, which has no docker."""
-    is_v1 = agent.family is Family.V1 and not is_1_8(agent)
-    return is_v1 and not (agent.library / "rcDocker.py").exists()
+    return ".conf" if agent.family is Family.V2 or agent.is_1_8 else ".env"
 
 
 def parse_error_line(line: str) -> str:
@@ -104,6 +88,14 @@ def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
     }
     group_statuses = {name: value for name, value in doc.items() if isinstance(value, str)}
     return {**group_statuses, "frozen": bool(doc.get("frozen")), "resources": resources}
+
+
+def kept_status(agent: InstalledAgent, svcname: str) -> Optional[dict[str, Any]]:
+    """Return the status that the agent's screens show; None if it keeps none, or is writing it."""
+    try:
+        return parse_status(svcname, text_of(agent.status_file(svcname))) if agent.keeps_status else None
+    except NoStatus:
+        return None
 
 
 def _parse_resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Callable, Iterator, Optional
 
-from opensvc_hb.agent.adapters.installed_commands import config_suffix, is_1_5
+from opensvc_hb.agent.adapters.installed_commands import config_suffix
 from opensvc_hb.agent.config.keywords import Keyword, Names, names_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError, scopes_of
 from opensvc_hb.agent.config.sections import read_setting
@@ -113,7 +113,7 @@ def refuse_orchestrate(agent: InstalledAgent, config: ResolvedConfig) -> None:
 def _autostart_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
     """Report that agent 1.5 starts a service at boot in spite of the heartbeat."""
     entry = config.file.lookup(DEFAULT, "autostart_node")
-    if entry is None or not entry.value.strip() or not is_1_5(agent):
+    if entry is None or not entry.value.strip() or not agent.is_1_5:
         return
     problem = f"{agent.name} starts it at boot, though another node may have it: remove this line"
     yield ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem)

@@ -10,7 +10,7 @@ from pathlib import PurePath
 from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.installed_names import AgentContainer
-from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, is_set, value_of
+from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, value_of
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -35,12 +35,6 @@ class OwnEngine(NamedTuple):
     clients: tuple[str, ...]
     daemons: tuple[str, ...]
     arguments: str
-
-
-def has_own_engine(config: ResolvedConfig) -> bool:
-    switch = "docker_daemon_private"
-    is_private = is_set(config, DEFAULT, switch) or not value_of(config, DEFAULT, switch)
-    return is_private and bool(engine_settings(config).data_dir)
 
 
 def engine_settings(config: ResolvedConfig) -> OwnEngine:

@@ -7,11 +7,12 @@ is `Unchecked`.
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE, QUERY_TIMEOUT_S, eval_argv, is_1_8
+from opensvc_hb.agent.adapters.installed_commands import eval_argv
 from opensvc_hb.agent.adapters.installed_config import (
     AgentConfig,
     file_errors,
@@ -19,11 +20,13 @@ from opensvc_hb.agent.adapters.installed_config import (
     refuse_orchestrate,
     unknown_service_reason,
 )
-from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings, has_own_engine
+from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings
 from opensvc_hb.agent.adapters.installed_names import (
     AgentApplication,
     AgentContainer,
     AgentFlag,
+    AgentHeartbeat,
+    AgentUnit,
     AgentVolume,
     Unchecked,
     UncheckedStorage,
@@ -31,13 +34,15 @@ from opensvc_hb.agent.adapters.installed_names import (
 )
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram, EarlierSections
 from opensvc_hb.agent.adapters.installed_sections import (
+    PASSIVE_FAMILIES,
     application_of,
     command_of,
+    has_own_engine,
+    has_trigger,
     holds_here,
     is_disabled,
     is_set,
     is_standby,
-    script_call,
     section_holdings,
     tags_of,
     value_of,
@@ -55,6 +60,7 @@ from opensvc_hb.agent.config.sections import (
     is_stated,
 )
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, group_of
+from opensvc_hb.agent.monitoring.resource_monitor import CONTAINER_RESTARTS
 from opensvc_hb.agent.resource import CommandResult, Resource
 from opensvc_hb.agent.service.builder import ServiceBuilder
 from opensvc_hb.agent.service.declared_keywords import has_disks
@@ -66,10 +72,11 @@ from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.tracking import former_holdings
-from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.installed_agent import CALLER_VARIABLE, QUERY_TIMEOUT_S, Family, InstalledAgent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, read
+from opensvc_hb.parsing.values import seconds
 
 _STORAGE_GROUPS = ("disk", "fs", "volume")
 _STARTED_GROUPS = (*_STORAGE_GROUPS, "ip", "share", "container", "app")
@@ -88,9 +95,7 @@ IP_PROBE_S = 4.0  # how long agents probe an address before they take it (measur
 # With these holdings, a service counts as active until the agent has stopped it successfully.
 _AGENT_HOLDINGS = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
 # The sections that start nothing, and those whose resources `_hidden_work` gets.
-_KNOWN_FAMILIES = frozenset(
-    ("DEFAULT", "env", "hb", "sync", "stonith", "check", "subset", "task", "app", "container", "ip", "share")
-) | frozenset(("fs", "volume", "disk", "loop", "vg", "pool", "drbd"))
+_KNOWN_FAMILIES = PASSIVE_FAMILIES | {*_STARTED_GROUPS, "loop", "vg", "pool", "drbd"}
 # The keywords that say what a service holds. Only a thorough loader asks the agent for others.
 _HOLDING_KEYWORDS = ("nodes", "mnt", "dev", "ipname", "name", "vgname", "poolname", "uuid", "res")
 
@@ -99,6 +104,7 @@ class _InspectionBuilder(ServiceBuilder):
     """Builds the resources that a start depends on, and the checks."""
 
     uses_dns = False
+    family = Family.V2
 
     def build_checks(self) -> tuple[Check, ...]:
         """Return the checks that are valid and enabled."""
@@ -145,6 +151,10 @@ class _InspectionBuilder(ServiceBuilder):
             member.resource.holdings = section_holdings(self.config, section, self.uses_dns)
         if isinstance(member.resource, AgentProgram) and member.resource.is_application:
             self._read_program(member.resource)
+        if isinstance(member.resource, AgentUnit):
+            member.resource.driver = self._unit_driver(member.resource)
+        if isinstance(member.resource, AgentContainer):
+            member.resource.has_status = bool(member.resource.containers)
         return self._with_settings(member)
 
     def _read_with_driver(self, section: str) -> ServiceResource:
@@ -170,11 +180,37 @@ class _InspectionBuilder(ServiceBuilder):
         program.script = value_of(self.config, section, "script")
         program.user = value_of(self.config, section, "user")
         program.stop_command = command_of(self.config, section, "stop")
-        if is_set(self.config, section, "check"):
-            program.status_command = script_call(self.config, section, "status")
+        check = command_of(self.config, section, "check")
+        is_readable = bool(check) and check[0].startswith("/") and "{" not in "".join(check)
+        program.status_command = check if is_readable else ()
+        if is_readable and self.family is Family.V1 and not isinstance(program, AgentUnit):
+            program.status_command = (os.path.realpath(check[0]), *check[1:])  # as these agents call it
+        # Without a check, agent 2.1 looks for the process of a simple application.
+        is_unchecked = not is_set(self.config, section, "check") and not check
+        has_no_status = is_unchecked and value_of(self.config, section, "type").lower() != "simple"
+        program.has_status = isinstance(program, AgentApplication) and (is_readable or has_no_status)
         programs = [name for name in self.file.sections if name.startswith(("app#", "container#"))]
         has_triggers = any(trigger.name in self.file.keywords for trigger in TRIGGER_KEYWORDS)
         program.is_only_program = programs == [section] and not has_triggers
+
+    def _unit_driver(self, program: AgentUnit) -> Resource:
+        """Return our driver for the unit, as if the section said `unit`."""
+        driver_class = self.finder.choose("app", "", ("unit",))
+        assert not isinstance(driver_class, NoDriver), "`_is_unit` has found the driver"
+        assert program.application is not None, "`_is_unit` has found the unit"
+        options: dict[str, object] = {"unit": program.application.units[0]}
+        for name in ("timeout", "start_timeout", "stop_timeout"):
+            with contextlib.suppress(ValueError):  # the limit is not stated, or only the agent can read it
+                options[name] = seconds(value_of(self.config, program.rid, name))
+        # The driver guards a unit only if the service has a heartbeat, and we build no [hb#N].
+        heartbeat = AgentHeartbeat("hb", {}, program.context)
+        siblings = program.context.service_resources
+        context = program.context._replace(service_resources=lambda: (*siblings(), heartbeat))
+        driver = driver_class(program.rid, options, context)
+        driver.ready_limit_s = program.ready_limit_s
+        driver.has_stated_start_limit = program.has_stated_start_limit
+        vars(driver)["belongings"] = program.belongings  # its keywords are comments in the unit
+        return driver
 
     def _with_settings(self, member: ServiceResource) -> ServiceResource:
         """Read the keywords that all sections share. The agent itself watches its standby resources."""
@@ -183,6 +219,9 @@ class _InspectionBuilder(ServiceBuilder):
         standby = is_standby(config, section)
         monitor = holds_here(config, section, "monitor") and not standby
         restart_count = self._value_of(section, KEYWORD_BY_NAME["restart"]) or 0
+        has_policy = isinstance(member.resource, AgentContainer) and member.resource.has_restart_policy
+        if has_policy and not is_stated(config, section, "restart"):
+            restart_count = CONTAINER_RESTARTS
         has_limit = is_stated(config, section, "ready_timeout")
         return member._replace(
             disable=is_disabled(config, section),
@@ -203,6 +242,8 @@ class _InspectionBuilder(ServiceBuilder):
         if family == "fs" and {"bind", "rbind"} & set(value_of(self.config, section, "mnt_opt").split(",")):
             type_name = "bind"  # mount ignores the type then
         own_reading = _OWN_READINGS.get(f"{family}.{type_name}")
+        if own_reading is AgentApplication and self._is_unit(section):
+            return AgentUnit
         if own_reading is AgentContainer and has_own_engine(self.config):
             return OwnEngineContainer if type_name == "docker" else None
         if own_reading is not None:
@@ -213,6 +254,12 @@ class _InspectionBuilder(ServiceBuilder):
             return None
         driver = self.finder.choose(family, type_name or self._implied_type(section))
         return None if isinstance(driver, NoDriver) else driver
+
+    def _is_unit(self, section: str) -> bool:
+        application = application_of(self.config, section)
+        if application is None or not application.units:
+            return False
+        return not isinstance(self.finder.choose("app", "", ("unit",)), NoDriver)
 
     def _has_foreign_disk(self) -> bool:
         """Tell whether a disk appears only by the agent's start; the service's other disks may lie on it."""
@@ -395,6 +442,7 @@ class InstalledLoader(Loader):
             builder.config, self._agent.family, path, self._evaluate if asks else None
         )
         builder.uses_dns = asks
+        builder.family = self._agent.family
         return builder
 
     def _volume_members(
@@ -437,7 +485,7 @@ def _hidden_work(
 
     A section counts as visible to the guardian only if it is known to be: the agents have many more drivers.
     """
-    if agent.family is Family.V1 and not is_1_8(agent):
+    if agent.family is Family.V1 and not agent.is_1_8:
         return _AGENT_HOLDINGS  # such an agent also starts scripts and containers that have no section
     moving = [member for member in members if not member.disable and not member.standby]
     if (
@@ -464,9 +512,7 @@ def _has_unknown_parts(config: ResolvedConfig) -> bool:
             return True
         if family == "ip" and value_of(config, section, "type").lower() not in ("", "host"):
             return True
-        if any(value_of(config, section, trigger.name) for trigger in TRIGGER_KEYWORDS):
-            return True
-    return False
+    return has_trigger(config, config.file.sections)
 
 
 def _is_visible(member: ServiceResource, family: Family) -> bool:

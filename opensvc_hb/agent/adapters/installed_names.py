@@ -1,26 +1,35 @@
 """The resources for those sections of an installed agent that our drivers would misread, or cannot read.
 
-The agent starts and stops them. They tell what they name and hold, and `stop` ends what the agent has left.
+The agent starts and stops them. They tell what they name and hold, most of them also whether they are up,
+and `stop` ends what the agent has left.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 from pathlib import Path
 from typing import Iterator
 
-from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_programs import DOWN_EXIT_CODES, AgentProgram
 from opensvc_hb.agent.adapters.installed_sections import own_command, units_of_script
 from opensvc_hb.agent.config.keywords import Keyword, Names, command, scoped, words
 from opensvc_hb.agent.config.named import Named
-from opensvc_hb.agent.resource import Occasion, Resource, Severity
+from opensvc_hb.agent.resource import ActionError, Occasion, Resource, Severity, Status, TimedOutError
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.prerequisites import UNSEEN_STORAGE_TYPE
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
+from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.containers.docker_engine import restart_warnings
+from opensvc_hb.linux.managers.unit_groups import is_permitted, processes_of
+from opensvc_hb.linux.process.table import Process
 from opensvc_hb.parsing.values import Kind
 
+CHECK_LIMIT_S = 30.0
 _RUN_OPTIONS = {"--env-file": Names.FILE, "--device": Names.DEVICE}
+_RESTART_POLICY = re.compile(r"""(?<!\S)--restart[=\s]+["']?(always|unless-stopped|on-failure)""")
+_SETTINGS_OF_AN_ACTION = ("stop_by", "kill_at", "stays_here", "was_just_started", "is_elsewhere")
 _address_drivers: dict[type[Resource], type[Resource]] = {}
 
 
@@ -63,6 +72,71 @@ class AgentApplication(AgentProgram):
         names = [keyword.name for keyword in self.keywords if keyword.names is Names.PROGRAM]
         return tuple((name, self._path_of(self.options[name][0])) for name in names if self.options[name])
 
+    def status(self) -> Status:
+        """Run the section's check. It may lack one of the agent's variables, so a failure is in doubt."""
+        self.is_in_doubt = False
+        if not self.status_command or self.is_elsewhere:
+            return Status.NA
+        try:
+            exit_code = self._run_as_agent(self.status_command, min(self.probe_limit_s, CHECK_LIMIT_S)).status
+        except TimedOutError as error:
+            return self.report(Status.WARN, str(error))
+        except ActionError as error:
+            self.is_in_doubt = True
+            return self.report(Status.WARN, str(error))
+        if exit_code == 0:
+            return Status.UP
+        self.is_in_doubt = exit_code not in DOWN_EXIT_CODES or not self.has_ended()
+        if exit_code in DOWN_EXIT_CODES:
+            return Status.DOWN
+        return self.report(Status.WARN, f"check reports errors ({exit_code})")
+
+
+class AgentUnit(AgentApplication):
+    """An [app#N] whose script is a link to `hbmgr`. Our driver of units does what that script would do."""
+
+    tells_elsewhere = True
+    driver: Resource  # the builder sets it
+    was_stopped = False  # True once this action has given the driver its stop
+
+    def _prepared_driver(self) -> Resource:
+        for name in _SETTINGS_OF_AN_ACTION:
+            setattr(self.driver, name, getattr(self, name))
+        return self.driver
+
+    def status(self) -> Status:
+        if not self.status_command:
+            return Status.NA
+        driver = self._prepared_driver()
+        driver.messages = self.messages
+        driver.cause = None
+        status = driver.status()
+        self.cause = driver.cause
+        self.manager_restarts = driver.manager_restarts
+        return status
+
+    def can_resume(self) -> bool:
+        return self.driver.can_resume()
+
+    def start(self) -> None:
+        self._prepared_driver().start()
+
+    def stop_unit(self) -> None:
+        self.was_stopped = True
+        self._prepared_driver().stop()
+
+    def stop(self) -> None:
+        """Stop a unit that the agent has skipped. A second stop would erase the record of a failed one."""
+        units = self.application.units if self.application else ()
+        if not self.was_stopped and any(
+            is_permitted(self.context.runtime, it) or processes_of(it) for it in units
+        ):
+            self.stop_unit()
+        super().stop()
+
+    def held(self) -> tuple[str, ...]:
+        return super().held() or self.driver.held()  # systemd may be about to restart the unit
+
 
 class AgentContainer(AgentProgram):
     """A container in the system's docker or podman."""
@@ -90,9 +164,52 @@ class AgentContainer(AgentProgram):
             elif named.name.startswith("/"):
                 yield named._replace(name=named.name.partition(":")[0])
 
+    @property
+    def has_restart_policy(self) -> bool:
+        """Whether the file asks the system's engine for restarts, which the cluster makes in its place."""
+        return bool(self.containers and _RESTART_POLICY.search(self.options["run_args"] or ""))
+
+    @property
+    def _in_engine(self) -> Containers:
+        return Containers(self.containers, self.context.run, var_dir=self.context.var)
+
+    def status(self) -> Status:
+        """A container that is missing is in doubt: the agent may know it by another name."""
+        self.is_in_doubt = False
+        try:
+            existing = self._in_engine.existing()
+        except ActionError as error:
+            return self.report(Status.WARN, str(error))
+        self.is_in_doubt = not existing
+        for container in existing:
+            if container.is_alive:
+                return Status.UP
+            self.say(f"{container.name} is {container.state} ({container.exit_code})")
+        return Status.DOWN
+
+    def exists(self) -> bool:
+        return bool(self._in_engine.existing())
+
+    def private_processes(self) -> tuple[Process, ...]:
+        return self._in_engine.processes() if self.containers else ()
+
+    def protect(self) -> None:
+        """Remove the restart policy, by which the engine would start the container at each boot."""
+        if self.containers:
+            self._in_engine.clear_restart_policies()
+
+    def findings(self, occasion: Occasion) -> Iterator[DriverFinding]:
+        """Report a restart policy that could not be removed."""
+        yield from super().findings(occasion)
+        if occasion is Occasion.STATUS and self.containers:
+            with contextlib.suppress(ActionError):  # the status reports a silent engine
+                for container in self._in_engine.existing():
+                    for warning in restart_warnings(container):
+                        yield DriverFinding(warning, severity=Severity.DANGER)
+
 
 def address_driver(driver: type[Resource]) -> type[Resource]:
-    """Return our driver of addresses, judged by the kernel: it has no record of the agent's start."""
+    """Return our driver of addresses; what it holds is judged by the kernel, as the agent keeps no record."""
     if driver not in _address_drivers:
         _address_drivers[driver] = type(
             driver.__name__, (ForeignResource, driver), {"__module__": driver.__module__}
@@ -105,6 +222,12 @@ class AgentFlag(ForeignResource):
 
     group = "fs"
     type_name = "fs.flag"
+
+
+class AgentHeartbeat(ForeignResource):
+    """Stands for the [hb#N] towards a driver that asks whether its service has one."""
+
+    group = "hb"
 
 
 class AgentVolume(ForeignResource):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Callable, Iterator
 
-from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
+from opensvc_hb.agent.adapters.installed_commands import python_argv
 from opensvc_hb.agent.resource import ActionError, CommandResult, Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.presence import find_program
@@ -75,7 +75,7 @@ def _mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[DriverFin
     if find_program("fuser") is None:
         cause = f"without fuser, {agent.name} cannot stop the service while another process uses its mounts"
         yield DriverFinding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
-    if not is_1_8(agent) or not (agent.library / _DEVICE_READER).exists():
+    if not agent.is_1_8 or not (agent.library / _DEVICE_READER).exists():
         return
     if not (top / "dev/mapper").exists():
         cause = f"without /dev/mapper, {agent.name} fails when it stops a file system"

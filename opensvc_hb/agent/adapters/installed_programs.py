@@ -22,7 +22,7 @@ from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord, script_wait_limit_s, unit_wait_limit_s
 from opensvc_hb.linux.tracking.process_tags import started_by
-from opensvc_hb.node.ownership import RESOURCE_TAG, HoldingKind
+from opensvc_hb.node.ownership import RESOURCE_TAG, Holding, HoldingKind
 
 STATUS_LIMIT_S = 8.0
 DOWN_EXIT_CODES = (1, 3)  # exit statuses of a start script's `status` that mean down
@@ -36,13 +36,15 @@ class AgentProgram(ForeignResource):
     stop_command: tuple[str, ...] = ()
     status_command: tuple[str, ...] = ()
     user = ""  # who runs these commands; by default the owner of the program, as in the agents
+    has_status = False  # True if `status` can judge the section
+    is_in_doubt = False  # set by `status`: it is not up for us, but the agent may judge otherwise
     is_only_program = False  # True if the service has no other application, no container and no trigger
 
     @functools.cached_property
     def belongings(self) -> Optional[Belongings]:
         if self.application is None:
             return None
-        return Belongings(self.application, self.context.runtime, self._run)
+        return Belongings(self.application, self.context.runtime, self._run, self.context.var)
 
     def _run(self, argv: Sequence[str], limit_s: float) -> CommandResult:
         return self.context.run(argv, limit_s, {"OPENSVC_SVCNAME": self.context.svcname})
@@ -55,11 +57,19 @@ class AgentProgram(ForeignResource):
         except (OSError, KeyError) as error:
             raise ActionError(f"{argv[0]} cannot be run: {error}") from error
         prefix = () if account.pw_uid == os.geteuid() else ("runuser", "-u", account.pw_name, "--")
-        return self._run([*prefix, *argv], limit_s)
+        name, _, namespace = self.context.svcname.partition("@")
+        variables = {"OPENSVC_SVCNAME": name, "OPENSVC_NAME": name, "OPENSVC_RID": self.rid}
+        variables.update({"OPENSVC_NAMESPACE": namespace} if namespace else {}, HOME=account.pw_dir)
+        return self.context.run([*prefix, *argv], limit_s, {**self.context.environment, **variables})
 
     @property
     def is_application(self) -> bool:
         return self.rid.startswith("app#")
+
+    @property
+    def containers(self) -> tuple[Holding, ...]:
+        """The container of a [container#N], if it is in the system's engine."""
+        return tuple(holding for holding in self.holdings if holding.kind is HoldingKind.CONTAINER)
 
     def processes(self) -> tuple[Process, ...]:
         return started_by(self.context.runtime, self.context.svcname, self.rid)
@@ -107,6 +117,10 @@ class AgentProgram(ForeignResource):
             return math.inf
         return script_wait_limit_s(belongings, svcname, self.launch_record.has_launched)
 
+    def has_ended(self) -> bool:
+        """Tell whether the kernel or the engine shows that nothing of its last start runs any more."""
+        return self.launch_record.has_launched and not self.processes() and not self.private_processes()
+
     def call_stop(self) -> None:
         """Run the stop of an application that the agent no longer knows; raises ActionError."""
         if not self.stop_command:
@@ -117,13 +131,12 @@ class AgentProgram(ForeignResource):
             raise ActionError(result.error_text)
 
     def stop(self) -> None:
-        _end(self, self.processes)
+        _end(self, lambda: (*self.processes(), *self.private_processes()))
         self.launch_record.remove()
-        containers = tuple(holding for holding in self.holdings if holding.kind is HoldingKind.CONTAINER)
         belongings = self.belongings
-        if containers:
-            belongings = Belongings(Application(containers=containers), self.context.runtime, self._run)
-        if belongings is not None and not belongings.units:  # the script of a unit has stopped all of it
+        if self.containers:
+            belongings = Belongings(Application(containers=self.containers), self.context.runtime, self._run)
+        if belongings is not None and not belongings.units:  # a unit's own stop ends all of it
             belongings.stop(boottime() + max(GRACE_S, _left_s(self)), self.context.warning)
 
 
@@ -159,7 +172,9 @@ def _described(processes: Sequence[Process]) -> list[str]:
 
 
 def _left_s(resource: Resource) -> float:
-    return 0.0 if resource.stop_by is None else max(0.0, resource.stop_by - boottime())
+    if resource.stop_by is None:
+        return 0.0
+    return max(0.0, min(resource.stop_by, resource.kill_at or math.inf) - boottime())
 
 
 def _end(resource: Resource, find_processes: Callable[[], Sequence[Process]]) -> None:

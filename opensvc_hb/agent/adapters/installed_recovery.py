@@ -1,153 +1,203 @@
-"""What does an installed agent lack for a recovery or a stop? The kernel's causes, and an end of everything.
+"""What does an installed agent leave undone in a stop? It waits without end, and gives up at its first error.
 
-An agent calls an address without a link up, waits for a program as long as its stop script does, and leaves
-what that script or the service's file has forgotten.
+So programs that outlast their time are killed, and our drivers stop whatever is left.
 Runs in: a worker of the runner.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
+import os
 import threading
-from typing import Any, Callable, Iterable, Sequence
+from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.adapters.installed_names import AgentContainer
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.resource import UNREACHED, Cause, Resource
+from opensvc_hb.agent.adapters.installed_sections import has_trigger, value_of
+from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import STOP_ORDER
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.network.addresses import read_network
-from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
-from opensvc_hb.linux.process.table import Process
-from opensvc_hb.linux.process.terminate import end_after
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
-from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.linux.process.table import Process, list_processes
+from opensvc_hb.linux.process.terminate import end_after, terminate_tree
+from opensvc_hb.node.ownership import UNKNOWN_HOLDING, HoldingKind
 
-KILL_AGAIN_S = 5.0  # a stop command that begins after the first kill may hang too
-
-FindProcesses = Callable[[], list[Process]]
+KILL_AGAIN_S = 2.0  # a stop command that begins after the first kill may hang too
+AGENT_WAIT_S = 20.0  # how long an agent may go on after the programs' time is over
+AGENT_EXIT_S = 1.0
+_BELOW_FILE_SYSTEMS = STOP_ORDER[STOP_ORDER.index("fs") + 1 :]
 
 
-def add_causes(status_document: dict[str, Any], service: Service) -> None:
-    """Mark each address without a link, and each file system that the kernel has given up, as down."""
-    for member in service.enabled:
-        entry = status_document["resources"].get(
-            member.rid.partition("/")[0]
-        )  # a volume stands for its parts
-        if entry is None or member.removed:
-            continue
-        _probe(member.resource)
-        if member.resource.cause is not None:
-            entry["status"] = "down"
-            entry["cause"] = member.resource.cause.value
-            entry["log"] = f"warn: {member.resource.messages[0]}\n{entry['log']}"
+class StopTimes(NamedTuple):
+    """The deadlines of one stop, on CLOCK_BOOTTIME; see `Resource.stop_by` and `Resource.kill_at`."""
+
+    stop_by: Optional[float]
+    kill_at: Optional[float] = None
+    patient_rids: frozenset[str] = frozenset()  # the programs to which `kill_at` does not apply
+    agent_wait_s: float = AGENT_WAIT_S
+
+    @property
+    def is_planned(self) -> bool:
+        return self.stop_by is not None and self.kill_at is None
+
+    def give_to(self, resource: Resource) -> None:
+        resource.stop_by = self.stop_by
+        resource.kill_at = None if resource.rid in self.patient_rids else self.kill_at
+
+    def deadline_of(self, rid: str) -> float:
+        kill_at = None if rid in self.patient_rids else self.kill_at
+        return min((at for at in (self.stop_by, kill_at) if at is not None), default=math.inf)
 
 
-def _probe(resource: Resource) -> None:
-    if resource.type_name == "fs" and resource.options.get("dev"):
-        resource.status()
-    elif resource.type_name == "ip":
-        # Our driver's status needs its own record of the start, so only the link is read.
-        name = resource.options["ipdev"]
-        if not has_uplink(read_network().interface(name)):
-            resource.cause = Cause.NO_LINK
-            resource.say(f"{UNREACHED}interface {name} {NO_LINK_TEXT}")
+def moving(members: Iterable[ServiceResource]) -> list[ServiceResource]:
+    """Return the resources that a stop ends, in its order. A volume's parts lie below the service's own."""
 
+    def position(member: ServiceResource) -> tuple[int, bool]:
+        return STOP_ORDER.index(
+            member.group if member.group in STOP_ORDER else "container"
+        ), "/" in member.rid
 
-def declared_processes(service: Service, rid: str = "") -> list[Process]:
-    """Return the processes of all applications of a service, or of the one that `rid` names."""
-    holdings = service_holdings(service)
-    processes: list[Process] = []
-    for program in applications(service.enabled, rid):
-        belongings = program.belongings
-        # Only the application's own stop ends untracked work.
-        if belongings is not None and not belongings.unseen(lambda: holdings):
-            processes += belongings.processes()
-        processes += program.processes()
-        processes += program.private_processes()
-    return processes
-
-
-def applications(members: Iterable[ServiceResource], rid: str = "") -> list[AgentProgram]:
-    """Return the applications that move with their service, or the one that `rid` names."""
-    resources = [member.resource for member in members if not member.standby and rid in ("", member.rid)]
-    return [
-        resource for resource in resources if isinstance(resource, AgentProgram) and resource.is_application
-    ]
+    stopped = [member for member in members if not member.disable and not member.standby]
+    return sorted(stopped[::-1], key=position)
 
 
 def removed_resources(service: Service) -> list[ServiceResource]:
     """Return what was started, and is no longer in the file, in the order of a stop."""
-    removed = [member for member in reversed(service.enabled) if member.removed and not member.standby]
-    return sorted(
-        removed, key=lambda member: STOP_ORDER.index(member.group) if member.group in STOP_ORDER else 0
-    )
+    return [member for member in moving(service.members) if member.removed]
 
 
-def half_released(service: Service) -> list[ServiceResource]:
-    """Return the file systems that the agent has unmounted, but a bind mount or a namespace still has."""
-    members = []
-    for member in reversed(service.of_group("fs")):
-        if member.disable or member.standby:
-            continue
-        places = [holding for holding in member.resource.holds() if holding.kind is HoldingKind.MOUNT_POINT]
-        with contextlib.suppress(HbError):  # the proof of the stop reports what is unknown
-            if places and not NodeHoldings().still_held(places) and member.resource.held():
-                members.append(member)
-    return members
+def _programs(members: Iterable[ServiceResource]) -> list[AgentProgram]:
+    """Return the applications, and the containers of the system's engine."""
+    resources = (member.resource for member in members)
+    return [it for it in resources if isinstance(it, AgentProgram) and (it.is_application or it.containers)]
 
 
-def stop_removed_programs(removed: Sequence[ServiceResource], stop_by: float) -> None:
+def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bool:
+    """Tell whether an agent's failed stop may be a decision, or has left a program that needs its storage."""
+    sections = service.config.file.sections
+    if has_trigger(service.config, sections, "blocking_pre_stop"):
+        return True
+    if any(value_of(service.config, section, "stop_requires") for section in sections):
+        return True
+    for member in members:
+        program = member.resource
+        if isinstance(program, AgentProgram) and (
+            program.is_application or isinstance(program, AgentContainer)
+        ):
+            if program.is_running():
+                return True
+        elif member.rid.startswith("container#") and (member.group != "container" or is_held(member)):
+            return True  # a guest runs, or only the agent knows
+    return False
+
+
+def stop_removed_programs(removed: Sequence[ServiceResource], times: StopTimes) -> None:
     """Stop the applications and containers among these resources, while their storage is still there."""
-    programs = applications(removed)
-    for program in programs:
-        program.stop_by = stop_by
+    for program in _programs(removed):
+        times.give_to(program)
         try:
             program.call_stop()
         except HbError as error:  # its processes are ended next, and the proof of the stop decides
             program.context.warning(str(error))
-    stop_each([*programs, *(member.resource for member in removed if member.group == "container")], stop_by)
+    finish([member for member in removed if member.rid.startswith(("app#", "container#"))], times)
 
 
-def stop_each(resources: Iterable[Resource], stop_by: float) -> bool:
-    """Stop resources without the agent, and log each failure; tell whether all stops have succeeded."""
+def split_below_file_systems(
+    members: Sequence[ServiceResource],
+) -> tuple[list[ServiceResource], list[ServiceResource]]:
+    """Return the resources down to the file systems, and the disks and addresses that stop after them."""
+    lower = [member for member in members if member.group in _BELOW_FILE_SYSTEMS]
+    return [member for member in members if member.group not in _BELOW_FILE_SYSTEMS], lower
+
+
+def finish(members: Sequence[ServiceResource], times: StopTimes) -> bool:
+    """Stop what is left of these resources; tell whether all stops have succeeded.
+
+    As in the embedded agent, only an application's failure lets the stop go on.
+    """
     has_succeeded = True
-    for resource in resources:
-        resource.stop_by = stop_by
+    for member in members:
+        resource = member.resource
+        is_application = member.rid.startswith("app#") or member.group == "earlier"
+        if isinstance(resource, AgentProgram) and not (
+            is_application or resource.containers or member.removed
+        ):
+            continue  # only the agent can stop it
+        # Applications and addresses have records, which only their stop removes.
+        if not (is_application or member.group == "ip" or member.removed or is_held(member)):
+            continue
+        times.give_to(resource)
         try:
             resource.stop()
         except (HbError, OSError) as error:
             resource.context.error(str(error))
             has_succeeded = False
+            if not is_application:
+                break
     return has_succeeded
 
 
-def stop_within(grace_s: float, stop: Callable[[], int], find: FindProcesses, log: ServiceLog) -> int:
-    """Run a stop and return its exit status; kill the processes that `find` returns after `grace_s`."""
-    kill_at = boottime() + grace_s
+def is_held(member: ServiceResource) -> bool:
+    try:
+        return bool(member.resource.held())
+    except HbError:  # the proof of the stop reports what is unknown
+        return False
+
+
+@contextlib.contextmanager
+def hurrying(service: Service, members: Sequence[ServiceResource], times: StopTimes) -> Iterator[None]:
+    """While the agent stops these resources, kill each program at its deadline, and then a hung agent."""
+    log = ServiceLog(service.name)
+    programs = _programs(members)
+    deadlines = [times.deadline_of(program.rid) for program in programs] or [times.deadline_of("")]
     has_returned = threading.Event()
 
-    def kill_while_stop_hangs() -> None:
-        wait_s = grace_s
-        while not has_returned.wait(wait_s):
+    def hurry() -> None:
+        wait_s = min(deadlines) - boottime()
+        while not has_returned.wait(min(max(wait_s, 0.0), threading.TIMEOUT_MAX)):
             wait_s = KILL_AGAIN_S
-            _kill_at(kill_at, find, log)
+            overdue = [program for program in programs if times.deadline_of(program.rid) <= boottime()]
+            try:
+                end_after(lambda: declared_processes(service, overdue), 0.0, 0.0, log.warning)  # noqa: B023  # called at once
+                if boottime() >= max(deadlines) + times.agent_wait_s and _is_all_known(service):
+                    _end_agent(log)
+            except (HbError, OSError) as error:
+                log.warning(f"the programs to kill are unknown: {error}")
 
-    thread = threading.Thread(target=kill_while_stop_hangs)
+    thread = threading.Thread(target=hurry)
     thread.start()
     try:
-        return stop()
+        yield
     finally:
         has_returned.set()
         thread.join()
-        _kill_at(kill_at, find, log)  # an agent skips the stop of a hung program whose check says down
 
 
-def _kill_at(deadline: float, find: FindProcesses, log: ServiceLog) -> None:
-    try:
-        end_after(find, 0.0, max(0.0, deadline - boottime()), log.warning)
-    except (HbError, OSError) as error:
-        log.warning(f"the programs to kill are unknown: {error}")
+def declared_processes(service: Service, programs: Iterable[AgentProgram]) -> list[Process]:
+    holdings = service_holdings(service)
+    processes: list[Process] = []
+    for program in programs:
+        belongings = program.belongings
+        # Only the application's own stop ends untracked work.
+        if belongings is not None and not belongings.unseen(lambda: holdings):
+            processes += belongings.processes()
+        processes += program.processes() if program.is_application else ()
+        processes += program.private_processes()
+    return processes
+
+
+def _is_all_known(service: Service) -> bool:
+    """Tell whether our drivers can end all that the service may have started."""
+    holdings = service_holdings(service)
+    return UNKNOWN_HOLDING not in holdings and all(held.kind is not HoldingKind.UNSEEN for held in holdings)
+
+
+def _end_agent(log: ServiceLog) -> None:
+    log.warning("the agent's stop has not ended in its time: killed, and the heartbeat stops the rest")
+    for process in list_processes().values():
+        if process.parent == os.getpid():
+            terminate_tree(process.pid, AGENT_EXIT_S)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import socket
 from pathlib import Path
-from typing import Iterator, NamedTuple, Optional
+from typing import Iterable, Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
 from opensvc_hb.agent.config.keywords import command, scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig, scopes_of
-from opensvc_hb.agent.config.sections import is_stated
+from opensvc_hb.agent.config.sections import TRIGGER_KEYWORDS, is_stated
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.tracking.application import Application
@@ -20,6 +20,9 @@ from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
 DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
+PASSIVE_FAMILIES = frozenset(
+    (DEFAULT, "env", "hb", "sync", "stonith", "check", "subset", "task")
+)  # start nothing
 # For each type of disk: the kind of its holding, and the keywords that may name it.
 _DISK_HOLDINGS = {
     "vg": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
@@ -79,6 +82,21 @@ def is_standby(config: ResolvedConfig, section: str) -> bool:
 
 def tags_of(config: ResolvedConfig, section: str) -> tuple[str, ...]:
     return tuple(value_of(config, section, "tags", Kind.WORDS).split())
+
+
+def has_trigger(config: ResolvedConfig, sections: Iterable[str], prefix: str = "") -> bool:
+    """Tell whether one of these sections has a trigger whose keyword begins with `prefix`."""
+    keywords = [trigger.name for trigger in TRIGGER_KEYWORDS if trigger.name.startswith(prefix)]
+    return any(value_of(config, section, keyword) for section in sections for keyword in keywords)
+
+
+def has_own_engine(config: ResolvedConfig, engine: str = "docker") -> bool:
+    """Tell whether the service's containers are in an engine that only this service uses."""
+    switch = "docker_daemon_private"
+    is_private = (
+        engine != "docker" or is_set(config, DEFAULT, switch) or not value_of(config, DEFAULT, switch)
+    )
+    return is_private and any(value_of(config, DEFAULT, key) for key in DATA_DIR_KEYS)
 
 
 def holdings_of(config: ResolvedConfig) -> Iterator[Holding]:
@@ -150,7 +168,7 @@ class _HoldingReader:
         base_name, _, namespace = self._config.svcname.partition("@")
         if type_name == "kvm":
             yield Holding(HoldingKind.MACHINE, self._value(section, "name") or base_name)
-        elif type_name in ("docker", "podman") and not self._value(DEFAULT, *DATA_DIR_KEYS):
+        elif type_name in ("docker", "podman") and not has_own_engine(self._config, type_name):
             prefix = f"{namespace}.." if namespace else ""
             name = (
                 self._value(section, "name") or f"{prefix}{base_name}.container.{section.partition('#')[2]}"
@@ -187,12 +205,12 @@ def script_call(config: ResolvedConfig, section: str, verb: str) -> tuple[str, .
 
 
 def command_of(config: ResolvedConfig, section: str, verb: str) -> tuple[str, ...]:
-    """Return what the agent runs for `start` or `stop` of an application; () for nothing."""
+    """Return what the agent runs for `start`, `stop` or `check` of an application; () for nothing."""
     text = value_of(config, section, verb, Kind.CALL)
     if text.lower() in FALSE_WORDS and not text.isdigit():
         return ()
     try:
-        return own_command(text) or script_call(config, section, verb)
+        return own_command(text) or script_call(config, section, "status" if verb == "check" else verb)
     except ValueError:
         return ()
 

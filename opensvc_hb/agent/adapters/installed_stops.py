@@ -1,4 +1,4 @@
-"""How does a stop through an installed agent lose no data? It copies them, and lets healthy programs save.
+"""How does a stop through an installed agent lose no data? It copies them.
 
 Our own driver makes the copies of a move, from the agent's file: an agent exits with 0 if it skips a copy,
 and deletes files that only the other node has. Its stamps have another format, and stay as they are.
@@ -7,61 +7,45 @@ Runs in: a worker of the runner.
 
 from __future__ import annotations
 
-import contextlib
-from functools import partial
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.agent.actions.sequences import Options
-from opensvc_hb.agent.adapters import installed_recovery
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_recovery import finish, may_have_refused, moving
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.drivers import NoDriver
 from opensvc_hb.agent.resource import Peer
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import WRITING_GROUPS
-from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.sync.action import SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.clock import boottime
 
 
 class CarefulInstalledAdapter(InstalledAdapter):
-    """The installed agent, with the two stops that no agent has."""
+    """The installed agent, with the stop that copies data, which no agent has."""
 
     def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
         """An agent's stop cannot pause, so a stop of the programs comes first."""
         last_copy = self._move_copy(svcname, copy)
-        stop_by = boottime() + self._stop_limit_s(svcname)
+        times = self._stop_times(svcname)
         try:
             with self._freeze_suspended(svcname):
                 service = self.loader().service(svcname)
-                writers = [member for member in service.enabled if member.group in WRITING_GROUPS]
-                rids = [member.rid for member in writers if not member.standby]
-                exit_code = self._act(svcname, "stop", ",".join(rids)) if rids else 0
-                programs = installed_recovery.applications(writers)
-                if exit_code != 0 and any(program.is_running() for program in programs):
-                    return exit_code  # a trigger may have refused the stop
-                installed_recovery.stop_each(programs, stop_by)
+                writers = [member for member in moving(service.members) if member.group in WRITING_GROUPS]
+                rids = [member.rid for member in writers if "/" not in member.rid]
+                exit_code = self._stop_by_agent(svcname, service, times, rids) if rids else 0
+                if exit_code != 0 and may_have_refused(service, writers):
+                    return exit_code
+                finish(writers, times)
         except HbError as error:  # the stop that follows decides
             self._log_error(svcname, error)
         return last_copy.exit_status(self.stop(svcname) if last_copy.send_last() else 1)
-
-    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
-        with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
-            service = self.loader().running(svcname)
-            patient_rids = self._patient_rids(service, failed_rids)
-            if patient_rids:
-                hurried = tuple(member for member in service.members if member.rid not in patient_rids)
-                find = partial(installed_recovery.declared_processes, service._replace(members=hurried))
-                stop = partial(self.stop, svcname)
-                return installed_recovery.stop_within(grace_s, stop, find, ServiceLog(svcname))
-        return self.stop(svcname, grace_s=grace_s)
 
     def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
         loader = CopyLoader(self._root, self._node, self._run_query, self._agent, is_thorough=True)

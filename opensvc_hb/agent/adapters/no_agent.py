@@ -66,7 +66,7 @@ class NoAgent(Agent):
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._reason)
 
-    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
         return self.status(service.name)
 
     def status(self, svcname: str) -> dict[str, Any]:

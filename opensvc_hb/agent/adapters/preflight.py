@@ -14,6 +14,7 @@ from typing import Iterable, Iterator, Optional
 from opensvc_hb.agent.adapters.comparison.probes import probe
 from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
+from opensvc_hb.agent.adapters.installed_limits import limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.repairs import requirement_command
@@ -236,6 +237,12 @@ class _NodeChecker:
             findings += _unapplied_changes(self._loader, svcname)
             for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):
                 findings.append(_located(config, rid, finding))
+        else:
+            for rid, finding in limit_findings(self._choice.active, service):
+                located = _located(config, rid, finding)
+                findings.append(
+                    as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located
+                )
         if self._choice.active is not None and self._occasion.wants_dangers:
             findings += _undeclared_work(svcname, ExternalUse.of_service(service))
         return findings

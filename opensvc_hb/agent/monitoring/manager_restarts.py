@@ -2,7 +2,6 @@
 
 systemd does not restart a unit if the file forbids restarts. Nor does it if the application has containers or
 untracked work: only our restart ends what is left of those, and a stop's proof needs the unit's last result.
-An installed agent's units are restarted by us too, because that agent's status has no count.
 Runs in: the runner's worker that reads the services' files.
 """
 
@@ -25,7 +24,7 @@ def self_restarting_units(
         return
     is_retried = {resource.rid: resource.is_retried for resource in monitoring.resources}
     for rid, app in belongings_of(service).items():
-        if not app.units or not app.application.has_section:
+        if not app.units:
             continue
         has_containers = app.restarts_container or any(held.kind in CONTAINER_KINDS for held in app.holdings)
         is_allowed = is_retried[rid] if rid in is_retried else not is_stated(service.config, rid, "restart")

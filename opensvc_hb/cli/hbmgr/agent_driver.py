@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import shutil
 import subprocess
 from dataclasses import asdict, dataclass
@@ -22,10 +23,11 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
-from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
+from opensvc_hb.agent.adapters.installed_commands import python_argv
 from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import (
     Program,
@@ -42,6 +44,8 @@ BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own dr
 CHANGES_FILE_NAME = "hb.agent-driver"
 OWNER = "opensvc-hb"  # the package name that we pass to dpkg-divert
 DAEMON_UNIT = "opensvc-hb.service"
+UP_COMMAND = "usr/bin/allupservices"
+_UP_COMMAND_HEADER = "#!/bin/sh\n# Made by hbmgr agent install.\n"
 COMMAND_LIMIT_S = 60.0
 RESTART_LIMIT_S = 300.0
 _DRIVER_TEST_SCRIPT = """
@@ -108,6 +112,9 @@ def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
         remove(root)
         raise AgentRefused(f"{agent.name} does not load our driver, so it was taken out again: {problem}")
     _link_etc_to_agent(root, agent)
+    _remove_up_command(root)
+    if agent.is_1_8:
+        _write_up_command(root, agent)
     return f"{agent.name}: our driver for [hb#N] is in {changes.path}"
 
 
@@ -117,6 +124,7 @@ def remove(root: Root) -> str:
     # Our marker says who froze the node; keep it while the node is frozen, for a later install.
     if agent is not None and not agent.node_flag.exists():
         Path(f"{agent.node_flag}{installed_agent.AUTO_SUFFIX}").unlink(missing_ok=True)
+    _remove_up_command(root)
     driver_changes = _read_driver_changes(root) or _find_installed_driver(root)
     if driver_changes is None:
         return "our driver is in no OpenSVC agent"
@@ -195,6 +203,19 @@ def _link_etc_to_agent(root: Root, agent: InstalledAgent) -> None:
     etc_dir.symlink_to(os.path.relpath(agent.etc, etc_dir.parent))
 
 
+def _write_up_command(root: Root, agent: InstalledAgent) -> None:
+    """Give agent 1.8 the command `allupservices` of the earlier agents, unless the node has one."""
+    path = root.top / UP_COMMAND
+    if not os.path.lexists(path) and path.parent.is_dir():
+        argv = [*python_argv(agent), str(LEGACY_DIR / "opensvc_hb_up_services.py"), str(agent.command)]
+        replace_file(path, f'{_UP_COMMAND_HEADER}exec {shlex.join(argv)} "$@"\n'.encode(), 0o755)
+
+
+def _remove_up_command(root: Root) -> None:
+    if text_of(root.top / UP_COMMAND).startswith(_UP_COMMAND_HEADER):
+        (root.top / UP_COMMAND).unlink()
+
+
 def _replace_driver(agent: InstalledAgent) -> DriverChanges:
     path = agent.library / DRIVER_PY
     backup = path.with_name(path.name + BACKUP_SUFFIX)
@@ -213,7 +234,7 @@ def _replace_driver(agent: InstalledAgent) -> DriverChanges:
         temp_path.replace(path)
     _remove_byte_code(path)
     _unlink_dictionary(agent.library)
-    if is_1_8(agent) and (agent.library / f"{DICTIONARY}.py").exists():
+    if agent.is_1_8 and (agent.library / f"{DICTIONARY}.py").exists():
         _link_dictionary(agent.library)
     return DriverChanges(str(path), str(backup), is_diverted)
 

@@ -16,12 +16,10 @@ from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import AgentFlagsSeen
-from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.finding.edge import is_slow_status
-from opensvc_hb.node.installed_agent import choose_agent, record_choice
+from opensvc_hb.node.installed_agent import InstalledAgent, choose_agent, record_choice
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("configuration")
@@ -41,11 +39,15 @@ class NodeAgent:
         self.flag_watch = DirectoryWatch(
             (), self._report_frozen, self._report_frozen, self._flag_directories, "frozen-flags"
         )
-        self._shown_statuses: dict[str, tuple[object, ...]] = {}
 
     @property
     def is_installed(self) -> bool:
         return self._agent is not None
+
+    @property
+    def with_kept_status(self) -> Optional[InstalledAgent]:
+        """The installed agent, if it shows the statuses that it has kept."""
+        return self._agent if self._agent is not None and self._agent.keeps_status else None
 
     def actions_max(self, configured_max: Optional[int]) -> Optional[int]:
         """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
@@ -72,23 +74,6 @@ class NodeAgent:
         self._services = services
         self.flag_watch.refresh()
         self._report_frozen()
-
-    def follow(
-        self, state: NodeState, protection_of: Callable[[str], object], probe_next: Callable[[str], None]
-    ) -> None:
-        """Request a status check of each service whose [hb#N] has changed since the last call."""
-        # This is needed only for an installed agent that displays a cached status; the other agents query the
-        # daemon themselves.
-        if self._agent is None or not self._agent.shows_cached_status:
-            return
-        links_down = down_link_names(state)
-        for name, instance in state.instances.items():
-            if instance.action is None and name in state.config.services:
-                warnings = heartbeat_warnings(state, name, links_down)
-                shown_status = (instance.state, protection_of(name), *warnings)
-                if self._shown_statuses.get(name) != shown_status:
-                    self._shown_statuses[name] = shown_status
-                    probe_next(state.config.services[name].svcname)
 
     def _flag_directories(self) -> list[Path]:
         flags = [self._flag(service.svcname) for service in self._services.values()]

@@ -1,6 +1,7 @@
 """What follows for users if a thread of the daemon fails or hangs, by the thread's name."""
 
 SOURCE_EFFECTS = {
+    "agent-screens": "the installed agent shows old statuses, and its failure is not noticed",
     "catch-up": "a node that was away does not get the files that it has missed",
     "clients": "waiting clients may not learn of a move",
     "comparison": "this node is not checked or compared",

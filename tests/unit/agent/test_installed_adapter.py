@@ -11,7 +11,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_commands
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.installed import AgentGone, InstalledAdapter
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
@@ -132,9 +131,9 @@ def test_service_id_added_by_agent_does_not_count_as_file_difference(tmp_path):
 def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
     """Agents 1.6 and 1.7 keep statuses on the disk. Agent 1.5 keeps none."""
     agent = Site(tmp_path, "1.5").agent
-    assert installed_commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
+    assert agent.status_argv("web")[1:] == ["-s", "web", "json", "status"]
     (agent.library / "rcDocker.py").touch()
-    assert installed_commands.status_argv(agent, "web")[-1] == "--refresh"
+    assert agent.status_argv("web")[-1] == "--refresh"
 
 
 def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_path):
@@ -285,7 +284,11 @@ def test_agent_being_upgraded_is_not_mistaken_for_older_version(tmp_path):
     ("version", "start", "stop"),
     [
         ("1.5", ["-s", "web", "--cluster", "start"], ["-s", "web", "--cluster", "stop"]),
-        ("1.8", ["-s", "web", "--cluster", "start"], ["-s", "web", "--cluster", "--force", "stop"]),
+        (
+            "1.8",
+            ["-s", "web", "--cluster", "start"],
+            ["-s", "web", "--cluster", "--force", "--daemon", "stop"],
+        ),
         ("2.1", ["web", "start", "--local"], ["web", "stop", "--local"]),
     ],
 )

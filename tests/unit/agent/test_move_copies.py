@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_recovery
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
 from opensvc_hb.agent.resource import ActionError, Peer, Status
 from opensvc_hb.agent.service.loader import Loader
@@ -224,11 +224,10 @@ def test_installed_agent_kills_only_the_failed_program_after_the_short_grace(tmp
     (root.etc / "svc.conf").write_text(f"{BASE}stop_timeout = 1120\n{apps}")
     hurried = set()
 
-    def find_processes(service):
-        hurried.update(member.rid for member in service.of_group("app"))
-        return []
+    def stop(program):
+        hurried.update([program.rid] if program.kill_at else [])
 
-    monkeypatch.setattr(installed_recovery, "declared_processes", find_processes)
+    monkeypatch.setattr(AgentProgram, "stop", stop)
     agent = CarefulInstalledAdapter(root, "n1", find_agent(tmp_path), lambda *_: ScriptExit(0))
     assert agent.stop_after_failure("svc", 10.0, ["app#2"]) == 0
     assert hurried == {"app#2"}

@@ -2,9 +2,8 @@
 
 import pytest
 
-from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE
 from opensvc_hb.node.agent_wording import reword
-from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.installed_agent import CALLER_VARIABLE, find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 

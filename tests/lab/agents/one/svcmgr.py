@@ -160,7 +160,7 @@ def main():
     for word in given:
         if word == "-s":
             names = [next(given)]
-        elif word in ("--cluster", "--refresh", "--force"):
+        elif word in ("--cluster", "--refresh", "--force", "--daemon"):
             setattr(options, word[2:], True)
         elif word.startswith("--"):
             setattr(options, word[2:], next(given))

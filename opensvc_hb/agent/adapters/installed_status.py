@@ -1,0 +1,143 @@
+"""Is a resource of an installed agent up? Our driver says so, if we have one for its type.
+
+The agent is asked only about the other resources, and about a failure that our driver cannot prove.
+Runs in: a worker of the runner.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any, NamedTuple, Optional
+
+from opensvc_hb.agent.adapters.installed_names import AgentApplication, AgentFlag, AgentUnit, AgentVolume
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_sections import PASSIVE_FAMILIES, is_disabled, value_of
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.aggregate import ResourceStatus, aggregate
+from opensvc_hb.agent.status.document import status_document
+from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.parsing.ini import DEFAULT
+
+Document = dict[str, Any]
+
+# With these keywords an agent puts a resource in another place, or judges it in another way, than our driver.
+_AGENTS_KEYWORDS = {
+    "ip": ("container_rid", "netns", "zone"),
+    "app": ("retcodes", "environment", "configs_environment", "secrets_environment", "cwd", "group"),
+    "container": ("detach", "docker_service", "docker_exe"),
+}
+_AGENTS_TAGS = frozenset(("nostatus", "docker", "zone"))
+# A volume has the first of these statuses that one of its parts has.
+_WORST_FIRST = (Status.DOWN, Status.STDBY_DOWN, Status.WARN, Status.UP, Status.STDBY_UP, Status.NA)
+
+
+class Judgement(NamedTuple):
+    """What our drivers say of a service."""
+
+    document: Document  # it has only the resources that they know
+    foreign_rids: frozenset[str]  # the sections that only the agent can judge
+    doubted_rids: frozenset[str]  # the resources that are not up for us, but may be for the agent
+
+    @property
+    def failed_rids(self) -> frozenset[str]:
+        """The resources that are certainly not up."""
+        entries = self.document["resources"].items()
+        failed = (rid for rid, entry in entries if entry["status"] in (Status.DOWN.text, Status.WARN.text))
+        return frozenset(failed) - self.doubted_rids
+
+    def without_doubts(self) -> Judgement:
+        return self._replace(doubted_rids=frozenset())
+
+    def joined(self, agents_document: Optional[Document]) -> Document:
+        """Return our document, with the agent's answers for all that we do not know for certain."""
+        agents_entries = {} if agents_document is None else agents_document["resources"]
+        entries = {**agents_entries, **self.document["resources"]}
+        unknown = set(self.document["unknown"])
+        for rid in self.foreign_rids | self.doubted_rids:
+            if rid in agents_entries:
+                entries[rid] = agents_entries[rid]
+                unknown.discard(rid)
+            elif agents_document is None:
+                entries.setdefault(rid, {"status": Status.UNDEF.text, "log": ""})
+                unknown.add(rid)
+        totals = agents_document if agents_document is not None and self.foreign_rids else {}
+        return {**self.document, **totals, "resources": entries, "unknown": sorted(unknown)}
+
+
+def judge(loader: Loader, service: Service, is_sought: bool, limit_s: float) -> Judgement:
+    """Probe the resources that our drivers know; for `is_sought` see `Resource.is_sought`."""
+    began_at = time.time()
+    members = [member for member in service.members if not member.removed and member.group != "earlier"]
+    known = [member for member in members if is_known(service, member)]
+    foreign_rids = _foreign_rids(service, members, known)
+    if foreign_rids and not is_started(loader.root, service.name):
+        # We cannot tell whether a script's storage is here. Without it, its check may reach another node.
+        known = [member for member in known if not _is_script(member)]
+        foreign_rids = _foreign_rids(service, members, known)
+    status = evaluate(loader, service._replace(members=tuple(known)), is_sought, limit_s, run_in_threads)
+    by_rid: dict[str, ResourceStatus] = {}
+    doubted_rids = set()
+    for member, probed in sorted(zip(known, status.resources), key=lambda pair: _rank(pair[1].status)):
+        rid = _section_of(member)
+        if rid not in by_rid and (rid not in foreign_rids or probed.cause is not None):
+            by_rid[rid] = probed._replace(rid=rid)
+            doubted_rids.update([rid] if _is_doubted(member, probed) else [])
+    resources = tuple(by_rid[member.rid] for member in members if member.rid in by_rid)
+    document = status_document(status._replace(resources=resources, totals=aggregate(resources)), began_at)
+    return Judgement(document, frozenset(foreign_rids - by_rid.keys()), frozenset(doubted_rids))
+
+
+def _section_of(member: ServiceResource) -> str:
+    """Return the section of the service's own file; a volume stands for its parts."""
+    return member.rid.partition("/")[0]
+
+
+def _rank(status: Status) -> int:
+    return _WORST_FIRST.index(status) if status in _WORST_FIRST else len(_WORST_FIRST)
+
+
+def _is_script(member: ServiceResource) -> bool:
+    return isinstance(member.resource, AgentApplication) and not isinstance(member.resource, AgentUnit)
+
+
+def is_known(service: Service, member: ServiceResource) -> bool:
+    """Tell whether our driver reads a section as the agent does."""
+    resource = member.resource
+    if member.disable:
+        return "/" not in member.rid
+    if isinstance(resource, (AgentFlag, AgentVolume)) or not _AGENTS_TAGS.isdisjoint(member.tags):
+        return False
+    if isinstance(resource, AgentProgram) and not resource.has_status:
+        return False
+    if member.group == "ip" and value_of(service.config, member.rid, "type").lower() not in ("", "host"):
+        return False
+    keywords = _AGENTS_KEYWORDS.get(member.group, ()) if member.group != "app" or _is_script(member) else ()
+    return not any(value_of(service.config, member.rid, keyword) for keyword in keywords)
+
+
+def _foreign_rids(service: Service, members: list[ServiceResource], known: list[ServiceResource]) -> set[str]:
+    """Return the sections that our drivers do not judge, or only in part."""
+    config = service.config
+    rids = {name for name in config.file.sections if name.partition("#")[0] not in PASSIVE_FAMILIES}
+    rids = {name for name in rids if not is_disabled(config, name)}
+    known_rids = {member.rid for member in known}
+    rids -= {_section_of(member) for member in known}
+    for member in members:
+        if not (member.rid in known_rids or member.disable or isinstance(member.resource, AgentVolume)):
+            rids.add(_section_of(member))
+    if value_of(config, DEFAULT, "mode") not in ("", "hosted"):  # the resources are another cluster's
+        rids.add(DEFAULT)
+    return rids
+
+
+def _is_doubted(member: ServiceResource, probed: ResourceStatus) -> bool:
+    """Tell whether the agent may have started a resource in a way that our driver does not recognise."""
+    if probed.cause is not None:
+        return False
+    if isinstance(member.resource, AgentProgram):
+        return member.resource.is_in_doubt
+    return probed.status is Status.DOWN and (bool(probed.messages) or member.group not in ("ip", "fs"))
