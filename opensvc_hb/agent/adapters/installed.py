@@ -33,12 +33,11 @@ from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
-from opensvc_hb.agent.resource import ActionError, CommandResult, Resource, TimedOutError
+from opensvc_hb.agent.resource import CommandResult, Resource
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
 from opensvc_hb.agent.service.model import Service, ServiceResource
-from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
@@ -56,9 +55,8 @@ from opensvc_hb.linux.storage.last_disks import has_last_disks
 from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
 from opensvc_hb.node import run_history
-from opensvc_hb.node.finding.edge import TOO_SLOW_TEXT
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.installed_agent import CALLER_VARIABLE, QUERY_TIMEOUT_S, InstalledAgent, find_agent
+from opensvc_hb.node.installed_agent import InstalledAgent, find_agent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, read
@@ -386,19 +384,22 @@ class InstalledAdapter(Agent):
                 return self._start_again(service, member, is_permitted)
 
             def is_up() -> bool:
-                judgement = judge(self.loader(), service, False, STATUS_LIMIT_S)
+                judgement = judge(self.loader(), service, self._agent)
                 must_ask = rid in judgement.foreign_rids | judgement.doubted_rids
                 entry = self._joined(svcname, judgement, must_ask)["resources"].get(rid, {})
                 return bool(entry.get("status") == "up")
 
             member.resource.stays_here = True
             limit_s = partial(ready_within_s, member)
-            exit_code = restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
-            belongings = member.resource.belongings
-            if exit_code != 0 and belongings is not None and may_begin():
-                # A unit's script withdraws the permit at its stop, but the service still runs here.
-                with contextlib.suppress(OSError, HbError):
-                    belongings.permit(svcname)
+            exit_code = 1
+            try:
+                exit_code = restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
+            finally:
+                belongings = member.resource.belongings
+                if exit_code != 0 and belongings is not None and may_begin():
+                    # A unit's script withdraws the permit at its stop, but the service still runs here.
+                    with contextlib.suppress(OSError, HbError):
+                        belongings.permit(svcname)
             return exit_code
 
         return self._with_service(svcname, run_action)
@@ -464,10 +465,10 @@ class InstalledAdapter(Agent):
 
     def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
         self._take_charge(service)
-        judgement = judge(self.loader(), service, True, VERIFY_PROBE_LIMIT_S)
+        judgement = judge(self.loader(), service, self._agent, is_sought=True, limit_s=VERIFY_PROBE_LIMIT_S)
         if after_stop:  # the kernel's proof follows
             judgement = judgement.without_doubts()
-        must_ask = bool(judgement.foreign_rids or judgement.doubted_rids) or not self._agent.keeps_status
+        must_ask = bool(judgement.foreign_rids or judgement.doubted_rids)
         document = self._augment(service, self._joined(service.name, judgement, must_ask))
         document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         return document
@@ -483,7 +484,7 @@ class InstalledAdapter(Agent):
             if is_started and self._save_changed_file(service):
                 service = loader.running(svcname)
             self._take_charge(service)
-        judgement = judge(loader, service, False, STATUS_LIMIT_S)
+        judgement = judge(loader, service, self._agent)
         if not is_started:
             judgement = judgement.without_doubts()
         status_doc = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
@@ -557,15 +558,9 @@ class InstalledAdapter(Agent):
 
     def _status(self, svcname: str) -> Document:
         """Return the agent's refreshed status; raises NoStatus."""
-        try:
-            result = self._run_query(
-                self._agent.status_argv(svcname), QUERY_TIMEOUT_S, {CALLER_VARIABLE: "1"}
-            )
-        except TimedOutError as error:
-            problem_text = f"{self._agent.name} {TOO_SLOW_TEXT} {QUERY_TIMEOUT_S:g} s to tell its status"
-            raise installed_commands.NoStatus(f"{svcname}: {problem_text}") from error
-        except ActionError as error:
-            raise installed_commands.NoStatus(f"{svcname}: {error}") from error
+        result = installed_commands.ask(
+            self._agent, self._run_query, svcname, self._agent.status_argv(svcname)
+        )
         return installed_commands.parse_status(svcname, result.stdout, result.stderr)
 
 

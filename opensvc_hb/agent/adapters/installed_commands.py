@@ -11,12 +11,20 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ActionError, HbError, TimedOutError
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.secret_words import without_secrets
-from opensvc_hb.node.installed_agent import CALLER_VARIABLE, Family, InstalledAgent, object_path
+from opensvc_hb.node.finding.edge import TOO_SLOW_TEXT
+from opensvc_hb.node.installed_agent import (
+    CALLER_VARIABLE,
+    QUERY_TIMEOUT_S,
+    Family,
+    InstalledAgent,
+    object_path,
+)
 
 # By action: the seconds that the agent waits for the service's lock. We wait for the lock before a start.
 WAITLOCK_S = {"start": "5", "stop": "300"}
@@ -68,6 +76,19 @@ def parse_error_line(line: str) -> str:
 
 class NoStatus(HbError):
     """The agent did not report the status of a service."""
+
+
+def ask(
+    agent: InstalledAgent, run: Callable[..., CommandResult], svcname: str, argv: Sequence[str]
+) -> CommandResult:
+    """Run a command of the agent that changes nothing; raises NoStatus."""
+    try:
+        return run(list(argv), QUERY_TIMEOUT_S, {CALLER_VARIABLE: "1"})
+    except TimedOutError as error:
+        problem_text = f"{agent.name} {TOO_SLOW_TEXT} {QUERY_TIMEOUT_S:g} s to tell its status"
+        raise NoStatus(f"{svcname}: {problem_text}") from error
+    except ActionError as error:
+        raise NoStatus(f"{svcname}: {error}") from error
 
 
 def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:

@@ -102,6 +102,6 @@ def _container_findings(
         if Engine(SYSTEM_SOCKET).cgroup_driver() == "systemd" and not container.exists():
             cause = (
                 f"{agent.name} cannot create a container while docker has the cgroup driver systemd: write "
-                '"exec-opts": ["native.cgroupdriver=cgroupfs"] into /etc/docker/daemon.json, and restart docker'
+                '"exec-opts": ["native.cgroupdriver=cgroupfs"] into /etc/docker/daemon.json, and restart it'
             )
             yield DriverFinding(cause, keyword="type")

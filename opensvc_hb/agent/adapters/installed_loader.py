@@ -12,7 +12,7 @@ import re
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_commands import eval_argv
+from opensvc_hb.agent.adapters.installed_commands import ask, eval_argv
 from opensvc_hb.agent.adapters.installed_config import (
     AgentConfig,
     file_errors,
@@ -72,7 +72,7 @@ from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.tracking import former_holdings
-from opensvc_hb.node.installed_agent import CALLER_VARIABLE, QUERY_TIMEOUT_S, Family, InstalledAgent
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, read
@@ -347,7 +347,7 @@ class InstalledLoader(Loader):
             return ""
         argv = tuple(eval_argv(self._agent, path, section, keyword))
         if argv not in self._answers:
-            result = self.run(list(argv), QUERY_TIMEOUT_S, {CALLER_VARIABLE: "1"})
+            result = ask(self._agent, self.run, path, argv)
             self._answers[argv] = result.stdout.strip() if result.status == 0 else ""
         return self._answers[argv]
 

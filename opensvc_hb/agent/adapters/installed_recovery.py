@@ -53,7 +53,7 @@ class StopTimes(NamedTuple):
         return min((at for at in (self.stop_by, kill_at) if at is not None), default=math.inf)
 
 
-def moving(members: Iterable[ServiceResource]) -> list[ServiceResource]:
+def moving(members: Sequence[ServiceResource]) -> list[ServiceResource]:
     """Return the resources that a stop ends, in its order. A volume's parts lie below the service's own."""
 
     def position(member: ServiceResource) -> tuple[int, bool]:
@@ -61,8 +61,8 @@ def moving(members: Iterable[ServiceResource]) -> list[ServiceResource]:
             member.group if member.group in STOP_ORDER else "container"
         ), "/" in member.rid
 
-    stopped = [member for member in members if not member.disable and not member.standby]
-    return sorted(stopped[::-1], key=position)
+    last_first = [member for member in reversed(members) if not member.disable and not member.standby]
+    return sorted(last_first, key=position)
 
 
 def removed_resources(service: Service) -> list[ServiceResource]:

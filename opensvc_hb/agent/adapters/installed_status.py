@@ -17,13 +17,16 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, aggregate
 from opensvc_hb.agent.status.document import status_document
-from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.installed_agent import InstalledAgent
+from opensvc_hb.node.ownership import UNKNOWN_HOLDING
 from opensvc_hb.parsing.ini import DEFAULT
 
 Document = dict[str, Any]
 
+_WITHOUT_SECTION = ""  # stands for the resources that an agent has although we see no section
 # With these keywords an agent puts a resource in another place, or judges it in another way, than our driver.
 _AGENTS_KEYWORDS = {
     "ip": ("container_rid", "netns", "zone"),
@@ -55,9 +58,15 @@ class Judgement(NamedTuple):
     def joined(self, agents_document: Optional[Document]) -> Document:
         """Return our document, with the agent's answers for all that we do not know for certain."""
         agents_entries = {} if agents_document is None else agents_document["resources"]
+        if not self.foreign_rids:  # a kept status may still have a resource that the file has lost
+            agents_entries = {
+                rid: entry
+                for rid, entry in agents_entries.items()
+                if rid.partition("#")[0] in PASSIVE_FAMILIES or rid in self.doubted_rids
+            }
         entries = {**agents_entries, **self.document["resources"]}
         unknown = set(self.document["unknown"])
-        for rid in self.foreign_rids | self.doubted_rids:
+        for rid in sorted((self.foreign_rids | self.doubted_rids) - {_WITHOUT_SECTION}):
             if rid in agents_entries:
                 entries[rid] = agents_entries[rid]
                 unknown.discard(rid)
@@ -68,16 +77,23 @@ class Judgement(NamedTuple):
         return {**self.document, **totals, "resources": entries, "unknown": sorted(unknown)}
 
 
-def judge(loader: Loader, service: Service, is_sought: bool, limit_s: float) -> Judgement:
+def judge(
+    loader: Loader,
+    service: Service,
+    agent: InstalledAgent,
+    is_sought: bool = False,
+    limit_s: float = STATUS_LIMIT_S,
+) -> Judgement:
     """Probe the resources that our drivers know; for `is_sought` see `Resource.is_sought`."""
     began_at = time.time()
     members = [member for member in service.members if not member.removed and member.group != "earlier"]
     known = [member for member in members if is_known(service, member)]
     foreign_rids = _foreign_rids(service, members, known)
+    foreign_rids.update([_WITHOUT_SECTION] if _may_lack_sections(service, agent) else [])
     if foreign_rids and not is_started(loader.root, service.name):
         # We cannot tell whether a script's storage is here. Without it, its check may reach another node.
         known = [member for member in known if not _is_script(member)]
-        foreign_rids = _foreign_rids(service, members, known)
+        foreign_rids |= _foreign_rids(service, members, known)
     status = evaluate(loader, service._replace(members=tuple(known)), is_sought, limit_s, run_in_threads)
     by_rid: dict[str, ResourceStatus] = {}
     doubted_rids = set()
@@ -129,9 +145,14 @@ def _foreign_rids(service: Service, members: list[ServiceResource], known: list[
     for member in members:
         if not (member.rid in known_rids or member.disable or isinstance(member.resource, AgentVolume)):
             rids.add(_section_of(member))
-    if value_of(config, DEFAULT, "mode") not in ("", "hosted"):  # the resources are another cluster's
-        rids.add(DEFAULT)
     return rids
+
+
+def _may_lack_sections(service: Service, agent: InstalledAgent) -> bool:
+    """Agents before 1.8 also start scripts that have no section, and another `mode` has other resources."""
+    is_unreadable = any(UNKNOWN_HOLDING in member.resource.holds() for member in service.of_group("earlier"))
+    is_hosted = value_of(service.config, DEFAULT, "mode") in ("", "hosted")
+    return is_unreadable or not is_hosted or not agent.keeps_status
 
 
 def _is_doubted(member: ServiceResource, probed: ResourceStatus) -> bool:

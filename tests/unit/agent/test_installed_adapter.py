@@ -45,13 +45,14 @@ nodes = n1 N2
 type = OpenHA
 [ip#1]
 ipname = 192.0.2.10
-ipdev = eth0
+ipdev = absent0
 [fs#1]
 dev = /dev/{{env.dev}}
 mnt = /srv/web/
 [vg#1]
 vgname = data
 """
+ONLY_AGENT = "tags = zone"  # with this line, only the agent can tell whether a resource is up
 
 
 class Site:
@@ -152,7 +153,9 @@ def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_pat
 
 
 APP = "[app#1]\nscript = /bin/true\nstart = 10\n"
-VISIBLE = "[ip#1]\nipname = 192.0.2.10\nipdev = eth0\n[fs#1]\ntype = ext4\ndev = /dev/sdz\nmnt = /srv/web\n"
+VISIBLE = (
+    "[ip#1]\nipname = 192.0.2.10\nipdev = absent0\n[fs#1]\ntype = ext4\ndev = /dev/sdz\nmnt = /srv/web\n"
+)
 
 
 def unseen_work(site, sections):
@@ -186,8 +189,10 @@ def test_guardian_needs_no_stop_of_the_agent_for_declared_resources(tmp_path, ve
         pytest.param("1.5", VISIBLE, id="scripts without a section"),
         pytest.param("1.8", "[container#1]\ntype = docker\nrun_image = web\n", id="unknown container name"),
         pytest.param("2.1", VISIBLE + "post_start = /bin/true\n", id="trigger"),
-        pytest.param("2.1", "[ip#1]\ntype = amazon\nipname = 192.0.2.10\nipdev = eth0\n", id="cloud address"),
-        pytest.param("2.1", "[ip#1]\nipname = nowhere.invalid\nipdev = eth0\n", id="unresolved address"),
+        pytest.param(
+            "2.1", "[ip#1]\ntype = amazon\nipname = 192.0.2.10\nipdev = absent0\n", id="cloud address"
+        ),
+        pytest.param("2.1", "[ip#1]\nipname = nowhere.invalid\nipdev = absent0\n", id="unresolved address"),
         pytest.param("2.1", VISIBLE + "[container#1]\ntype = lxc\n", id="unknown container"),
         pytest.param("2.1", VISIBLE + "[disk#1]\ntype = rados\n", id="unknown disk"),
         pytest.param("2.1", VISIBLE + "[volume#1]\n", id="volume without a file"),
@@ -349,7 +354,7 @@ def test_app_script_is_probed_directly_after_failed_stop(tmp_path, says, avail):
     site = Site(tmp_path, "1.8")
     script = tmp_path / "db"
     script.touch()
-    site.write(f"[app#1]\nscript = {script}\ncheck = 1\n")
+    site.write(f"{ONLY_AGENT}\n[app#1]\nscript = {script}\ncheck = 1\n")
     assert site.adapter.start("web") == 0
     site.complaint = "09:21:23,019 app#1      ERROR   there were errors during app stop"
     site.says[str(script)] = says
@@ -365,7 +370,7 @@ def test_app_script_is_probed_directly_after_failed_stop(tmp_path, says, avail):
 def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, monkeypatch, more, is_left):
     """Agents 1.5 and 1.6 do not recognise a device by its link: they neither report nor end its mount."""
     site = Site(tmp_path, "1.5")
-    site.write(more)
+    site.write(f"{ONLY_AGENT}\n{more}")
     mounted = {"/srv/web", "/srv/backup"}
     monkeypatch.setattr(NodeHoldings, "_mount_points", lambda _self: frozenset(mounted))
     assert site.adapter.stop("web") == 0
@@ -468,7 +473,7 @@ def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(t
 def test_killed_or_failed_stop_at_lease_expiry_does_not_count_as_stopped(tmp_path, status, complaint):
     """The agent's status says down, but nobody knows all that the agent has started."""
     site = Site(tmp_path, "1.8")
-    site.write()
+    site.write(ONLY_AGENT)
     site.exit_status, site.complaint = status, complaint
     assert site.adapter.stop("web", at_once=True) != 0
     assert site.adapter.held("web").avail is Avail.MIXED
@@ -509,7 +514,7 @@ def test_status_output_of_every_agent_version_is_parsed():
 
 def _monitored(tmp_path):
     site = Site(tmp_path, "2.1")
-    site.write()
+    site.write(ONLY_AGENT)
     path = site.root.etc / "web.conf"
     path.write_text(path.read_text().replace("[ip#1]\n", "[app#1]\n[ip#1]\nmonitor = true\n"))
     site.status = {"ip#1": "up"}
@@ -626,7 +631,7 @@ def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_preven
     ("section", "role"),
     [
         ("[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/{svcname}", "the device"),
-        ("[ip#1]\nipname = 192.0.2.10\nipdev = eth0", "the address"),
+        ("[ip#1]\nipname = 192.0.2.10\nipdev = absent0", "the address"),
         ("[disk#1]\ntype = drbd\nres = r0", "the replicated disk"),
         ("[volume#1]\nname = data", "the volume group"),
     ],
