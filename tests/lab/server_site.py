@@ -19,8 +19,8 @@ python3-cryptography python3-psutil python3-lxml
 """
 DISK_BYTES = 512 << 20
 HOSTS = "127.0.0.1 localhost\n192.0.2.1 n1\n192.0.2.2 n2\n192.0.2.3 n3\n192.0.2.100 client\n"
+OUR_PACKAGES = "/today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb"
 INSTALL = """
-dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb
 mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
 cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
 echo "n1,n2 $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
@@ -106,6 +106,7 @@ class Site(contextlib.ExitStack):
     """
 
     node_names: tuple[str, ...] = ("n1", "n2")
+    suite = "trixie"
 
     def __init__(self, label: str, packages: str, preparation: str = "") -> None:
         super().__init__()
@@ -116,10 +117,13 @@ class Site(contextlib.ExitStack):
     def build_packages(self, folder: Path) -> None:
         put_debs(folder)
 
+    def install(self, system: CleanSystem) -> None:
+        system.run(f"{self._preparation}\ndpkg --install {OUR_PACKAGES}{INSTALL}")
+
     def boot(self, workdir: Path, disk_names: Iterable[str]) -> None:
-        first = CleanSystem(workdir / "n1", "trixie", BASE_PACKAGES + self._packages, self._label)
+        first = CleanSystem(workdir / "n1", self.suite, BASE_PACKAGES + self._packages, self._label)
         self.build_packages(first.root / "today")
-        first.run(self._preparation + INSTALL)
+        self.install(first)
         (first.root / "etc/hosts").write_text(HOSTS)
         for name in (*self.node_names[1:], "client"):
             subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)

@@ -14,7 +14,7 @@ from typing import Iterable, Iterator, Optional
 from opensvc_hb.agent.adapters.comparison.probes import probe
 from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
-from opensvc_hb.agent.adapters.installed_limits import limit_findings
+from opensvc_hb.agent.adapters.installed_limits import edit_findings, limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.repairs import requirement_command
@@ -238,7 +238,11 @@ class _NodeChecker:
             for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):
                 findings.append(_located(config, rid, finding))
         else:
-            for rid, finding in limit_findings(self._choice.active, service):
+            agent = self._choice.active
+            for rid, finding in (
+                *limit_findings(agent, service),
+                *edit_findings(agent, self._loader, svcname),
+            ):
                 located = _located(config, rid, finding)
                 findings.append(
                     as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located

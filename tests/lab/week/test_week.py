@@ -2,6 +2,7 @@
 
 No event may lose a confirmed row, reset a healthy node, or leave one frozen. The clients' waits are only
 printed; `bench.py week` has them too. `WEEK=PATTERN` plays only the events whose functions' names match.
+With `AGENT=DIRECTORY`, that real OpenSVC agent runs the services.
 """
 
 from __future__ import annotations

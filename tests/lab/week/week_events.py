@@ -11,10 +11,13 @@ from typing import Callable, NamedTuple
 
 from tests.lab.server_site import Server
 from tests.lab.week.week_site import (
+    CLUSTER_PACKAGES,
     DATABASE_UNIT,
     LIMIT_S,
     PHP_UNIT,
+    PHP_VERSION,
     PLAIN_ADDRESS,
+    POSTGRESQL_VERSION,
     PYTHON,
     REINSTALL,
     SERVERS,
@@ -83,7 +86,7 @@ def crash_daemon(week: Week) -> None:
 def stop_daemon(week: Week) -> None:
     week.active.run("systemctl stop opensvc-hb")
     week.wait_until_moved()
-    last_line = week.active.run("tail -n 1 /var/log/postgresql/postgresql-17-main.log")
+    last_line = week.active.run("tail -n 1 /var/log/postgresql/postgresql-*-main.log")
     assert "database system is shut down" in last_line
     week.active.run("systemctl start opensvc-hb")
 
@@ -163,7 +166,7 @@ def crash_three_times_without_spare(week: Week) -> None:
 def wait_for_dependency(week: Week) -> None:
     """PHP exits at once while a server that it needs is away, and its unit tries for ever."""
     folder = f"/run/systemd/system/{PHP_UNIT}.service.d"
-    wrapper = "sh -c 'test ! -e /run/away && exec /usr/sbin/php-fpm8.4 --nodaemonize'"
+    wrapper = f"sh -c 'test ! -e /run/away && exec /usr/sbin/php-fpm{PHP_VERSION} --nodaemonize'"
     settings = f"[Service]\nType=simple\nRestart=always\nRestartSec=3\nExecStart=\nExecStart={wrapper}"
     drop_in = f"mkdir -p {folder}; cat >{folder}/late.conf <<'END'\n{settings}\nEND"
     type_on(week.nodes, f"{drop_in}\nsystemctl daemon-reload; touch /run/away")
@@ -183,11 +186,11 @@ def restart_network(week: Week) -> None:
 
 def recover_slowly(week: Week) -> None:
     """PostgreSQL's unit has no time limit for its start."""
-    settings = "/etc/postgresql/17/main/postgresql.conf"
+    settings = f"/etc/postgresql/{POSTGRESQL_VERSION}/main/postgresql.conf"
     script = f"""
     cp --archive {settings} /root/settings
     pg_conftool set restore_command 'rm /tmp/slow && sleep 140; false'
-    runuser -u postgres touch /tmp/slow /var/lib/postgresql/17/main/recovery.signal
+    runuser -u postgres touch /tmp/slow /var/lib/postgresql/{POSTGRESQL_VERSION}/main/recovery.signal
     systemctl restart {DATABASE_UNIT}
     cp --archive /root/settings {settings}
     """
@@ -243,7 +246,7 @@ def upgrade_python(week: Week) -> None:
 
 
 def upgrade_cluster_software(week: Week) -> None:
-    week.active.run("dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb", LIMIT_S)
+    week.active.run(f"dpkg --install {CLUSTER_PACKAGES}", LIMIT_S)
 
 
 def restart_everything(week: Week) -> None:

@@ -1,11 +1,13 @@
 """PostgreSQL and nginx with PHP on a cluster, the same on the plain server n3, and the clients of both.
 
-The cluster is made by the manual's recipes, and has the default timeout.
+The cluster is made by the manual's recipes, and has the default timeout. If AGENT names the files of a real
+OpenSVC agent, that agent runs the services, on Debian 12: the agents need modules that later Pythons lack.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -13,18 +15,23 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Callable, Iterable, NamedTuple
 
+from tests.lab.agents.trees import REAL
+from tests.lab.installed_lab import CleanSystem
 from tests.lab.lease.resets import refused_resets
-from tests.lab.server_site import Server, Site
+from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
 from tests.lab.stock.recipes import read_recipes
 from tests.nodes import LabError
 from tests.waiting import poll
 
+POSTGRESQL_VERSION, PHP_VERSION, PYTHON_VERSION = ("15", "8.2", "3.11") if REAL else ("17", "8.4", "3.13")
 PACKAGES = "postgresql nginx php-fpm logrotate nftables python3-psycopg2"
-SERVERS = "postgresql-17 nginx php8.4-fpm"
-PYTHON = "python3 python3.13-minimal"
+AGENT_PACKAGES = " psmisc net-tools iputils-ping python3-distutils udev"
+CLUSTER_PACKAGES = "/today/opensvc-hb_*.deb" if REAL else OUR_PACKAGES
+SERVERS = f"postgresql-{POSTGRESQL_VERSION} nginx php{PHP_VERSION}-fpm"
+PYTHON = f"python3 python{PYTHON_VERSION}-minimal"
 REINSTALL = "apt-get install -qq --no-install-recommends --reinstall"
-DATABASE_UNIT = "postgresql@17-main"
-PHP_UNIT = "php8.4-fpm"
+DATABASE_UNIT = f"postgresql@{POSTGRESQL_VERSION}-main"
+PHP_UNIT = f"php{PHP_VERSION}-fpm"
 UNITS = f"{DATABASE_UNIT} {PHP_UNIT} nginx"
 SERVICES = {"pg": "sql", "shop": "web"}  # with the kind of each one's client
 PLAIN_ADDRESS = "192.0.2.3"
@@ -38,7 +45,8 @@ mkdir -p /mnt/local
 blkid --probe /dev/disk/by-id/scsi-local || mkfs.ext4 -q -m 0 /dev/disk/by-id/scsi-local
 e2fsck -y /dev/disk/by-id/scsi-local || [ $? = 1 ]
 mount -o errors=remount-ro /dev/disk/by-id/scsi-local /mnt/local
-for folder in /var/log /var/tmp /var/lib/opensvc; do
+for folder in /var/log /var/tmp /var/lib/opensvc /var/lib/opensvc-hb; do
+    [ $folder != /var/lib/opensvc-hb ] || [ -d /usr/share/opensvc/bin ] || continue
     mkdir -p $folder
     [ -d /mnt/local$folder ] || cp --archive --parents $folder /mnt/local
     mount --bind /mnt/local$folder $folder
@@ -50,7 +58,27 @@ PREPARATION = f"""
 apt-get update -qq; {REINSTALL} --download-only {SERVERS} {PYTHON}
 systemctl enable systemd-networkd; systemctl mask systemd-networkd-wait-online
 """
+# An empty package stands for the agent's, so that apt finds no broken dependency.
+AGENT_INSTALLATION = """
+grep -qs ^OSVC_PYTHON= /etc/default/opensvc || echo OSVC_PYTHON=python3 >>/etc/default/opensvc
+mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock /root/agent/DEBIAN
+ln -sf /bin/udevadm /sbin/
+systemctl mask systemd-udevd systemd-udevd-control.socket systemd-udevd-kernel.socket systemd-udev-trigger
+echo 'd /dev/mapper' >/etc/tmpfiles.d/mapper.conf
+printf 'Package: opensvc\\nVersion: 2\\nArchitecture: all\\n' >/root/agent/DEBIAN/control
+dpkg-deb --build /root/agent; dpkg --install /root/agent.deb
+[ ! -e /usr/bin/om ] || systemctl enable opensvc-agent
+"""
+AGENT_UNIT = """\
+[Service]
+Type=forking
+ExecStart=/usr/bin/om daemon start
+KillMode=process
+[Install]
+WantedBy=multi-user.target
+"""
 NETWORK = "[Match]\nName=eth0\n[Network]\nAddress=192.0.2.{number}/24\n"
+LEFT_BEHIND = "'env.node_paths=/var/www/html /var/lib/php/sessions'"
 PAGE = '<?php sleep((int) ($_GET["busy"] ?? 0)); echo "shop";\n'
 PSQL = "psql postgresql://shop:secret@{host}/shop --no-align --tuples-only --command"
 
@@ -58,6 +86,13 @@ PSQL = "psql postgresql://shop:secret@{host}/shop --no-align --tuples-only --com
 class Answer(NamedTuple):
     number: int
     at: float
+
+
+def _with_our_versions(command: str) -> str:
+    """The manual's recipes have the versions of Debian 13."""
+    return re.sub(r"(?<=postgresql[@/])17", POSTGRESQL_VERSION, command).replace(
+        "php8.4", f"php{PHP_VERSION}"
+    )
 
 
 def now_s() -> float:
@@ -93,10 +128,19 @@ class Week(Site):
     """The site; `begin` makes its services, and starts the clients."""
 
     node_names = ("n1", "n2", "n3")
+    suite = "bookworm" if REAL else "trixie"
 
     def __init__(self) -> None:
-        super().__init__("week", PACKAGES, PREPARATION)
+        super().__init__("week", PACKAGES + (AGENT_PACKAGES if REAL else ""), PREPARATION)
         self._recipes = read_recipes()
+
+    def install(self, system: CleanSystem) -> None:
+        if not REAL:
+            super().install(system)
+            return
+        subprocess.run(["cp", "--archive", f"{REAL}/.", system.root], check=True)
+        (system.root / "etc/systemd/system/opensvc-agent.service").write_text(AGENT_UNIT)
+        system.run(f"{PREPARATION}{AGENT_INSTALLATION}dpkg --install {CLUSTER_PACKAGES}{INSTALL}")
 
     def make_server(self, root: Path, disks: dict[str, str]) -> Server:
         image = root.with_suffix(".img")
@@ -113,18 +157,28 @@ class Week(Site):
         for name in SERVICES:
             for line in self._recipes[name].preparation:
                 prompt, _, command = line.strip().partition("# ")
-                type_on(nodes_by_prompt[prompt], command)
-        for node in (self.active, self.plain):
+                # Beside an agent, `add` does not send the site's files.
+                nodes = self.nodes if REAL and name == "shop" else nodes_by_prompt[prompt]
+                type_on(nodes, _with_our_versions(command))
+        for node in self.nodes if REAL else self.servers:
             (node.system.root / "srv/shop/index.php").write_text(PAGE)
+        for node in self.servers:
             self.client.run(
                 f"{PSQL.format(host=f'192.0.2.{node.name[1:]}')} 'create table rows (number int)'"
             )
-        checks = {"pg": "", "shop": f" --app-check http://{self.address('shop')}:8080/index.php"}
         for name in SERVICES:
-            command = self._recipes[name].add.partition("# ")[2]
-            self.active.run(command + checks[name], LIMIT_S, presses_enter=True)
+            self.active.run(self._add_command(name), LIMIT_S, presses_enter=True)
         self._start_clients()
         self.wait_until_protected()
+
+    def _add_command(self, service: str) -> str:
+        command = _with_our_versions(self._recipes[service].add.partition("# ")[2])
+        if service != "shop":
+            return command
+        if not REAL:
+            return f"{command} --app-check http://{self.address('shop')}:8080/index.php"
+        # An agent takes no --app-check, and only one directory for a disk.
+        return f"{command.replace('DEFAULT.node_paths=/var/www/html', LEFT_BEHIND)} --mount /srv/shop/uploads"
 
     def address(self, service: str) -> str:
         return self._recipes[service].address

@@ -112,8 +112,11 @@ def test_failed_last_copy_ends_the_stop_before_the_storage_only_if_it_is_require
     assert not (mover.n1.root.var / "sync/n1/svc.last-copy").exists()
 
 
-def test_installed_agent_stops_its_programs_then_our_driver_copies_and_then_the_agent_stops_the_rest(mover):
-    root = Root(make_tree(mover.top / "agent", "1.8"))
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+def test_installed_agent_stops_its_programs_then_our_driver_copies_and_the_agent_stops_the_rest(
+    mover, version
+):
+    root = Root(make_tree(mover.top / "agent", version))
     text = BASE + "[hb#0]\ntype = OpenHA\n" + APP + SYNC + "[sync#2]\ntype = zfs\ntarget = nodes\n"
     (root.etc / "svc.conf").write_text(text.replace("FILE:", f"{mover.n1.top}/"))
     stops = []

@@ -15,10 +15,12 @@ import sys
 import threading
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE
+from opensvc_hb.agent.adapters.installed_steps import serving
 from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
 from opensvc_hb.node.installed_agent import find_agent
 from tests.lab.agents.trees import make_tree
@@ -745,3 +747,52 @@ def test_agent_pings_each_address_without_a_valid_proof_for_its_interface(python
     environment = {PROOF_VARIABLE: f"{expiry} 192.0.2.1@eth0 2001:db8::1@eth0 192.0.2.2@eth1"}
     output = subprocess.check_output([python, "-Bc", PINGS], cwd=DRIVER.parent, env=environment, text=True)
     assert output.split() == result.split()
+
+
+STEPS = """
+import logging, opensvc_hb_steps
+class Resource(object):
+    log = logging
+    def __init__(self, rid):
+        self.rid = rid
+    def start(self):
+        print("start " + self.rid)
+        for part in volume.resources_by_id.values() if self.rid == "volume#1" else ():
+            part.start()
+    def run(self, action):
+        return "script"
+class Service(object):
+    def __init__(self, kind, *rids):
+        self.kind, self.resources_by_id = kind, dict((rid, Resource(rid)) for rid in rids)
+        opensvc_hb_steps.patch(self, "web", ValueError)
+volume = Service("vol", "fs#1")
+resources = Service("svc", "volume#1", "app#1", "app#2").resources_by_id
+try:
+    resources["volume#1"].start()
+except ValueError as error:
+    print(error)
+print("%s %s" % (resources["app#1"].run("start"), resources["app#2"].run("start")))
+"""
+
+
+def test_agent_asks_the_worker_at_each_step_and_starts_nothing_without_its_answer(python):
+    answers = {("prepare", "volume#1/fs#1"): [1, "another disk"], ("start", "app#1"): [0, "done"]}
+
+    def lines(variables):
+        environment = {**variables, "OPENSVC_HB_SERVICE": "web"}
+        argv = [python, "-Bc", STEPS]
+        return subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True).splitlines()
+
+    with serving(SimpleNamespace(answer=lambda *question: answers.get(question))) as variables:
+        assert lines(variables) == ["start volume#1", "volume#1/fs#1: another disk", "0 script"]
+    refusal, exit_codes = lines(variables)
+    assert (refusal.endswith("does not answer"), exit_codes) == (True, "1 1")
+
+
+def test_allupservices_of_agent_1_8_chooses_by_avail(tmp_path, python):
+    statuses = {"web": {"avail": "up", "overall": "warn"}, "db": {"avail": "down", "overall": "warn"}}
+    svcmgr = tmp_path / "svcmgr"
+    svcmgr.write_text(f"#!/bin/sh\n[ $1 = print ] && echo '{json.dumps(statuses)}' || echo \"$@\"\n")
+    svcmgr.chmod(0o755)
+    argv = [python, "-B", DRIVER.with_name("opensvc_hb_up_services.py"), svcmgr, "syncnodes", "--force"]
+    assert subprocess.check_output(argv, text=True) == "-s web syncnodes --force\n"

@@ -42,6 +42,7 @@ def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_beh
     assert run(["agent", "--format", "json"]) is ExitCode.DONE
     document = json.loads(capsys.readouterr().out)
     assert (document["drives"], document["installed"]["shows_heartbeat"]) == ("installed", True)
+    assert (root.top / agent_driver.UP_COMMAND).exists()
     for _ in range(2):
         assert run(["agent", "remove"]) is ExitCode.DONE
     assert _files(root) == before

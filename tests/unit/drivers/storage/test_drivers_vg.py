@@ -348,6 +348,15 @@ def test_start_after_a_clean_stop_elsewhere_reads_the_layout_of_an_active_group_
     assert changes == [command, "vgchange --addtag @deb1 vg1", "vgchange -a y vg1"]
 
 
+@pytest.mark.parametrize(("tags", "changes"), [([], ["vgchange -a n vg1"]), (["deb1"], [])])
+def test_active_group_is_deactivated_for_an_installed_agent_unless_it_is_this_nodes(disk, tags, changes):
+    disk.tags = tags
+    node = Node(disk, "deb1", reserve=False)
+    node.active = True
+    node.resources()[0].forget_layout()
+    assert [line for line in node.ran if line.startswith("vgchange")] == changes
+
+
 def test_stop_of_volume_group_in_use_fails_after_three_tries(disk):
     node = Node(disk, "deb1", reserve=False)
     start(node)

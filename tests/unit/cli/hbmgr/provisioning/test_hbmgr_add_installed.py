@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.data.existing import ExistingService
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.services.add import sync_to_peers
@@ -95,6 +96,9 @@ def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(clus
     ("versions", "words", "message"),
     [
         (("2.1",), ("--compose", "/a.yaml"), "OpenSVC agent 2.1-0 cannot run a compose container"),
+        (("1.8",), ("--compose", "/a.yaml"), "OpenSVC agent 1.8-0 cannot run a compose container"),
+        (("1.8",), ("--unit", "nowhere", "--app-check", "/bin/true"), "runs no --app-check"),
+        (("2.1",), ("--unit", "nowhere", "--app-check", "/bin/true"), "runs no --app-check"),
         (("1.5",), ("--image", "mail:3"), "OpenSVC agent 1.5-0 cannot run a"),
         (("1.8",), ("--kw", "app#1.ocf=heartbeat:pgsql"), "does not know app#1.ocf"),
         (("1.8",), ("--script", "/none/here"), "/none/here does not exist"),
@@ -121,3 +125,9 @@ def test_add_has_agent_1_8_make_its_first_sync(tmp_path, version, typed):
     agent.command.chmod(0o755)
     sync_to_peers(Session(Root(tmp_path), Nodes({}), operator=None), "web")
     assert calls.read_text() == typed
+
+
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+def test_commands_that_mount_a_disk_themselves_are_refused(tmp_path, version):
+    with pytest.raises(Refused, match="runs the services here"):
+        ExistingService(Session(Root(make_tree(tmp_path, version)), Nodes({}), operator=None), "web")

@@ -1,0 +1,400 @@
+"""The table of abilities in docs/agents.md: a test stands behind each of its cells.
+
+The agent is a function here. It asks our drivers as `drivers/legacy/opensvc_hb_steps.py` does.
+"""
+
+import json
+import os
+import re
+import socket
+import subprocess
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent.adapters import installed_limits, installed_names, installed_recovery
+from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_steps import ADDRESS_VARIABLE
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.monitoring import hung_resources
+from opensvc_hb.agent.resource import Cause, CommandResult, Status, TimedOutError
+from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.managers.slow_start import last_wait_at
+from opensvc_hb.linux.managers.unit_groups import is_permitted
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
+from tests.released import TOP
+from tests.unit.fake_engine import FakeContainer, FakeEngine
+from tests.unit.fake_systemd import FakeSystemd
+
+UNIT = f"till{os.getpid()}.service"  # a probe also sees the processes of other tests' units
+UNIT_SECTION = f"[app#1]\nscript = {UNIT}\nstart = 1\nstop = 1\ncheck = 1\nmonitor = true\nrestart = 2\n"
+MOUNT = "[fs#1]\ntype = xfs\ndev = /dev/sdzz\nmnt = /nowhere/web\nmonitor = true\n"
+ADDRESS = "[ip#1]\nipname = 192.0.2.10\nipdev = absent0\nmonitor = true\nrestart = 1\n"
+CONTAINER = "[container#1]\ntype = docker\nrun_image = web:1\nrun_args = --restart=always\n"
+
+HERE = "unit/agent/test_installed_abilities.py"
+ADD = "unit/cli/hbmgr/provisioning/test_hbmgr_add_installed.py"
+# The beginning of each row of the table, with the file and the name of its test.
+TESTS = {
+    "our drivers say": (HERE, "test_agent_is_asked_only_about_what_our_drivers_do_not_know"),
+    "a unit keeps": (HERE, "test_unit_keeps_its_own_restarts_and_they_are_counted"),
+    "a unit's start": (HERE, "test_unit_starts_as_slowly_as_systemd_allows"),
+    "a unit or an address": (HERE, "test_only_a_trigger_needs_the_agent_for_the_restart_of_a_unit"),
+    "an address is announced": (HERE, "test_address_is_restored_and_announced_by_our_driver"),
+    "[a hang]": (HERE, "test_hung_server_is_down_if_its_section_asks_for_a_restart"),
+    "a recovery goes on": (HERE, "test_our_driver_unmounts_if_the_agents_stop_fails"),
+    "a stop that hangs": (HERE, "test_agent_that_hangs_in_a_stop_is_killed_and_our_drivers_go_on"),
+    "a container of": (HERE, "test_container_loses_its_restart_policy_and_the_monitor_restarts_it"),
+    "a volume group": (HERE, "test_agent_asks_our_drivers_before_it_uses_a_group_or_a_volume"),
+    "a planned move copies": ("unit/agent/test_move_copies.py", "test_installed_agent_stops_its_programs"),
+    "`[check#N]`": ("unit/agent/test_installed_adapter.py", "test_daemon_obeys_failback_and_runs_checks"),
+    "[each node checks]": ("unit/agent/config/test_agent_preflight.py", "test_installed_agents_sections_are"),
+    "[the nodes are compared]": (HERE, "test_start_script_is_compared"),
+    "the agent's own screens": ("unit/daemon/test_agent_screens.py", "test_agent_refreshes_its_status"),
+    "`hbmgr add` with": (ADD, "test_add_refuses_service_that_installed_agent_cannot_run"),
+    "`hbmgr mount`": (ADD, "test_commands_that_mount_a_disk_themselves_are_refused"),
+    "an edit": (HERE, "test_check_says_that_an_edit_is_not_applied_to_a_running_service"),
+    **dict.fromkeys(
+        (
+            "the tags",
+            "the keywords",
+            "a KVM guest's",
+            "an NFS share",
+            "each node tries",
+            "the heartbeat watches",
+        ),
+        (HERE, "test_check_names_each_absent_ability"),
+    ),
+}
+
+
+def test_each_cell_of_the_table_says_yes_or_refused_and_has_a_test():
+    table = (TOP / "docs/agents.md").read_text().partition("\n## Abilities")[2].partition("\n## ")[0]
+    rows = [line.strip("| ").split(" | ") for line in table.splitlines() if line.startswith("| ")][1:]
+    beginnings = [next(key for key in TESTS if row[0].startswith(key)) for row in rows]
+    assert sorted(beginnings) == sorted(TESTS)
+    assert {cell for row in rows for cell in row[1:3]} == {"yes", "refused"}
+    for path, name in TESTS.values():
+        assert re.search(f"^def {name}", (TOP / "tests" / path).read_text(), re.MULTILINE), name
+
+
+def ask(step, rid):
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(f"\0{os.environ[ADDRESS_VARIABLE]}")
+        connection.sendall(f"{json.dumps([step, rid])}\n".encode())
+        return json.loads(connection.recv(4096))
+
+
+class Node:
+    """A node with an agent, and with a systemd that has one unit."""
+
+    def __init__(self, top, version, monkeypatch):
+        self.root = Root(make_tree(top, version))
+        self.agent = find_agent(top)
+        self.systemd = FakeSystemd(top, {UNIT: {"Restart": "always", "NRestarts": "3"}})
+        self.slow_starts = 0
+        self.check_status = 0
+        self.calls = []  # the verbs with which the agent was called
+        self.answers = {}  # the agent's status, by rid
+        self.act = lambda _verb: 0
+        self.adapter = InstalledAdapter(self.root, "n1", self.agent, self._act, self._run)
+        self._monkeypatch = monkeypatch
+        (top / "hbmgr").touch(0o755)
+        (self.root.etc / "web.d").mkdir()
+        (self.root.etc / "web.d" / UNIT).symlink_to(top / "hbmgr")
+        (self.root.etc / "web").touch()
+        self.agent.status_file("web").parent.mkdir(parents=True)
+        self.keep_status()
+
+    def write(self, sections, default="", is_started=True):
+        text = f"[DEFAULT]\nnodes = n1 n2\n{default}\n[hb#0]\ntype = openha\n{sections}"
+        (self.root.etc / "web.conf").write_text(text)
+        if is_started:
+            started_flag.set_started(self.root, "web")
+
+    def keep_status(self, **document):
+        self.agent.status_file("web").write_text(json.dumps({"resources": {}, **document}))
+
+    def fake(self, rid, **methods):
+        """Replace methods of the driver of a section."""
+        (member,) = (it for it in self.adapter.loader().service("web").members if it.rid == rid)
+        for name, method in methods.items():
+            self._monkeypatch.setattr(type(member.resource), name, method, raising=False)
+
+    def statuses(self):
+        return {rid: entry["status"] for rid, entry in self.adapter.status("web")["resources"].items()}
+
+    def findings(self):
+        return [it for it in node_findings(self.adapter.loader(is_thorough=True)) if it.service == "web"]
+
+    def act_on_unit(self, verb):
+        """As the agents do, skip what is already done."""
+        is_up = ask("status", "app#1")[0] == 0
+        return 0 if is_up == (verb == "start") else ask(verb, "app#1")[0]
+
+    def _act(self, argv, _output, _on_line):
+        self.calls.append("start" if "start" in argv else "stop")
+        return ScriptExit(self.act(self.calls[-1]))
+
+    def _run(self, argv, timeout_s, environment=None):
+        if argv[0] == str(self.agent.command):
+            self.calls.append("status")
+            resources = {rid: {"status": word} for rid, word in self.answers.items()}
+            return CommandResult(tuple(argv), 0, json.dumps({"resources": resources}), "")
+        if argv[0] not in ("systemctl", "busctl"):
+            return CommandResult(tuple(argv), self.check_status, "", "")
+        if argv[1] == "start" and self.slow_starts:
+            self.slow_starts -= 1
+            self.systemd.units[UNIT].update(ActiveState="activating", Job="7")
+            raise TimedOutError("systemctl did not end in time")
+        return self.systemd.run(argv, timeout_s, environment)
+
+
+@pytest.fixture(params=["1.8", "2.1"])
+def node(request, tmp_path, monkeypatch):
+    return Node(tmp_path, request.param, monkeypatch)
+
+
+@pytest.fixture
+def engine(open_folder, monkeypatch):
+    made = FakeEngine(open_folder / "docker.sock", [FakeContainer("web.container.1", 1, policy="always")])
+    monkeypatch.setattr(installed_names, "Containers", partial(Containers, socket=str(made.path)))
+    for module in (installed_limits, hung_resources):
+        monkeypatch.setattr(module, "SYSTEM_SOCKET", str(made.path))
+    yield made
+    made.close()
+
+
+def test_agent_is_asked_only_about_what_our_drivers_do_not_know(node):
+    node.systemd.units[UNIT]["ActiveState"] = "active"
+    node.write(UNIT_SECTION)
+    assert (node.statuses(), node.adapter.examine("web", True).avail) == ({"app#1": "up"}, Avail.UP)
+    node.write(f"{UNIT_SECTION}[disk#1]\ntype = rados\n")
+    node.keep_status(resources={"disk#1": {"status": "up"}})
+    assert (node.statuses(), node.calls) == ({"app#1": "up", "disk#1": "up"}, [])
+    node.write(f"{UNIT_SECTION}[disk#1]\ntype = rados\nmonitor = true\n")
+    node.answers = {"app#1": "down", "disk#1": "down"}
+    assert (node.statuses(), node.calls) == ({"app#1": "up", "disk#1": "down"}, ["status"])
+
+
+def test_failure_is_reported_without_an_agent_that_has_kept_no_status(node):
+    node.write(MOUNT)
+    node.agent.status_file("web").unlink()
+    assert (node.statuses(), node.calls) == ({"fs#1": "down"}, [])
+    node.fake("fs#1", status=lambda _self: Status.UP)
+    assert (node.statuses(), node.calls) == ({"fs#1": "up"}, ["status"])
+
+
+@pytest.mark.parametrize(("has_ended", "status", "calls"), [(True, "down", []), (False, "up", ["status"])])
+def test_agent_decides_if_a_check_fails_although_its_program_may_run(
+    node, monkeypatch, has_ended, status, calls
+):
+    """The check may need something that only the agent gives it."""
+    monkeypatch.setattr(AgentProgram, "has_ended", lambda _self: has_ended)
+    node.write("[app#1]\nscript = /bin/true\nstart = 1\ncheck = 1\nmonitor = true\n")
+    node.answers = {"app#1": "up"}
+    node.check_status = 1
+    assert (node.statuses(), node.calls) == ({"app#1": status}, calls)
+
+
+def test_volume_is_as_bad_as_its_worst_part(tmp_path, monkeypatch):
+    node = Node(tmp_path, "2.1", monkeypatch)
+    (node.root.etc / "vol").mkdir()
+    (node.root.etc / "vol/data.conf").write_text(
+        f"{MOUNT}[fs#2]\ntype = tmpfs\ndev = none\nmnt = /nowhere/b\n"
+    )
+    node.write("[volume#1]\nname = data\nmonitor = true\n")
+    node.fake("volume#1/fs#2", status=lambda _self: Status.UP)
+    assert (node.statuses(), node.calls) == ({"volume#1": "down"}, [])
+    node.fake("volume#1/fs#1", status=lambda _self: Status.UP)
+    assert (node.statuses(), node.calls) == ({"volume#1": "up"}, [])
+
+
+def test_unit_keeps_its_own_restarts_and_they_are_counted(node):
+    node.write(UNIT_SECTION)
+    assert node.adapter.declare().services[0].self_restarting == (UNIT,)
+    node.systemd.units[UNIT].update(ActiveState="activating", SubState="auto-restart")
+    (probe,) = read_status(node.adapter.status("web")).monitored
+    assert (probe.cause, probe.manager_restarts) == (Cause.RESTARTING, 3)
+
+
+@pytest.mark.parametrize("asks_us", [True, False])
+def test_stop_withdraws_the_permit_of_a_unit_that_is_down(node, asks_us):
+    """Otherwise systemd could restart it while another node has the service."""
+    node.write(UNIT_SECTION, is_started=False)
+    node.act = node.act_on_unit
+    assert node.adapter.start("web") == 0
+    node.systemd.units[UNIT].update(ActiveState="activating", SubState="auto-restart")
+    assert node.adapter.held("web").avail is Avail.MIXED
+    node.act = node.act_on_unit if asks_us else lambda _verb: 0
+    assert node.adapter.stop("web") == 0
+    assert not is_permitted(str(node.root.run), UNIT)
+    assert (node.adapter.held("web").avail, node.calls) == (Avail.DOWN, ["start", "stop"])
+
+
+@pytest.mark.parametrize(("default", "exit_status"), [("", 0), ("start_timeout = 100", 1)])
+def test_unit_starts_as_slowly_as_systemd_allows(node, default, exit_status):
+    node.write(UNIT_SECTION, default, is_started=False)
+    node.act = node.act_on_unit
+    node.slow_starts = 20
+    assert node.adapter.start("web") == exit_status
+    assert (last_wait_at(str(node.root.run), "web") > 0) is (exit_status == 0)
+
+
+@pytest.mark.parametrize(("more", "calls"), [("", []), ("pre_start = /bin/true\n", ["stop", "start"])])
+def test_only_a_trigger_needs_the_agent_for_the_restart_of_a_unit(node, more, calls):
+    node.write(UNIT_SECTION + more)
+    node.act = node.act_on_unit
+    assert node.adapter.restart("web", "app#1", "1/2") == 0
+    assert (node.systemd.active, node.calls) == ({UNIT}, calls)
+
+
+def test_address_is_restored_and_announced_by_our_driver(node):
+    node.write(ADDRESS)
+    done = []
+    steps = {name: lambda _self, name=name: done.append(name) for name in ("may_start", "start", "announce")}
+    node.fake("ip#1", status=lambda _self: Status.UP, **steps)
+    assert (node.adapter.restart("web", "ip#1", "1/1"), node.adapter.announce("web")) == (0, 0)
+    assert (done, node.calls) == (["may_start", "start", "announce"], [])
+
+
+def test_hung_server_is_down_if_its_section_asks_for_a_restart(node, monkeypatch):
+    node.systemd.units[UNIT]["ActiveState"] = "active"
+    node.write(f"{UNIT_SECTION}tags = restart_on_hang\n")
+    server = SimpleNamespace(pid=7)
+    monkeypatch.setattr(hung_resources, "read_hangs", lambda *_: [SimpleNamespace(server=server, port=80)])
+    monkeypatch.setattr(hung_resources, "processes_of", lambda _unit: [server])
+    assert node.statuses() == {"app#1": "down"}
+
+
+def mounted(node):
+    """Return a list that is empty once our driver has unmounted fs#1."""
+    mounts = ["the mount"]
+    node.fake("fs#1", held=lambda _self: tuple(mounts), stop=lambda _self: mounts.clear())
+    return mounts
+
+
+@pytest.mark.parametrize(
+    ("more", "grace_s", "is_finished"),
+    [
+        ("", None, True),
+        ("blocking_pre_stop = /bin/false", None, False),
+        ("blocking_pre_stop = /bin/false", 1, True),
+    ],
+)
+def test_our_driver_unmounts_if_the_agents_stop_fails(node, more, grace_s, is_finished):
+    """A trigger may refuse a planned stop, but no recovery."""
+    node.write(MOUNT + more)
+    mounts = mounted(node)
+    node.act = lambda _verb: len(mounts)
+    assert node.adapter.stop("web", grace_s=grace_s) == (0 if is_finished else 1)
+    assert (not mounts, node.calls) == (is_finished, ["stop"] * (2 if is_finished else 1))
+
+
+def test_planned_stop_that_fails_leaves_the_storage_to_a_guest_that_may_run(node):
+    node.write(f"{MOUNT}[container#1]\ntype = lxc\n")
+    mounts = mounted(node)
+    node.act = lambda _verb: 1
+    assert (node.adapter.stop("web"), bool(mounts)) == (1, True)
+
+
+def test_agent_that_hangs_in_a_stop_is_killed_and_our_drivers_go_on(node, monkeypatch):
+    node.write(MOUNT, "stop_timeout = 1")
+    mounts = mounted(node)
+    monkeypatch.setattr(installed_recovery, "KILL_AGAIN_S", 0.02)
+    with subprocess.Popen(["sleep", "60"]) as agent:
+        children = {agent.pid: SimpleNamespace(pid=agent.pid, parent=os.getpid())}  # pytest has others
+        monkeypatch.setattr(installed_recovery, "list_processes", lambda: children)
+        node.act = lambda _verb: 128 - agent.wait()
+        node.adapter.stop("web", grace_s=0.0)
+    assert (mounts, node.calls, node.adapter.held("web").avail) == ([], ["stop"], Avail.DOWN)
+
+
+def test_container_loses_its_restart_policy_and_the_monitor_restarts_it(node, engine):
+    (container,) = engine.containers
+    node.write(CONTAINER, is_started=False)
+    node.statuses()
+    assert container.policy == "no", "a spare node's engine would start it at boot"
+    container.policy = "always"
+    node.act = lambda _verb: int(ask("started", "container#1") is not None or container.policy != "no")
+    assert node.adapter.start("web") == 0
+    assert (node.statuses(), node.calls) == ({"container#1": "up"}, ["start"])
+    (watched,) = node.adapter.declare().services[0].monitoring.resources
+    assert (watched.rid, watched.moves) == ("container#1", False)
+
+
+def test_agent_asks_our_drivers_before_it_uses_a_group_or_a_volume(node):
+    node.write(f"[disk#1]\ntype = vg\nname = data\n{MOUNT}", is_started=False)
+    answers = []
+    node.fake("disk#1", forget_layout=lambda _self: answers.append("the old layout is dropped"))
+    node.fake("fs#1", may_start=lambda _self: "another disk")
+
+    def start(_verb):
+        answers.extend([ask("prepare", "disk#1"), ask("prepare", "fs#1")])
+        return 1
+
+    node.act = start
+    assert node.adapter.start("web") == 1
+    assert answers == ["the old layout is dropped", None, [1, "another disk"]]
+
+
+def test_start_script_is_compared(node, tmp_path):
+    script = tmp_path / "run"
+    script.write_text("one")
+    node.write(f"[app#1]\nscript = {script}\n")
+    comparison = NodeComparison(node.adapter.loader(is_thorough=True), "web", (), b"key")
+    description = comparison.describe()
+    script.write_text("two")
+    (finding,) = comparison.compare("n2", description)
+    assert str(script) in finding.cause
+
+
+@pytest.mark.parametrize(
+    ("sections", "subject"),
+    [
+        ("[app#1]\nscript = /bin/true\ntags = patient_check", "app#1.tags"),
+        ("[app#1]\nscript = /bin/true\ntags = independent", "app#1.tags"),
+        ("[app#1]\nscript = /bin/true\nuntracked = su", "app#1.untracked"),
+        ("[container#1]\ntype = kvm", "container#1.type"),
+        (f"{ADDRESS}[share#1]\ntype = nfs\npath = /nowhere\nopts = pc(ro)", "share#1"),
+        ("[stonith#1]\ntype = callout\ncmd = /bin/true", "stonith#1"),
+        ("[app#1]\nscript = /nowhere\nencap = true", "app#1"),
+        (f"{MOUNT}scsireserv = true", "fs#1.scsireserv"),
+        ("[disk#1]\ntype = drbd\nres = web", "disk#1"),
+    ],
+)
+def test_check_names_each_absent_ability(node, sections, subject):
+    node.write(sections, is_started=False)
+    assert any(it.subject == subject and "agent" in it.cause for it in node.findings())
+
+
+def test_check_says_that_an_edit_is_not_applied_to_a_running_service(node):
+    node.write(MOUNT, is_started=False)
+    assert node.adapter.start("web") == 0
+    node.write("")
+    assert "hbmgr off web && hbmgr on web" in [finding.command for finding in node.findings()]
+
+
+def test_check_names_what_keeps_agent_1_8_at_warn_or_from_a_start(tmp_path, monkeypatch, engine):
+    node = Node(tmp_path, "1.8", monkeypatch)
+    node.write(CONTAINER.replace("web:1", "f732e7272aa7") + MOUNT)
+    node.keep_status(avail="up", resources={"fs#1": {"status": "up", "log": "info: a\nwarn: it is odd\n"}})
+    monkeypatch.setattr(Engine, "cgroup_driver", lambda _self: "systemd")
+
+    def named():
+        service = node.adapter.loader().service("web")
+        return [(rid, it.keyword) for rid, it in installed_limits.limit_findings(node.agent, service)]
+
+    assert named() == [("container#1", "run_image"), ("fs#1", "")]
+    engine.containers.clear()
+    assert ("container#1", "type") in named()

@@ -1,0 +1,68 @@
+"""An installed agent's kept status is renewed in the background."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.daemon.watchers import agent_screens
+from opensvc_hb.node.installed_agent import find_agent
+from tests.lab.agents.trees import make_tree
+
+
+class Screens:
+    """The worker for the service `web`, beside an agent that prints the file `answer`."""
+
+    def __init__(self, top, version):
+        self.agent = find_agent(make_tree(top, version))
+        self.answer = top / "answer"
+        self.answer.write_text('{"resources": {}}')
+        self._calls = top / "calls"
+        self._calls.touch()
+        self.agent.command.write_text(f'#!/bin/sh\necho "$@" >>{self._calls}\ncat {self.answer}\n')
+        self.failed = []
+        self.worker = agent_screens.AgentScreens(
+            self.agent, {"PATH": "/usr/bin:/bin"}, 55.0, self.failed.append
+        )
+
+    def follow(self, state, action=None):
+        config = SimpleNamespace(services={"web": SimpleNamespace(svcname="web")})
+        instances = {"web": SimpleNamespace(state=state, action=action)}
+        self.worker.follow(SimpleNamespace(config=config, instances=instances), lambda _name: "protected")
+
+    def refreshes(self):
+        self.worker.step()
+        return self._calls.read_text().count("--refresh")
+
+
+@pytest.fixture(params=["1.8", "2.1"])
+def screens(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(agent_screens, "SETTLE_S", 0.0)
+    monkeypatch.setattr(agent_screens, "down_link_names", lambda _state: ())
+    monkeypatch.setattr(agent_screens, "heartbeat_warnings", lambda *_: ())
+    return Screens(tmp_path, request.param)
+
+
+def test_agent_refreshes_its_status_after_each_change_and_never_during_an_action(screens):
+    for _ in range(2):
+        screens.follow(State.STARTED)
+        screens.worker.on_report(ResourcesReported("web", Avail.UP))
+        assert screens.refreshes() == 1
+    assert 50 < screens.worker.step() <= 55
+    screens.worker.on_report(ResourcesReported("web", Avail.MIXED))
+    assert screens.refreshes() == 2
+    screens.follow(State.STARTED, action="a restart")
+    screens.worker.on_report(ResourcesReported("web", Avail.UP))
+    assert screens.refreshes() == 2
+    screens.follow(State.STARTED)
+    assert (screens.refreshes(), screens.failed) == (3, [])
+
+
+def test_agent_that_fails_loses_its_kept_status_so_that_the_next_check_asks_it(screens):
+    kept = screens.agent.status_file("web")
+    kept.parent.mkdir(parents=True)
+    kept.touch()
+    screens.answer.write_text("Traceback")
+    screens.follow(State.STOPPED)
+    assert (screens.refreshes(), screens.failed, kept.exists()) == (1, ["web"], False)
