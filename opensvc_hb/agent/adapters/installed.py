@@ -10,30 +10,28 @@ Runs in: the runner process and the workers it forks; commands.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import json
 import os
-import sys
 from functools import partial
-from pathlib import Path
-from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
+from typing import Any, Callable, Optional, Sequence
 
 from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery, installed_steps
 from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
-from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_timeout_s
+from opensvc_hb.agent.adapters.declaration import Declarations, file_digest
 from opensvc_hb.agent.adapters.declare import valid_monitoring
+from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_needs import pings_addresses
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, finish, is_held, moving
+from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, is_held, moving
 from opensvc_hb.agent.adapters.installed_sections import has_trigger
 from opensvc_hb.agent.adapters.installed_status import Document, Judgement, is_known, judge
-from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
+from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
-from opensvc_hb.agent.resource import CommandResult, Resource
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
@@ -41,28 +39,21 @@ from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.agent.support.run_script import ScriptExit, run_program
-from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.agent.support.run_script import run_program
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.locks import is_held_by_ours, try_lock
-from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.last_disks import has_last_disks
-from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
-from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
+from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.installed_agent import InstalledAgent, find_agent
+from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import DEFAULT, read
+from opensvc_hb.parsing.ini import DEFAULT
 
-STOP_SHARE = 0.9  # the part of `stop_timeout` that programs have to end
-AGENT_SHARE = 0.05  # the part that the agent has after them
 KILLED_STATUS = 128  # a higher exit status means that a signal has ended the agent
 CLAIMS_FILE = "hb.claims"  # in the runtime directory; `opensvc_hb_permission.py` reads it
 _EXCLUSIVE_KINDS = (
@@ -75,12 +66,6 @@ _EXCLUSIVE_KINDS = (
     HoldingKind.LOOP_FILE,
     HoldingKind.REPLICATED_DISK,
 )
-
-RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptExit]  # like `run_program`
-
-
-class AgentGone(HbError):
-    """The agent that drove this node's services is no longer installed."""
 
 
 class InstalledAdapter(Agent):
@@ -98,8 +83,7 @@ class InstalledAdapter(Agent):
         self._node = node
         self._agent = agent
         self._run_query = run_query
-        self._run = run
-        self._error_lines: list[str] = []  # the error lines of the last action
+        self._calls = AgentCalls(root, agent, run, self.loader)
 
     def loader(self, is_thorough: bool = False) -> InstalledLoader:
         return InstalledLoader(self._root, self._node, self._run_query, self._agent, is_thorough)
@@ -109,7 +93,7 @@ class InstalledAdapter(Agent):
 
         It also keeps a service whose [hb#N] is disabled, because our driver asks where that service is up.
         """
-        self._require_agent()
+        self._calls.require_agent()
         declarations = super().declare(lookup_limit_s)
         errors = list(declarations.findings)
         if self._agent.etc.resolve() != self._root.etc.resolve():
@@ -131,21 +115,11 @@ class InstalledAdapter(Agent):
                 ]
         run_file.put(f"{self._root.run}/{CLAIMS_FILE}", json.dumps(claims).encode())
 
-    def _require_agent(self) -> None:
-        current_agent = find_agent(self._root.top)
-        if current_agent is None or not self._agent.command.exists():
-            problem = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
-        elif current_agent.library != self._agent.library:  # the agent was replaced by another version
-            problem = f"was replaced by {current_agent.name}: hbmgr agent install"
-        else:
-            return
-        raise AgentGone(f"{self._agent.name} {problem}")
-
     # -- start and stop ------------------------------------------------------------------
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         """Wait for the agent's running action, then start as with --cluster if `may_begin` agrees."""
-        self._restore_freeze(svcname)
+        self._calls.restore_freeze(svcname)
         if self._agent.is_frozen(svcname):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
             return 1
@@ -153,7 +127,7 @@ class InstalledAdapter(Agent):
         if refusal:
             ServiceLog(svcname).error(refusal)
             return 1
-        _is_locked(self._agent.action_lock(svcname), waits=True)
+        self._calls.wait_until_idle(svcname)
         with self._address_proof(svcname):
             return self._start_now(svcname) if may_begin() else 1
 
@@ -180,14 +154,14 @@ class InstalledAdapter(Agent):
     def _start_now(self, svcname: str) -> int:
         if started_flag.was_killed_by_guardian(self._root, svcname):
             # A script may take its stale lock file for a running program.
-            self._stop_by_agent(svcname, self._readable_service(svcname), self._stop_times(svcname))
+            self._calls.stop(svcname, self._readable_service(svcname), self._calls.stop_times(svcname))
             started_flag.clear_started(self._root, svcname)
         if not started_flag.is_started(self._root, svcname):  # after a repair, what ran before still runs
             self._forget_start(svcname)
             with contextlib.suppress(HbError):  # the agent reports a missing file
                 saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
         run_file.remove(self._urgent_stop_flag(svcname))
-        exit_code = self._act(svcname, "start", self._readable_service(svcname))
+        exit_code = self._calls.act(svcname, "start", self._readable_service(svcname))
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
         return exit_code
@@ -199,30 +173,19 @@ class InstalledAdapter(Agent):
         if at_once:
             with contextlib.suppress(OSError):  # best effort: self-fencing does not depend on this flag
                 run_file.add(self._urgent_stop_flag(svcname), b"")
-        times = self._stop_times(svcname, grace_s)
+        times = self._calls.stop_times(svcname, grace_s)
         return self._stop(svcname, times._replace(stop_by=None) if at_once else times)
 
     def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
-        times = self._stop_times(svcname, grace_s)
+        times = self._calls.stop_times(svcname, grace_s)
         with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
             service = self.loader().running(svcname)
             times = times._replace(patient_rids=self._patient_rids(service, failed_rids))
         return self._stop(svcname, times)
 
-    def _stop_times(self, svcname: str, grace_s: Optional[float] = None) -> StopTimes:
-        timeout_s = float(KEYWORD_BY_NAME["stop_timeout"].default)
-        with contextlib.suppress(HbError):  # `declare` reports the error
-            timeout_s = read_timeout_s(self.loader().read_config(svcname), "stop_timeout")
-        now = boottime()
-        return StopTimes(
-            stop_by=now + STOP_SHARE * timeout_s,
-            kill_at=None if grace_s is None else now + grace_s,
-            agent_wait_s=min(AGENT_WAIT_S, AGENT_SHARE * timeout_s),
-        )
-
     def _stop(self, svcname: str, times: StopTimes) -> int:
         try:
-            with self._freeze_suspended(svcname):
+            with self._calls.freeze_suspended(svcname):
                 exit_code = self._stop_all(svcname, times)
         except HbError as error:
             self._log_error(svcname, error)
@@ -241,7 +204,7 @@ class InstalledAdapter(Agent):
                 removed = installed_recovery.removed_resources(loader.running(svcname))
         installed_recovery.stop_removed_programs(removed, times)
         service = self._readable_service(svcname)
-        exit_code = self._stop_by_agent(svcname, service, times)
+        exit_code = self._calls.stop(svcname, service, times)
         service = service or loader.service(svcname)
         members = moving(service.members)
         if exit_code != 0 and times.is_planned and installed_recovery.may_have_refused(service, members):
@@ -252,10 +215,8 @@ class InstalledAdapter(Agent):
         has_failed_at_mount = has_failed and any(is_held(member) for member in upper if member.group == "fs")
         if not finish(upper, times):
             return exit_code or 1
-        if (
-            has_failed_at_mount
-        ):  # the agent has not reached its later triggers, or the disks that only it knows
-            exit_code = self._stop_by_agent(svcname, service, times)
+        if has_failed_at_mount:  # the agent has not reached its later triggers and disks
+            exit_code = self._calls.stop(svcname, service, times)
         return exit_code if finish(lower, times) else exit_code or 1
 
     def _readable_service(self, svcname: str) -> Optional[Service]:
@@ -263,104 +224,13 @@ class InstalledAdapter(Agent):
             return self.loader().service(svcname)
         return None
 
-    def _stop_by_agent(
-        self, svcname: str, service: Optional[Service], times: StopTimes, rids: Sequence[str] = ()
-    ) -> int:
-        """Stop a service, or its `rids`. Agent 1.5 exits with 0 even if a stop script has failed."""
-        with contextlib.ExitStack() as stack:
-            if service is not None:
-                stack.enter_context(installed_recovery.hurrying(service, _selected(service, rids), times))
-            return self._act(svcname, "stop", service, rids, times) or int(bool(self._error_lines))
-
     def _forget_start(self, svcname: str) -> None:
         former_holdings.forget(str(self._root.run), [svcname])
         saved_config.discard_config(self._root, svcname)
 
-    @contextlib.contextmanager
-    def _starting_programs(self, svcname: str, only_rids: Sequence[str]) -> Iterator[None]:
-        """Make a tag for each application, which our driver gives it; then note which have a process."""
-        runtime = str(self._root.run)
-        rids = []
-        with contextlib.suppress(HbError):  # the service's own tag remains
-            sections = read(self.loader().path_of(svcname), known=KEYS).sections
-            rids = [name for name in sections if name.startswith("app#") and name in (only_rids or sections)]
-        for name in rids:
-            process_tags.set_tag(runtime, svcname, "start", name)
-        yield
-        for name in rids:
-            LaunchRecord(runtime, svcname, name).note_return(script_pid=0)
-
     def _urgent_stop_flag(self, svcname: str) -> str:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
         return f"{self._root.run}/{svcname}.unproven"
-
-    @contextlib.contextmanager
-    def _freeze_suspended(self, svcname: str) -> Iterator[None]:
-        """Remove the agent's freeze flags during a stop, if the agent cannot be forced."""
-        if self._agent.keeps_status:  # agents 1.8 and 2.1
-            yield
-            return
-        self._restore_freeze(svcname)
-        for flag_path, hidden_path in self._freeze_flags(svcname):
-            if flag_path.exists():
-                flag_path.rename(hidden_path)
-        try:
-            yield
-        finally:
-            self._restore_freeze(svcname)
-
-    def _freeze_flags(self, svcname: str) -> Iterator[tuple[Path, Path]]:
-        """Yield the freeze flags of a service, each with its temporary place during a stop."""
-        for flag_path in (self._agent.service_flag(svcname), self._agent.node_flag):
-            yield flag_path, flag_path.with_name(f".{flag_path.name}.while-{svcname}-stops")
-
-    def _restore_freeze(self, svcname: str) -> None:
-        """Restore the flags that `_freeze_suspended` removed, also after a stop that was killed."""
-        for flag_path, hidden_path in self._freeze_flags(svcname):
-            with contextlib.suppress(FileNotFoundError):
-                hidden_path.rename(flag_path)
-
-    def _act(
-        self,
-        svcname: str,
-        verb: str,
-        service: Optional[Service],
-        rids: Sequence[str] = (),
-        times: Optional[StopTimes] = None,  # None for a start
-    ) -> int:
-        log = ServiceLog(svcname)
-        try:
-            self._require_agent()
-        except AgentGone as error:
-            log.error(str(error))
-            return 1
-        errors = self._error_lines = []
-
-        def on_line(line: str) -> None:
-            sys.stdout.write(f"{line}\n")
-            message = installed_commands.parse_error_line(line)
-            if errors and errors[-1].endswith(":"):  # the last error goes on in this line
-                errors[-1] += f" {message or line.strip()}"
-            elif message:
-                errors.append(message)
-
-        def give_times(resource: Resource) -> None:
-            (times or self._stop_times(svcname)).give_to(resource)  # the agent rolls a failed start back
-
-        argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
-        variables = installed_commands.action_environment(verb)
-        with contextlib.ExitStack() as stack:
-            if verb == "start":
-                stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
-                stack.enter_context(self._starting_programs(svcname, rids))
-            if service is not None and self._agent.keeps_status:
-                steps = installed_steps.Steps(verb, _selected(service, rids), give_times)
-                variables.update(stack.enter_context(installed_steps.serving(steps)))
-            with tagged(self._root, svcname, verb), _in_environment(variables):
-                agent_exit = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line)
-        if agent_exit.status != 0:
-            log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
-        return agent_exit.status
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
@@ -376,7 +246,7 @@ class InstalledAdapter(Agent):
                 raise HbError(f"no resource {rid} in this service")
 
             def run_verb(verb: str) -> int:
-                _is_locked(self._agent.action_lock(svcname), waits=True)
+                self._calls.wait_until_idle(svcname)
                 if not is_permitted():
                     return 1
                 if verb == "stop":
@@ -407,7 +277,7 @@ class InstalledAdapter(Agent):
     def _stop_to_restart(self, service: Service, member: ServiceResource) -> int:
         resource = member.resource
         grace_s = read_setting(service.config, DEFAULT, "recovery_stop_timeout")
-        times = self._stop_times(service.name, grace_s)
+        times = self._calls.stop_times(service.name, grace_s)
         is_plain = not has_trigger(service.config, [member.rid])
         if is_plain and isinstance(resource, AgentUnit):
             if not resource.can_resume():  # a stop would end the containers that still run
@@ -415,7 +285,7 @@ class InstalledAdapter(Agent):
                 resource.stop_unit()
             return 0
         has_ended = is_plain and isinstance(resource, AgentProgram) and resource.has_ended()
-        exit_code = 0 if has_ended else self._stop_by_agent(service.name, service, times, [member.rid])
+        exit_code = 0 if has_ended else self._calls.stop(service.name, service, times, [member.rid])
         return 0 if finish([member], times) and (exit_code == 0 or not resource.held()) else exit_code or 1
 
     def _start_again(self, service: Service, member: ServiceResource, may_begin: Callable[[], bool]) -> int:
@@ -424,7 +294,7 @@ class InstalledAdapter(Agent):
         is_ours = isinstance(resource, AgentUnit) or (member.group == "ip" and is_known(service, member))
         if not is_ours or has_trigger(service.config, [member.rid]):
             with self._address_proof(service.name, member.rid):
-                return self._act(service.name, "start", service, [member.rid]) if may_begin() else 1
+                return self._calls.act(service.name, "start", service, [member.rid]) if may_begin() else 1
         try:
             refusal = resource.may_start()
             if refusal:
@@ -448,7 +318,7 @@ class InstalledAdapter(Agent):
 
     def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
         """Wait for the agent's running action first. Our driver reads the flag if the daemon is down."""
-        _is_locked(self._agent.action_lock(svcname), waits=True)
+        self._calls.wait_until_idle(svcname)
         if self._complete_guardians_kill(svcname):  # a script's check may then trust a stale lock file
             return ProbeResult(Avail.DOWN, "the guardian has ended it")
         result = super().verify(svcname, after_stop)
@@ -475,8 +345,7 @@ class InstalledAdapter(Agent):
 
     def status(self, svcname: str) -> dict[str, Any]:
         """Return the status in the shape of our own document; raises HbError."""
-        lock_path = self._agent.action_lock(svcname)
-        is_busy = _is_locked(lock_path)
+        is_busy = self._calls.is_busy(svcname)
         loader = self.loader()
         service = loader.running(svcname)
         is_started = started_flag.is_started(self._root, svcname)
@@ -488,7 +357,7 @@ class InstalledAdapter(Agent):
         if not is_started:
             judgement = judgement.without_doubts()
         status_doc = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
-        is_busy = is_busy or _is_locked(lock_path)
+        is_busy = is_busy or self._calls.is_busy(svcname)
         status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
         if is_started and not is_busy:
             for member in _addresses(service):
@@ -519,7 +388,7 @@ class InstalledAdapter(Agent):
                 installed_steps.take_charge(member.resource)
 
     def _joined(self, svcname: str, judgement: Judgement, must_ask: bool) -> Document:
-        self._require_agent()
+        self._calls.require_agent()
         document = judgement.joined(self._status(svcname) if must_ask else self._kept_status(svcname))
         return {**document, "frozen": self._agent.is_frozen(svcname)}
 
@@ -564,35 +433,5 @@ class InstalledAdapter(Agent):
         return installed_commands.parse_status(svcname, result.stdout, result.stderr)
 
 
-def _selected(service: Service, rids: Sequence[str]) -> list[ServiceResource]:
-    """Return the moving resources of a service, or those of its sections `rids`."""
-    return [member for member in moving(service.members) if not rids or member.rid.partition("/")[0] in rids]
-
-
 def _addresses(service: Service) -> list[ServiceResource]:
     return [member for member in service.enabled if member.group == "ip" and is_known(service, member)]
-
-
-@contextlib.contextmanager
-def _in_environment(variables: Mapping[str, str]) -> Iterator[None]:
-    os.environ.update(variables)
-    try:
-        yield
-    finally:
-        for name in variables:
-            os.environ.pop(name, None)
-
-
-def _is_locked(lock_path: Path, waits: bool = False) -> bool:
-    """Tell whether an action of the agent holds this lock; with `waits`, return once it has released it."""
-    try:
-        lock_fd = os.open(lock_path, os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return False
-    try:
-        is_held = not try_lock(lock_fd, fcntl.LOCK_SH) and is_held_by_ours(lock_fd)
-        if is_held and waits:  # this may block; the runner's time limit ends the wait
-            fcntl.flock(lock_fd, fcntl.LOCK_SH)
-        return is_held
-    finally:
-        os.close(lock_fd)

@@ -131,7 +131,9 @@ class AgentProgram(ForeignResource):
             raise ActionError(result.error_text)
 
     def stop(self) -> None:
-        _end(self, lambda: (*self.processes(), *self.private_processes()))
+        # An earlier release's tag may also be on a helper of a mount, which only a recovery may lose.
+        ends_untagged = self.is_application and self.kill_at is not None
+        _end(self, lambda: (*self.processes(), *(self.private_processes() if ends_untagged else ())))
         self.launch_record.remove()
         belongings = self.belongings
         if self.containers:
@@ -172,9 +174,9 @@ def _described(processes: Sequence[Process]) -> list[str]:
 
 
 def _left_s(resource: Resource) -> float:
-    if resource.stop_by is None:
-        return 0.0
-    return max(0.0, min(resource.stop_by, resource.kill_at or math.inf) - boottime())
+    now = boottime()
+    stop_by = now + GRACE_S if resource.stop_by is None else resource.stop_by
+    return max(0.0, min(stop_by, resource.kill_at or math.inf) - now)
 
 
 def _end(resource: Resource, find_processes: Callable[[], Sequence[Process]]) -> None:

@@ -89,7 +89,7 @@ class Steps:
         self._done_rids.add(unit.rid)
         if step == "start":
             unit.start()
-        else:
+        elif not (unit.was_stopped and self._verb == "stop"):  # see `AgentUnit.stop`
             self._before_stop(unit)
             unit.stop_unit()
         return Answer(0, f"{step} of {unit.driver.label} done")

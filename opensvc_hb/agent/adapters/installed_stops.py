@@ -33,13 +33,13 @@ class CarefulInstalledAdapter(InstalledAdapter):
     def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
         """An agent's stop cannot pause, so a stop of the programs comes first."""
         last_copy = self._move_copy(svcname, copy)
-        times = self._stop_times(svcname)
+        times = self._calls.stop_times(svcname)
         try:
-            with self._freeze_suspended(svcname):
+            with self._calls.freeze_suspended(svcname):
                 service = self.loader().service(svcname)
                 writers = [member for member in moving(service.members) if member.group in WRITING_GROUPS]
                 rids = [member.rid for member in writers if "/" not in member.rid]
-                exit_code = self._stop_by_agent(svcname, service, times, rids) if rids else 0
+                exit_code = self._calls.stop(svcname, service, times, rids) if rids else 0
                 if exit_code != 0 and may_have_refused(service, writers):
                     return exit_code
                 finish(writers, times)

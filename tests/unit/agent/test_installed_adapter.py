@@ -12,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
-from opensvc_hb.agent.adapters.installed import AgentGone, InstalledAdapter
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_calls import AgentGone
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
 from opensvc_hb.agent.adapters.installed_loader import IP_PROBE_S
 from opensvc_hb.agent.adapters.node import NodeAdapter
