@@ -46,7 +46,7 @@ class Bound:
     margin: float = 0.0
 
 
-def fault_target(what: str, timeout_s: float) -> Optional[Target]:
+def fault_target(what: str, timeout_s: float, has_agent: bool = False) -> Optional[Target]:
     """Return the seconds that a client may wait after a fault; None if another figure gives the limit."""
     limits_s = {
         POWER_CUT: timeout_s + 2,
@@ -56,6 +56,8 @@ def fault_target(what: str, timeout_s: float) -> Optional[Target]:
         HANG: 90.0,
         FAILED_MOVE: 10.0,
     }
+    if has_agent:
+        limits_s.update({CRASH: 1.0, CABLE: timeout_s + 6})
     return Target(limits_s[what]) if what in limits_s else None
 
 
@@ -87,7 +89,7 @@ def _bound_of(figure: Figure) -> Optional[Bound]:
         return Bound(figures.USUAL_SIZE, WORK[figure.software])
     if figure.software not in figures.OUR_COLUMNS:
         return None
-    if figure.what == CRASH:
+    if figure.what == CRASH and figure.software == OURS:
         managed = "a unit" if figure.case == "a start script" else figure.case  # a script has no manager
         return Bound(MANAGER, row=f"{managed}: {CRASH}", margin=0.5)
     if figure.what == POWER_CUT and figure.software != OURS:

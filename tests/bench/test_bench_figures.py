@@ -104,7 +104,7 @@ def test_limit_comes_from_another_figure_of_the_run():
 
 def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
     alone = Figure("faults", "a unit", goals.CRASH, "s", figures.MANAGER, (0.25,))
-    script = replace(alone, case="a start script", software=figures.AGENT_2)
+    script = replace(alone, case="a start script", software=figures.OURS)
     assert [figure.target for figure in goals.with_goals([alone, script])] == [None, Target(0.75)]
 
 

@@ -40,7 +40,7 @@ def measure_faults(plan: Plan) -> None:
         # the nodes print each command; an error repeats what matters of that
         with plan.attempt(f"faults, {setup.column}"), contextlib.redirect_stdout(io.StringIO()):
             for (case, what), samples in _measure_column(plan, setup).items():
-                target = goals.fault_target(what, timeout_s)
+                target = goals.fault_target(what, timeout_s, isinstance(setup, OursWithAgent))
                 plan.add("faults", case, what, setup.column, samples, target, unit="s")
 
 
