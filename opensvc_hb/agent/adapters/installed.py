@@ -279,7 +279,7 @@ class InstalledAdapter(Agent):
         grace_s = read_setting(service.config, DEFAULT, "recovery_stop_timeout")
         times = self._calls.stop_times(service.name, grace_s)
         is_plain = not has_trigger(service.config, [member.rid])
-        if is_plain and isinstance(resource, AgentUnit):
+        if is_plain and isinstance(resource, AgentUnit) and resource.is_only_unit:
             if not resource.can_resume():  # a stop would end the containers that still run
                 times.give_to(resource)
                 resource.stop_unit()
@@ -291,7 +291,8 @@ class InstalledAdapter(Agent):
     def _start_again(self, service: Service, member: ServiceResource, may_begin: Callable[[], bool]) -> int:
         """A unit or an address without triggers needs no agent, whose own start takes longer than theirs."""
         resource = member.resource
-        is_ours = isinstance(resource, AgentUnit) or (member.group == "ip" and is_known(service, member))
+        is_unit = isinstance(resource, AgentUnit) and resource.is_only_unit
+        is_ours = is_unit or (member.group == "ip" and is_known(service, member))
         if not is_ours or has_trigger(service.config, [member.rid]):
             with self._address_proof(service.name, member.rid):
                 return self._calls.act(service.name, "start", service, [member.rid]) if may_begin() else 1

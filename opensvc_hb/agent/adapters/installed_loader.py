@@ -153,6 +153,8 @@ class _InspectionBuilder(ServiceBuilder):
             self._read_program(member.resource)
         if isinstance(member.resource, AgentUnit):
             member.resource.driver = self._unit_driver(member.resource)
+            has_commands = any(member.resource.options[verb] for verb in ("start", "stop", "check"))
+            member.resource.has_status = member.resource.is_only_unit = not has_commands
         if isinstance(member.resource, AgentContainer):
             member.resource.has_status = bool(member.resource.containers)
         return self._with_settings(member)

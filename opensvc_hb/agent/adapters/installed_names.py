@@ -97,6 +97,7 @@ class AgentUnit(AgentApplication):
 
     tells_elsewhere = True
     driver: Resource  # the builder sets it
+    is_only_unit = False  # False if the section has a command of its own, which only the agent runs
     was_stopped = False  # True once this action has given the driver its stop
 
     def _prepared_driver(self) -> Resource:

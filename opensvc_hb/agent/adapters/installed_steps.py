@@ -76,9 +76,11 @@ class Steps:
                 self._done_rids.add(rid)
                 take_charge(resource)
                 return None
-            return self._on_unit(step, resource) if isinstance(resource, AgentUnit) else None
+            if isinstance(resource, AgentUnit) and resource.is_only_unit:
+                return self._on_unit(step, resource)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Answer(_EXIT_UNKNOWN if step == "status" else 1, plain_text(error))
+        return None
 
     def _on_unit(self, step: str, unit: AgentUnit) -> Optional[Answer]:
         if step == "status":

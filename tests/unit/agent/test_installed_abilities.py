@@ -259,6 +259,13 @@ def test_only_a_trigger_needs_the_agent_for_the_restart_of_a_unit(node, more, ca
     assert (node.systemd.active, node.calls) == ({UNIT}, calls)
 
 
+def test_unit_whose_section_has_a_command_of_its_own_is_left_to_the_agent(node):
+    node.write(UNIT_SECTION.replace("check = 1", "check = /bin/false"))
+    node.answers = {"app#1": "up"}
+    node.act = lambda verb: int(ask(verb, "app#1") is not None)
+    assert (node.adapter.restart("web", "app#1", "1/2"), node.calls) == (0, ["stop", "start", "status"])
+
+
 def test_address_is_restored_and_announced_by_our_driver(node):
     node.write(ADDRESS)
     done = []
