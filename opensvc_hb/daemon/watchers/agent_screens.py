@@ -92,9 +92,13 @@ class AgentScreens(Worker):
 
     def _refresh(self, svcname: str) -> None:
         assert self._agent is not None, "without an agent nothing is due"
+        kept = self._agent.status_file(svcname)
+        if self._agent.is_1_8:  # it would judge an application by the last status of its address and disks
+            for last_status in kept.parent.glob("resource.status.last.*"):
+                last_status.unlink(missing_ok=True)
         argv = ["nice", *self._agent.status_argv(svcname)]
         with contextlib.suppress(ActionError):
             if '"resources"' in run_query(self._environment, argv, QUERY_TIMEOUT_S).stdout:
                 return
-        self._agent.status_file(svcname).unlink(missing_ok=True)
+        kept.unlink(missing_ok=True)
         self._on_failure(svcname)

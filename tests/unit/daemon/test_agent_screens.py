@@ -66,3 +66,12 @@ def test_agent_that_fails_loses_its_kept_status_so_that_the_next_check_asks_it(s
     screens.answer.write_text("Traceback")
     screens.follow(State.STOPPED)
     assert (screens.refreshes(), screens.failed, kept.exists()) == (1, ["web"], False)
+
+
+def test_agent_1_8_does_not_refresh_from_the_last_status_of_a_resource(screens):
+    last_status = screens.agent.status_file("web").with_name("resource.status.last.ip#1")
+    last_status.parent.mkdir(parents=True)
+    last_status.write_text("down\n")
+    screens.follow(State.STARTED)
+    assert screens.refreshes() == 1
+    assert last_status.exists() != screens.agent.is_1_8
