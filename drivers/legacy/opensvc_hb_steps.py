@@ -20,7 +20,7 @@ STARTING = []
 """The resources that are being started. In agent 2.1, a volume's own resources follow that volume."""
 
 
-def ask(step, rid):
+def request_step(step, rid):
     """Return the exit status and the message of a step; None if the step is left to the agent."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -55,7 +55,7 @@ def checked_start(resource, is_in_volume, error_class):
         rid = "/".join(STARTING[-1:] + [resource.rid]) if is_in_volume else resource.rid
         if is_in_volume and not STARTING:
             return type(resource).start(resource, *args, **kwargs)
-        refusal = ask("prepare", rid)
+        refusal = request_step("prepare", rid)
         if refusal:
             raise error_class("%s: %s" % (rid, refusal[1]))
         STARTING.append(rid)
@@ -63,14 +63,14 @@ def checked_start(resource, is_in_volume, error_class):
             return type(resource).start(resource, *args, **kwargs)
         finally:
             STARTING.pop()
-            ask("started", rid)
+            request_step("started", rid)
 
     return start
 
 
 def delegated_run(resource):
     def run(action, *args, **kwargs):
-        answer = ask(action, resource.rid) if action in ("start", "stop", "status") else None
+        answer = request_step(action, resource.rid) if action in ("start", "stop", "status") else None
         if answer is None or (answer is NO_ANSWER and action != "start"):
             return type(resource).run(resource, action, *args, **kwargs)
         status, text = answer

@@ -428,7 +428,7 @@ class InstalledAdapter(Agent):
 
     def _status(self, svcname: str) -> Document:
         """Return the agent's refreshed status; raises NoStatus."""
-        result = installed_commands.ask(
+        result = installed_commands.run_query(
             self._agent, self._run_query, svcname, self._agent.status_argv(svcname)
         )
         return installed_commands.parse_status(svcname, result.stdout, result.stderr)

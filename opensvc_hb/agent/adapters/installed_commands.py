@@ -78,7 +78,7 @@ class NoStatus(HbError):
     """The agent did not report the status of a service."""
 
 
-def ask(
+def run_query(
     agent: InstalledAgent, run: Callable[..., CommandResult], svcname: str, argv: Sequence[str]
 ) -> CommandResult:
     """Run a command of the agent that changes nothing; raises NoStatus."""

@@ -12,7 +12,7 @@ import re
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_commands import ask, eval_argv
+from opensvc_hb.agent.adapters.installed_commands import eval_argv, run_query
 from opensvc_hb.agent.adapters.installed_config import (
     AgentConfig,
     file_errors,
@@ -349,7 +349,7 @@ class InstalledLoader(Loader):
             return ""
         argv = tuple(eval_argv(self._agent, path, section, keyword))
         if argv not in self._answers:
-            result = ask(self._agent, self.run, path, argv)
+            result = run_query(self._agent, self.run, path, argv)
             self._answers[argv] = result.stdout.strip() if result.status == 0 else ""
         return self._answers[argv]
 

@@ -159,6 +159,7 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/agent/adapters/node.py": "the time of a status document",
     "opensvc_hb/agent/adapters/declaration.py": "the age of a file, for the text of an alarm",
     "opensvc_hb/agent/adapters/agent.py": "the time of a status document",
+    "opensvc_hb/agent/adapters/installed_status.py": "the time of a status document",
     "opensvc_hb/agent/monitoring/background_status.py": "the time of a status document",
     "opensvc_hb/node/services_table.py": "files have their times by it; a jump costs a reading",
     "opensvc_hb/agent/service/node_named_data.py": "files have their times by it; the result only warns",
@@ -519,6 +520,7 @@ EDGE_MODULES = (
 )
 NO_MESSAGES_OF_OURS = {
     "# Made by opensvc-hb for the service ": "the mark of our drop-in files",
+    "#!/bin/sh\n# Made by hbmgr agent install.\n": "the mark of our allupservices",
     "hbmgr replica": "a command in DRBD's configuration",
     "mounted on ": "the format of a flag file",
     "permission denied": "etcd's words",
