@@ -93,7 +93,7 @@ def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str
         ]
         if warnings and rid not in explained_rids and not rid.startswith("hb#"):  # that one repeats our own
             fix = f"svcmgr -s {service.name} syncnodes --force" if rid == "sync#i0" else ""
-            cause = f"{rid} keeps `overall` of {agent.name} at warn: {warnings[0]}"
+            cause = f"it keeps `overall` of {agent.name} at warn: {warnings[0]}"
             yield rid, DriverFinding(cause, fix, Severity.ADVICE)
 
 
