@@ -18,7 +18,7 @@ import os
 import shutil
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import Callable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.admin.data.directories import (
     DirStats,
@@ -157,6 +157,17 @@ class DataDisk:
                     f"{self.device} has only a part of the files of {directory}: put those back first"
                 )
         return list(dict.fromkeys((*copy_note.get("directories", ()), *filter(self._is_unmoved, unchanged))))
+
+    def written_since_copy(self, contents: Mapping[str, DirStats]) -> list[str]:
+        """Return this node's directories that have other files than their finished copies got."""
+        done_copies = json.loads(text_of(self._finished_copies_file) or "{}")
+        changed = []
+        for directory, stats in contents.items():
+            if stats.files and directory in done_copies:
+                copied = DirStats(*done_copies[directory])
+                if copied._replace(needs_bytes=stats.needs_bytes) != stats:  # that depends on the file system
+                    changed.append(directory)
+        return changed
 
     def _is_unmoved(self, directory: str) -> bool:
         return bool(names_in(directory)) and not Path(os.path.realpath(directory) + self.suffix).exists()

@@ -69,7 +69,7 @@ class ReleaseDisks(Request[None]):
         name = self.service
         if mount_flag.mounting_node(root, name) == self.node:
             if not self.ends_move:
-                _require_whole_layout(root, node, name)
+                require_whole_layout(root, node, name)
             _require_unused_storage(root, node, name)
             _declare_stopped(root, node, name)
             frozen.thaw(root, name)
@@ -77,12 +77,11 @@ class ReleaseDisks(Request[None]):
             forget_plans(root, name, ("mount", "unmount"))
 
 
-def _require_whole_layout(root: Root, node: str, name: str) -> None:
-    for _plan, change in interrupted_changes(root, node, name):
+def require_whole_layout(root: Root, node: str, name: str) -> None:
+    for plan, change in interrupted_changes(root, node, name):
         if change.layout is not None and change.layout.is_in(own_file_text(root, name)):
-            raise StepFailed(
-                f"the disk's files are being moved: repeat the interrupted hbmgr command on {node}"
-            )
+            remedy = f"repeat the interrupted command on {node}: {plan.fix.line}"
+            raise StepFailed(f"the disk's files are being moved: {remedy}")
 
 
 def _declare_stopped(root: Root, node: str, name: str) -> None:

@@ -88,6 +88,9 @@ def continued_change(
             continued = change
         elif not change.is_new_service and is_under_way(change, own_text):
             raise Refused(f"an earlier command was interrupted: first repeat {plan.fix.line}")
+        elif plan.verb == verb and change.is_new_service and own_text:
+            remedy = f"finish it with {plan.fix.line}, or give it up with hbmgr remove {service}"
+            raise Refused(f"an interrupted command has written {service} with other settings: {remedy}")
         elif plan.verb == verb and change.restarts:
             problem = f"an earlier {plan.fix.line} was interrupted, and may have stopped {change.called}"
             session.report(f"warning: {problem}; this command takes its place")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Sequence
 
 from opensvc_hb.admin.data.existing import ExistingService
-from opensvc_hb.admin.data.maintenance import MaintenanceSteps
+from opensvc_hb.admin.data.maintenance import MaintenanceSteps, require_whole_layout
 from opensvc_hb.admin.data.run import data_lock
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, Step, approve, mark_finished, run_plan
@@ -36,6 +36,7 @@ def unmount_disks(session: Session, name: str) -> None:
             mark_finished(session, "unmount", name)
             session.report(f"no node has the disks of {name} for maintenance: nothing to do")
             return
+        require_whole_layout(session.root, session.node, name)
         if len({text.count(f"/{META_DIR}/") for text in existing.texts.values()}) > 1:
             remedy = "repeat an interrupted hbmgr move-data, or make the files equal"
             raise Refused(f"the nodes' files of {name} mount different directories: {remedy}")

@@ -7,6 +7,7 @@ to do. A disk that is mounted on an application's directory gets a directory of 
 from __future__ import annotations
 
 import os
+import shlex
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -86,7 +87,8 @@ def _wanted_directories(existing: ExistingService, disk: DataDisk, names: Sequen
         elif contains(path, mount_points):
             raise Refused(f"{path} contains a file system of {existing.name}: name the directories beside it")
         elif not Path(path).is_dir():
-            raise Refused(f"{path} is no directory on {session.node}: correct the name, or create it")
+            remedy = "correct the name, create it, or run this command on the node that has it"
+            raise Refused(f"{path} is no directory on {session.node}: {remedy}")
         else:
             wanted.append(path)
     return wanted
@@ -147,12 +149,25 @@ class MoveData:
             return True
         change = self._judge_mounted_disk(survey) if survey.is_running else self._change
         steps = change_steps(change, survey)
+        late_directories = self._late_directories(survey)
+        for folder in late_directories:
+            session.report(f"warning: {folder} was changed after its copy, and the disk lacks those changes")
         if not approve(session, steps):
             return False
         session.operator.require_shell_outside(session.root, self._name)
         results = run_change(session, Plan(command, [self._name], steps, decisions or change))
         report_old_files(session, change, survey, results)
+        for folder in late_directories:
+            old_folder = f"{os.path.realpath(folder)}{change.suffix}"
+            line = shlex.join(["cp", "--archive", "--update", f"{old_folder}/.", f"{folder}/"])
+            session.report(f"To add the newer files of {folder}, run here while it is mounted: {line}")
         return True
+
+    def _late_directories(self, survey: Survey) -> list[str]:
+        """Once the service's file names a copy, it is not made again: a node may have used it."""
+        contents = survey.contents[self._session.node]
+        changed = self._disk.written_since_copy(contents)
+        return [folder for folder in changed if folder not in self._unbound]
 
     def _survey(self) -> Optional[Survey]:
         """Return None if nothing is left to do."""

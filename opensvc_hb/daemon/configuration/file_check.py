@@ -21,8 +21,10 @@ from opensvc_hb.node.finding.file_errors import (
     located_errors,
 )
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.stored_plans import stored_plans
 
 CHECK_INTERVAL_S = 10.0
+PLAN_INTERVAL_S = 1.0  # while a plan is stored: nothing tells the daemon that its command was killed
 
 
 class ConfigFileChecker(Worker):
@@ -74,4 +76,5 @@ class ConfigFileChecker(Worker):
             self._due_at = boottime() + CHECK_INTERVAL_S
         loaded = self._configuration.loaded
         self.self_check.run(loaded.files, loaded.config)
-        return max(self._due_at - boottime(), 0.0)
+        wait_s = max(self._due_at - boottime(), 0.0)
+        return min(wait_s, PLAN_INTERVAL_S) if stored_plans(self._configuration.root) else wait_s

@@ -24,4 +24,5 @@ def mounting_node(root: Root, svcname: str) -> str:
 
 
 def mounted_text(svcname: str, node: str) -> str:
-    return f"{node} has the disks of {svcname} for maintenance: first run hbmgr unmount {svcname}"
+    remedy = f"if a command was interrupted there, repeat it; otherwise first run hbmgr unmount {svcname}"
+    return f"{node} has the disks of {svcname} for maintenance: {remedy}"

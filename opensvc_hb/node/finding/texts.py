@@ -660,7 +660,7 @@ _SELF_CHECK = {
         "{folder}/hb.conf: no [fence#N] switches {subject} off, only {fenced}: each node needs one"
     ),
     "needs-repair/unfinished": (
-        "{name}: hbmgr {verb} has not finished; to give it up, delete {path}; to continue it:"
+        "hbmgr {verb} {name} has not finished; to give it up, delete {path}; to continue it:"
     ),
     "needs-repair/unfinished-change": "{name}: hbmgr {verb} has not finished; to continue it:",
     "needs-repair/unguarded-replicas": (

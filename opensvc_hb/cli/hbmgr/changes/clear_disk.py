@@ -18,7 +18,7 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
     clearing = needed_clearing(root, device)
     is_cleared = False
     if clearing is None:
-        text = f"{device}: it holds nothing else, so nothing was cleared"
+        text = f"{device}: it holds nothing that keeps a heartbeat from using it, so nothing was cleared"
     elif options.dry_run:
         text = f"{clearing.problem}: that would be lost; nothing was cleared"
     else:

@@ -19,7 +19,7 @@ from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links.wire import keyring as keys
-from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount
+from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount, mounted_text
 from opensvc_hb.node.daemon_queries import DaemonRefused
 from opensvc_hb.node.finding.file_errors import (
     file_error,
@@ -278,5 +278,4 @@ def test_status_names_the_node_that_has_disks_for_maintenance(root):
     status = {"services": {"www": {"service": "web"}, "db": {"service": "db"}}}
     assert mount_notes(root, status) == ""
     freeze_for_mount(root, "web", "n2")
-    note = "note n2 has the disks of web for maintenance: first run hbmgr unmount web"
-    assert mount_notes(root, status).split() == note.split()
+    assert mount_notes(root, status).split() == ["note", *mounted_text("web", "n2").split()]

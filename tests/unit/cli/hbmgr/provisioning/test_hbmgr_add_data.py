@@ -235,6 +235,14 @@ def test_resumed_add_keeps_service_file_that_was_edited_since_interruption(clust
     assert file.read_text().startswith("# edited")
 
 
+def test_other_options_after_a_killed_add_are_refused_with_the_command_that_finishes_it(cluster):
+    cluster.seen["n1"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
+    with pytest.raises(Killed):
+        cluster.add_all()
+    with pytest.raises(Refused, match="finish it with hbmgr add web --start"):
+        cluster.add_all("--ip", "10.0.0.9")
+
+
 def test_data_copied_to_shared_disk_is_never_deleted_once_service_has_used_it(cluster):
     """Its files have changed since, so they may be the only ones."""
     cluster.seen["n1"]["service write"] = lambda _: (_ for _ in ()).throw(Killed)

@@ -1,6 +1,8 @@
 """`hbmgr mount` gives a disk to one node only, and `move-data` never leaves a part of a copy in use."""
 
 import os
+import shlex
+import subprocess
 
 import pytest
 
@@ -105,10 +107,30 @@ def test_killed_command_keeps_the_service_from_starting_until_it_is_repeated(run
         running.type("move-data", running.more)
     if node == "n2":
         with pytest.raises(HbError, match="repeat an interrupted hbmgr move-data"):
+            running.type("unmount", node="n2")
+        with pytest.raises(HbError, match=f"hbmgr move-data web {running.more}$"):
             running.type("unmount")
     assert running.frozen_nodes() == ["n1", "n2"]
     running.type("move-data", running.more)
     running.expect(is_moved=True)
+
+
+@pytest.mark.parametrize("late_files", [{}, {"late": "upload"}])
+def test_repeated_command_tells_how_to_add_files_that_came_after_the_copy(running, late_files):
+    def kill(_request):
+        del running.cluster.seen["n1"]["service set aside"]
+        raise Killed
+
+    running.cluster.seen["n1"]["service set aside"] = kill
+    with pytest.raises(Killed):
+        running.type("move-data", running.more)
+    fill(running.more, late_files)
+    output = running.type("move-data", running.more).output
+    lines = [line.partition(": ")[2] for line in output if "cp --archive" in line]
+    assert len(lines) == len(late_files)
+    for line in lines:
+        subprocess.run(shlex.split(line), check=True, timeout=60)
+        assert files_in(running.more)["late"] == "upload"
 
 
 def test_move_is_refused_before_the_stop(running):
