@@ -1,12 +1,14 @@
 """What all unit tests share."""
 
+import errno
+import socket
 import tempfile
 from pathlib import Path
 
 import pytest
 
 from opensvc_hb.linux.managers import package_manager
-from opensvc_hb.linux.network import gateways
+from opensvc_hb.linux.network import gateways, netlink
 from tests import etcd_bed
 from tests.unit.driver_loader import RECORDERS
 
@@ -47,6 +49,22 @@ def packages_rest(monkeypatch):
 def no_gateway(monkeypatch):
     """No test may send anything to this machine's gateway."""
     monkeypatch.setattr(gateways, "ROUTE_TABLES", Path("/nonexistent"))
+
+
+@pytest.fixture(autouse=True)
+def no_change_of_the_network(monkeypatch):
+    """Even as root, a test that reaches a real driver sends no ARP packet, and changes no address."""
+    open_socket = socket.socket.__init__
+
+    def refuse(*_arguments, **_options):
+        raise PermissionError(errno.EPERM, "a unit test may not touch this machine's network")
+
+    def open_ordinary_socket(self, family=-1, *arguments, **options):
+        (refuse if family == socket.AF_PACKET else open_socket)(self, family, *arguments, **options)
+
+    monkeypatch.setattr(socket.socket, "__init__", open_ordinary_socket)
+    monkeypatch.setattr(netlink, "add_address", refuse)
+    monkeypatch.setattr(netlink, "delete_address", refuse)
 
 
 @pytest.fixture
