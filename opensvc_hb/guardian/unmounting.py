@@ -51,6 +51,8 @@ _THAW = 0xC0045878
 _SHUT_DOWN = 0x8004587D
 _WITHOUT_FLUSH = struct.pack("I", 2)
 _TYPES_WITH_SHUTDOWN = ("ext4", "xfs")
+# A service's file may name one of these by mistake. Their users are all programs of the node.
+_NODE_MOUNTS = ("/", "/proc", "/sys", "/dev", "/run")
 _EXIT_WAIT_S = 0.05  # a killed process holds its files until it has exited
 
 
@@ -136,7 +138,7 @@ class Unmounting:
             self._kill_users(mount_user_test(mount_ids, device))
 
     def _is_ours(self, mount: Mount) -> bool:
-        is_declared = mount.mount_point in self.mount_points and mount.mount_point != "/"
+        is_declared = mount.mount_point in self.mount_points and mount.mount_point not in _NODE_MOUNTS
         return is_declared or self._is_of_device(mount)
 
     def _is_of_device(self, mount: Mount) -> bool:

@@ -37,7 +37,7 @@ def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(be
     assert seen == {
         "Type": "notify",
         "SubState": "running",
-        "WatchdogUSec": "10s",
+        "WatchdogUSec": "30s",
         "UnitFileState": "enabled",
     }
     cluster.hand_over(WEB)
