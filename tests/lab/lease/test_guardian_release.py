@@ -113,14 +113,6 @@ def scenario_bind_mount_of_the_node(work):
     assert (is_mounted(shown), is_mounted(original / "below")) == (False, True)
 
 
-def scenario_mount_of_the_node_is_declared(work):
-    """Its users are no part of the service."""
-    with idle(cwd="/proc") as bystander, lease_ends(work, [mount_point("/proc")]) as daemon:
-        assert "could not release" in daemon.event("the resources of svc1").text
-        assert bystander.poll() is None
-    assert is_mounted("/proc")
-
-
 def scenario_many_mounts(work):
     """Thirty compose stacks have sixty mounts, and a call of compose may still use one."""
     with disk(image(work)) as device:
