@@ -7,7 +7,6 @@ The other methods raise ActionError if the program is missing or does not end.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from datetime import datetime
@@ -79,6 +78,8 @@ class Client:
             content = json.dumps([image["RootFS"]["Layers"], image["Architecture"], settings], sort_keys=True)
         except (ValueError, LookupError, TypeError, AttributeError):
             return None
+        import hashlib  # the guardian imports this module, and would lock OpenSSL in memory
+
         return hashlib.sha256(content.encode()).hexdigest()[:16]
 
     def image_created_ns(self, name: str) -> Optional[int]:
