@@ -86,8 +86,16 @@ class Selector(selectors.DefaultSelector):
 class Messages(list):
     """A log in memory."""
 
+    unread_reports = ()
+
     def write(self, text, urgent=True):
         self.append(text)
+
+    def write_report(self, report):
+        self.write(report.what)
+
+    def forget_reports(self):
+        pass
 
     def flush(self):
         pass
