@@ -11,7 +11,6 @@ import json
 import math
 import os
 import re
-import shutil
 import time
 from dataclasses import replace
 from typing import Any, Collection, Iterator, Mapping, Sequence
@@ -193,7 +192,8 @@ class Containers(ExternallyManaged):
         for holding in self._declarations:
             if holding.kind is HoldingKind.CONTAINER and not holding.name.startswith("docker:"):
                 names.append(holding.name.removeprefix("podman:"))
-        if not names or not shutil.which("podman"):
+        # shutil.which would load three compression libraries into the guardian's locked memory.
+        if not names or not any(os.access(f"{folder}/podman", os.X_OK) for folder in os.get_exec_path()):
             return
         for name in names:
             record = self._podman.inspect(name)
