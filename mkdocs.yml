@@ -80,6 +80,7 @@ nav:
       - svc.env.5.md
       - cluster-files.md
       - etcd.md
+      - drbd.md
       - routed-networks.md
       - hb.conf.5.md
   - "Reference: services":

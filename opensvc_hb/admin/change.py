@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
 from opensvc_hb.admin.host.programs import Commands
+from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.service_text import quoted, sections_of, values_of, with_directories
 from opensvc_hb.agent.config.edit_text import delete_sections, set_value
 from opensvc_hb.agent.config.sections import KEYS
@@ -93,6 +94,7 @@ class ServiceChange:
     triggers: Mapping[str, tuple[Trigger, ...]] = field(default_factory=dict)  # as at first, by node
     layout: Optional[Rearrangement] = None
     synced: tuple[str, ...] = ()  # the directories of a new service that a [sync#N] copies
+    replica: Optional[Replica] = None  # the disk of a new service, if DRBD is to replicate it
 
     @property
     def difference(self) -> Difference:

@@ -45,6 +45,16 @@ from opensvc_hb.admin.data.survey import FindData
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.network import FindRoutes
 from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.host.replicas import (
+    BeginFirstCopy,
+    DiscardReplica,
+    MakeReplica,
+    ReadProgress,
+    RenewClaim,
+    SetRole,
+    SurveyReplicas,
+    WriteResource,
+)
 from opensvc_hb.admin.kinds.copies import RequireCopyTools
 from opensvc_hb.admin.kinds.table import DescribeDisk
 from opensvc_hb.admin.nodes.request import Request, encoded
@@ -88,6 +98,9 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
     (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
     (TurnOff, SwitchAway, RequireMounts, ForgetPlans),
+    # its replicated disk
+    (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
+    (WriteResource, ReadProgress),
     # sync
     (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
     (Remember, Recheck, SendLater),

@@ -60,7 +60,7 @@ NOT_INSTALLED = ("/usr/share/man/*", "/usr/share/locale/*", "/usr/share/doc/*")
 ENABLED = ("vm-network.service", "vm-disks.service", "ssh.service")
 DISABLED = (
     *("docker.service", "docker.socket", "containerd.service", "rsync.service", "open-iscsi.service"),
-    *("multipathd.service", "multipathd.socket", "firewalld.service"),
+    *("multipathd.service", "multipathd.socket", "firewalld.service", "etcd.service", "postgresql.service"),
 )
 """Each would cost every boot a second or more: docker's own daemon is started by whoever needs it."""
 MASKED = (

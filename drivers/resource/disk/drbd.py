@@ -28,13 +28,13 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
+from opensvc_hb.linux.storage.drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
 from .._installed_programs import is_installed
 from .._keywords import regex_converter, required_word
-from ._drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
 from ._drbd_settings import config_problems, unit_problems, units_argv
 
 COMMAND_TIMEOUT_S = 60.0

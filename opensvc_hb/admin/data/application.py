@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import installed
@@ -49,6 +49,7 @@ class JudgeService(Request[Judgement]):
     starts: bool = False  # True on the node that will start the service
     definition: str = ""  # a virtual machine's XML definition
     disk: str = ""
+    pending_section: Optional[str] = None  # a section whose resource the plan's steps will make
 
     def answer(self, root: Root, node: str) -> Judgement:
         service = NewService(root, node, self.service, self.text)
@@ -82,7 +83,8 @@ class JudgeService(Request[Judgement]):
         warnings = []
         for finding in config_text_findings(service.loader, service.name, service.path, service.text):
             finding_kind = finding.facts.get("kind")
-            if finding_kind == FindingKind.SETTLED_BY_ADD.value:
+            is_pending = finding.subject.partition(".")[0] == self.pending_section
+            if is_pending or finding_kind == FindingKind.SETTLED_BY_ADD.value:
                 continue
             if finding.prevents and finding_kind != FindingKind.UNIT_NEED.value:
                 if finding.facts["reason"] not in harmless_causes:

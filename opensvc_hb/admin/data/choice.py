@@ -118,7 +118,9 @@ class DataChooser:
         if any(map(self._can_move, left)):
             remedies.append("--move-data moves them to the disk")
         if not self.disk:
-            remedies.append("--disk and --mount give them a shared disk")
+            remedies.append(
+                "--disk and --mount give them a shared disk, --replicate and --mount a replicated one"
+            )
         if copyable:
             remedies.append(f"{' '.join(f'--copy {path}' for path in copyable)} copies them regularly")
         section = "DEFAULT" if self.is_embedded else "env"

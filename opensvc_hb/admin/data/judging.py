@@ -17,6 +17,7 @@ from opensvc_hb.admin.data.disk import DiskSurvey
 from opensvc_hb.admin.data.holders import DISK, Holders, total_content
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.programs import Commands
+from opensvc_hb.admin.kinds import replicated
 from opensvc_hb.admin.service_text import sections_of
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.edit_text import delete_sections
@@ -52,7 +53,8 @@ def judge_applications(session: Session, change: ServiceChange) -> Verdict:
         starts = node == session.node
         text = _without_new_binds(change) if starts and not change.is_new_service else change.stopped_text
         disk = change.device if change.is_new_service else ""
-        request = JudgeService(change.service, text, starts, change.definition, disk)
+        pending = None if change.replica is None else replicated.SECTION
+        request = JudgeService(change.service, text, starts, change.definition, disk, pending)
         judgements[node] = session.nodes.send(node, request)
     restarts = {node: judgement.restarts for node, judgement in judgements.items() if judgement.runs}
     if restarts and session.node not in (*restarts, *change.restarts):

@@ -10,6 +10,7 @@ from opensvc_hb.admin.daemon import query_service, reload_daemon
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.replicas import end_claim
 from opensvc_hb.admin.host.services import own_file_text, removed_services_dir, service_files
 from opensvc_hb.admin.kinds.compose import keep_stacks
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
@@ -87,6 +88,7 @@ class WriteFile(Request[Written]):
 
     def answer(self, root: Root, node: str) -> Written:
         service = NewService(root, node, self.service, self.text)
+        end_claim(root, self.service)
         if not service_files(root, self.service):  # somebody may have deleted an earlier service's file
             forget_last_disks(str(root.var), self.service)
         if self.definition:

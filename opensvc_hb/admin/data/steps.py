@@ -177,7 +177,7 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
         is_mounted = survey.disk is not None and survey.disk.is_mounted
         before_copy += of_disk_kinds(lambda kind: kind.steps_before_copy(wanted))
         after_copy += of_disk_kinds(lambda kind: kind.steps_after_copy(wanted, is_mounted))
-    if wanted is not None and not wanted.own.type:
+    if wanted is not None and not wanted.own.type and wanted.replica is None:
         text = f"make an ext4 on {wanted.name}"
         before_copy.append(Step(text, MakeFileSystem(wanted), EraseFileSystem(wanted.name)))
     before_copy += _stop_steps(change, survey)

@@ -11,6 +11,7 @@ from typing import Collection, Container, Mapping, NamedTuple, Optional, Sequenc
 
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.service_text import MONITOR_KEYWORDS
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -194,6 +195,9 @@ class WantedDisk(NamedTuple):
     name: str
     by_node: Mapping[str, DiskFacts]  # this node first
     stated_values: Sequence[str] = ()  # the values of --kw by which the operator has written its layers
+    replica: Optional[Replica] = None  # if given, the disk is still to be made from a device of each node
+    secret: str = ""  # by which the two replicas know each other
+    unfinished_nodes: Sequence[str] = ()  # the nodes on which an interrupted run has begun its replica
 
     @property
     def own(self) -> DiskFacts:

@@ -15,6 +15,7 @@ from opensvc_hb.admin.kinds.container import ContainerKind, ImageKind
 from opensvc_hb.admin.kinds.disk import PlainDisk, device_errors, difference_errors
 from opensvc_hb.admin.kinds.docker import DockerKind
 from opensvc_hb.admin.kinds.machine import MachineKind
+from opensvc_hb.admin.kinds.replicated import ReplicatedDisk
 from opensvc_hb.admin.kinds.script import ScriptKind
 from opensvc_hb.admin.kinds.unit import UnitKind
 from opensvc_hb.admin.kinds.volume_group import VolumeGroup
@@ -36,7 +37,8 @@ APPLICATION_KINDS: Mapping[str, ApplicationKind] = {
     )
 }
 NO_APPLICATION = ApplicationKind()
-DISK_KINDS: Sequence[StorageKind] = (PlainDisk(), VolumeGroup())  # each one adds to the facts of those before
+# Each one adds to the facts of those before.
+DISK_KINDS: Sequence[StorageKind] = (PlainDisk(), VolumeGroup(), ReplicatedDisk())
 
 Answer = TypeVar("Answer")
 

@@ -40,6 +40,7 @@ from opensvc_hb.admin.services.addresses import shown_text
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
+from opensvc_hb.admin.services.replica_copy import await_copy, replicated_resources, restore_replicas
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.first import FirstSync
@@ -60,6 +61,12 @@ def add_service(session: Session, wanted: WantedService, questions: AddQuestions
     with data_lock(session.root):
         if not join_stacks(session, wanted):
             AddCommand(session, wanted, questions).execute()
+    if session.operator.changed and choose_agent(session.root).active is None:
+        for resource in replicated_resources(session, wanted.name):
+            if await_copy(session, wanted.name, resource) and session.node in nodes_running(
+                session.root, wanted.name
+            ):
+                sync_to_peers(session, wanted.name)
 
 
 @dataclass(frozen=True)
@@ -72,7 +79,10 @@ class StartNewService:
         KeepCopies(self.service)(session)
         wait_for_first_reports(session.root, self.service)
         GiveOrder("on", self.service, "hbmgr add")(session)
-        sync_to_peers(session, self.service)
+        if not replicated_resources(
+            session, self.service
+        ):  # until its first copy has ended, a sync is refused
+            sync_to_peers(session, self.service)
 
 
 def sync_to_peers(session: Session, service: str) -> None:
@@ -122,7 +132,8 @@ class AddCommand:
             steps += self._first_sync.steps(session)
         if not steps:
             mark_finished(session, "add", name)
-            session.report(f"{name} exists on all nodes: nothing to do")
+            if self._draft.own_facts.dialect or not restore_replicas(session, self._wanted):
+                session.report(f"{name} exists on all nodes: nothing to do")
             return
 
         question = "Do this?" if starts_by_consent and not self._wanted.start else None
@@ -193,9 +204,10 @@ class AddCommand:
     def _survey(self, earlier: Optional[ServiceChange]) -> tuple[ServiceChange, Survey]:
         texts = {node: facts.file for node, facts in self._draft.node_facts.items()}
         # While the service is at rest, somebody may have run the application by hand, on the old data.
-        if not any(texts.values()) or (
-            earlier and earlier.directories and is_at_rest(self._session.root, self._name)
-        ):
+        # A replicated disk is never made again once a node has the file, because the service may have used
+        # it.
+        may_copy_again = earlier is not None and earlier.directories and earlier.replica is None
+        if not any(texts.values()) or (may_copy_again and is_at_rest(self._session.root, self._name)):
             return self._survey_data(earlier, texts)
         node, text = next((node, text) for node, text in texts.items() if text)
         if not self._draft.matches_file(text):
@@ -213,6 +225,7 @@ class AddCommand:
         else:
             change = earlier
             draft.disk = change.device
+            draft.use_replica(change.replica)
             draft.discover()
             draft.check_disk(may_format=True)
             seen = self._survey_disk(change)
@@ -267,6 +280,7 @@ class AddCommand:
             device=draft.disk,
             directories=tuple(draft.directories[:1]),
             suffix=new_suffix(self._name),
+            replica=draft.replica,
         )
         if not draft.stacks:
             self._judge(change, is_final_check=False)
@@ -320,7 +334,7 @@ class AddCommand:
         if change.device:
             self._require_unused_disk(change.device, change.directories[0])
         if not change.device or self._draft.is_disk_blank:
-            free_bytes = usable_bytes(self._draft.own_facts.disk.size_bytes)
+            free_bytes = usable_bytes(self._draft.own_disk.size_bytes)
             return DiskSurvey(dict.fromkeys(change.directories, DirStats()), free_bytes)
         return self._data_disk(change).survey(change.directories)
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 from typing import Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.data.choice import DataChooser, likely_places, places_text
+from opensvc_hb.admin.data.directories import measure
 from opensvc_hb.admin.data.paths import disk_directory, parse_mounts
 from opensvc_hb.admin.data.survey import DataReport, FindData
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, WantedDisk
 from opensvc_hb.admin.kinds.copies import is_copyable
@@ -21,6 +24,7 @@ from opensvc_hb.admin.services.addresses import AddressPlacer, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
 from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
 from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, shared_networks
+from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
 from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
@@ -53,6 +57,10 @@ class ServiceDraft:
         for option, names in wanted.programs.items():
             self._choose(APPLICATION_KINDS[option], names)
         self.disk = wanted.disk or ""
+        self.replica: Optional[Replica] = None
+        self._replica_chooser = ReplicaChooser(session, wanted)
+        self._replica_secret = secrets.token_hex(16)
+        self._unfinished_nodes: Sequence[str] = ()
         try:
             # The directories that move to the disk; its mount point is the first.
             self.directories = [self._original_path(path) for path in parse_mounts(wanted.mounts)]
@@ -77,13 +85,26 @@ class ServiceDraft:
     def wanted_disk(self) -> Optional[WantedDisk]:
         if not self.disk:
             return None
+        if self.replica is not None:
+            by_node = dict.fromkeys(self.node_facts, self.own_disk)
+            parts = (self.replica, self._replica_secret, self._unfinished_nodes)
+            return WantedDisk(self._name, self.disk, by_node, (), *parts)
         stated = [line.partition("=")[2] for line in self._keywords if line.startswith(("vg#", "disk#"))]
         by_node = {node: facts.disk for node, facts in self.node_facts.items()}
         return WantedDisk(self._name, self.disk, by_node, stated)
 
     @property
+    def own_disk(self) -> DiskFacts:
+        return self.own_facts.disk if self.replica is None else DiskFacts(size_bytes=self.replica.size_bytes)
+
+    @property
     def is_disk_blank(self) -> bool:
-        return bool(self.disk) and not self.own_facts.disk.type
+        return bool(self.disk) and not self.own_disk.type
+
+    def use_replica(self, replica: Optional[Replica]) -> None:
+        if replica is not None:
+            self.replica = replica
+            self.disk = replica.device
 
     def _choose(self, kind: ApplicationKind, names: Sequence[str]) -> None:
         self.kind = kind
@@ -98,8 +119,9 @@ class ServiceDraft:
     def discover(self, list_programs: bool = False) -> None:
         """Ask each node what it has."""
         further = tuple(self.programs[1:])
+        disk = self.disk if self.replica is None else ""
         request = SurveyNode(
-            self._name, self.kind.option, self.program, further, self.disk, list_programs, may_exist=True
+            self._name, self.kind.option, self.program, further, disk, list_programs, may_exist=True
         )
         self.node_facts = self._session.nodes.send_to_all(request)
         agent_by_node = {node: facts.dialect or "embedded" for node, facts in self.node_facts.items()}
@@ -152,8 +174,14 @@ class ServiceDraft:
             self._require_programs()
             self._offer_companions()
         self._state_price()
+        if wanted.replicate:
+            needs_bytes = sum(measure(folder).needs_bytes for folder in self.directories)
+            needs_bytes = max(needs_bytes, self._data_report().needs_bytes)
+            self.use_replica(self._replica_chooser.require(self.node_facts, needs_bytes))
         if is_open:
             self._choose_disk(questions, common_disks(free_disks))
+        elif is_interactive and self.programs and not (self.disk or self.synced):
+            self._offer_replica(self._data_report())
         if self.kind.brings_directories:
             self._take_required_directories()
         if self.disk and not self.directories and (is_interactive or wanted.move_data):
@@ -221,7 +249,8 @@ class ServiceDraft:
     def _require_complete(self) -> None:
         if bool(self.disk) != bool(self.directories):
             raise WrongInvocation(
-                "add: --disk and --mount go together; --move-data finds the directories itself"
+                "add: --disk and --mount go together, as do --replicate and --mount; --move-data "
+                " finds the directories itself"
             )
         if not (self.programs or self._keywords or self.disk or self.addresses):
             kind_options = ", ".join(f"--{option}" for option in APPLICATION_KINDS)
@@ -264,10 +293,17 @@ class ServiceDraft:
         if not self.stacks:  # their long list comes with the question whether to move them
             self._show_places(places)
         if not self.disk and not self.synced:
-            has_data = bool(report.places or report.homes) or not all(place.is_empty for place in places)
-            proposal = _proposed_disk(self._name, disks, report.needs_bytes)
-            self.disk = questions.choose_disk(disks, proposal, has_data) or ""
-            self.discover()
+            # Blank disks of virtual machines often have equal names without being shared.
+            if not any(disk.type or disk.lasting_id for disk in disks.values()):
+                self._offer_replica(report)
+            if self.replica is None:
+                proposal = _proposed_disk(self._name, disks, report.needs_bytes)
+                self.disk = questions.choose_disk(disks, proposal, _has_data(report)) or ""
+                self.discover()
+
+    def _offer_replica(self, report: DataReport) -> None:
+        if _has_data(report) or self.directories:
+            self.use_replica(self._replica_chooser.offer(self.node_facts, report.needs_bytes))
 
     def _proposed_mount(self) -> str:
         """Return the disk's former place, the application's own directory, or the only one with data."""
@@ -304,6 +340,9 @@ class ServiceDraft:
 
     def check_disk(self, may_format: bool) -> None:
         """Refuse a disk that the nodes do not see alike, or that has no file system and may get none."""
+        if self.replica is not None:
+            self._unfinished_nodes = self._replica_chooser.unfinished_nodes()
+            return
         disk = self.wanted_disk
         if disk is not None:
             require_usable_disk(disk)
@@ -395,6 +434,10 @@ class ServiceDraft:
         if wanted.after:
             lines.append(f"DEFAULT.parents={' '.join(wanted.after)}")
         return with_keywords(config_text, [*lines, *provider_lines(self._ip_command), *keyword_lines])
+
+
+def _has_data(report: DataReport) -> bool:
+    return bool(report.places or report.homes) or not all(place.is_empty for place in likely_places(report))
 
 
 def _copied_directories(texts: Sequence[str]) -> list[str]:

@@ -33,6 +33,8 @@ class WantedService:
     sync: bool = False
     ip_command: Optional[str] = field(default=None, repr=False)
     copies: Sequence[str] = ()  # the directories that are copied to the other nodes
+    replicate: Sequence[str] = ()  # each is [NODE=]DEVICE or [NODE=]GROUP[:SIZE]
+    unencrypted: bool = False
 
     def __post_init__(self) -> None:
         words = [self.name, self.disk, self.data_from, self.app_check, self.failback, *self.addresses]
@@ -41,6 +43,8 @@ class WantedService:
                 raise WrongInvocation(f"add: {word!r} is no name: it has more than one line")
         if self.ip_command is not None and not (self.ip_command.strip() and self.ip_command.isprintable()):
             raise WrongInvocation("add --ip-command: write one line, or the path of a script")
+        if self.replicate and (self.disk or self.copies):
+            raise WrongInvocation("add: one of --replicate, --disk and --copy is enough")
         if self.copies and (self.disk or self.mounts):
             raise WrongInvocation("add: --copy is for a service without a disk; with --disk, use --mount")
         for url in filter(is_url, self.checks):

@@ -134,6 +134,26 @@ def hidden_disks(run: Run, name: str) -> tuple[str, ...]:
         return ()  # the result is only a hint, and the caller's own query has reported the error
 
 
+@dataclass(frozen=True)
+class FreeSpace:
+    """What is left for new volumes in a group."""
+
+    name: str
+    uuid: str
+    free_bytes: int
+
+
+def free_space(run: Run) -> list[FreeSpace]:
+    """Return the complete groups that this node may change by itself; raises ActionError."""
+    arguments = ["--units", "b", "--nosuffix", "-o", "vg_name,vg_uuid,vg_attr,vg_free"]
+    return [
+        FreeSpace(row["vg_name"], row["vg_uuid"], int(row["vg_free"]))
+        for row in _run_report(run, "vgs", arguments, "vg")
+        # writable, resizeable, and not exported, partial, clustered or shared
+        if re.fullmatch("wz--.-", row.get("vg_attr", "")) and row.get("vg_free", "").isdecimal()
+    ]
+
+
 def scanned_disks(run: Run) -> tuple[str, ...]:
     return tuple(row.get("pv_name", "") for row in _run_report(run, "pvs", ["-a", "-o", "pv_name"], "pv"))
 

@@ -6,6 +6,7 @@ import pytest
 
 from opensvc_hb.agent.disk_watch import replica_check
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
+from opensvc_hb.linux.storage.drbd import parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
 from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 
@@ -175,7 +176,6 @@ def test_replica_is_marked_outdated_only_when_disconnected(disk):
 
 def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
     forced = {**LOST, "peer": "Outdated"}
-    parse = module("disk._drbd").parse
     assert parse(says(**forced)[1]).is_behind
     assert not parse(says("Primary", **forced)[1]).is_behind
     assert not parse(says(**{**forced, "connection": "Connected"})[1]).is_connected
@@ -217,7 +217,6 @@ def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
 
 
 def test_unknown_drbd_state_does_not_count_as_up_to_date():
-    parse = module("disk._drbd").parse
     assert (
         parse("exists resource name:web role:Secondary suspended:no\nexists -\n").lacks()
         == "it has no disk here"

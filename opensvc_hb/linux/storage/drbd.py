@@ -11,6 +11,7 @@ from typing import Mapping, NamedTuple, Optional
 QUERY_TIMEOUT_S = 10.0
 UP_TO_DATE = "UpToDate"
 OUTDATED = "Outdated"
+DISKLESS = "Diskless"
 DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
 CONNECTED = "Connected"
@@ -18,7 +19,7 @@ _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
     "Consistent": "its data here may be old: the other node was not seen since the boot",
     "Inconsistent": "its data here are not whole yet",
-    "Diskless": "the disk below it has failed here, or is detached",
+    DISKLESS: "the disk below it has failed here, or is detached",
     "Failed": "the disk below it has failed here",
 }
 
@@ -48,6 +49,10 @@ class DrbdStatus(NamedTuple):
     @property
     def is_primary(self) -> bool:
         return self.role == "Primary"
+
+    @property
+    def has_disk(self) -> bool:
+        return any(volume.disk != DISKLESS for volume in self.volumes)
 
     @property
     def is_connected(self) -> bool:

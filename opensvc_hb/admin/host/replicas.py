@@ -1,0 +1,440 @@
+"""How does one node make, use and give up its replica of a new DRBD resource?
+
+Only `MakeReplica` writes to a device that is not ours yet, and it proves first that the device is blank.
+Before that write it leaves a claim. The claim says that the replica holds nothing but an unfinished copy, and
+it ends when the node gets the service's file. Without a claim, no request here erases a replica or forces it
+to be primary.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import shutil
+import socket
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Mapping, Optional
+
+from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.host import blank_devices
+from opensvc_hb.admin.host.blank_devices import Backing
+from opensvc_hb.admin.host.disks import device_of
+from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
+from opensvc_hb.admin.host.services import configured_values, service_files
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.storage.drbd import (
+    DISK_UNKNOWN,
+    DISKLESS,
+    QUERY_TIMEOUT_S,
+    UP_TO_DATE,
+    DrbdStatus,
+    parse,
+)
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.stored_plans import plans_folder
+from opensvc_hb.parsing.text_file import split_columns
+
+CONNECT_LIMIT_S = 60.0
+_STATE_CHANGE_LIMIT_S = 30.0
+_NEW_DISK = "Inconsistent"  # the state of a replica that has never had data
+_MODULE = Path("/sys/module/drbd")
+
+
+@dataclass(frozen=True)
+class ReplicaEnd:
+    """One node's part of a replicated disk."""
+
+    backing: Backing
+    host_name: str  # as `uname -n` prints it, by which DRBD knows the node
+    address: str
+
+
+@dataclass(frozen=True)
+class Replica:
+    """The decisions about a new replicated disk."""
+
+    resource: str
+    minor: int
+    port: int
+    ends: Mapping[str, ReplicaEnd]  # by node; the node with the data is first
+    handler: str  # the path of hbmgr
+    has_auto_promote: bool = False  # True for DRBD 9
+
+    @property
+    def device(self) -> str:
+        return f"/dev/drbd{self.minor}"
+
+    @property
+    def size_bytes(self) -> int:
+        return min(end.backing.size_bytes for end in self.ends.values())
+
+
+@dataclass(frozen=True)
+class Claim:
+    """A replica that `hbmgr add` has begun on this node."""
+
+    resource: str
+    backing: Backing
+    text: str = field(repr=False)  # the resource's file; its secret is new in each run of the command
+
+
+def resource_name(service: str) -> str:
+    """The name is also an instance of a unit, in which systemd would read a dash as a slash."""
+    return re.sub(r"\W", "_", service, flags=re.ASCII)
+
+
+def resource_path(root: Root, resource: str) -> Path:
+    return root.top / "etc/drbd.d" / f"{resource}.res"
+
+
+def status_of(resource: str) -> Optional[DrbdStatus]:
+    """Return None if the kernel lacks the resource; raises ActionError."""
+    return parse(run(["drbdsetup", "events2", "--now", "--statistics", resource], QUERY_TIMEOUT_S).stdout)
+
+
+def _claim_path(root: Root, service: str) -> Path:
+    return plans_folder(root) / f"{service}.replica"
+
+
+def end_claim(root: Root, service: str) -> None:
+    """From now on the service may write to the replica."""
+    path = _claim_path(root, service)
+    if path.exists():
+        path.unlink()
+        run_ok("sync", str(path.parent))
+
+
+def _claim_of(root: Root, service: str) -> Optional[Claim]:
+    """A claim is void if the node has the service, or if somebody has replaced the resource's file."""
+    with contextlib.suppress(ValueError):
+        claim = read_record(Claim, json.loads(text_of(_claim_path(root, service))))
+        path = resource_path(root, claim.resource)
+        if not service_files(root, service) and (not path.exists() or path.read_text() == claim.text):
+            return claim
+    return None
+
+
+def _write_claim(root: Root, service: str, claim: Claim) -> None:
+    plans_folder(root).mkdir(parents=True, exist_ok=True)
+    replace_file(_claim_path(root, service), json.dumps(claim, default=to_json_value).encode(), 0o600)
+
+
+@dataclass(frozen=True)
+class ReplicaFacts:
+    """The reply to `SurveyReplicas`."""
+
+    obstacle: Optional[str] = None  # why DRBD cannot be used on the node, with the remedy
+    host_name: str = ""
+    handler: str = ""
+    has_auto_promote: bool = False
+    offers: tuple[Backing, ...] = ()  # the blank devices and the groups, or the one that was named
+    used_minors: tuple[int, ...] = ()
+    used_ports: tuple[int, ...] = ()
+    has_resource: bool = False
+    has_claim: bool = False  # True if an interrupted command has left an unfinished replica
+    text: str = field(default="", repr=False)  # the resource's file
+    disk_state: Optional[str] = None  # None if the kernel lacks the resource
+    needs_bytes: int = 0  # the size that the device of another replica must have
+
+
+@dataclass(frozen=True)
+class SurveyReplicas(Request[ReplicaFacts]):
+    """Tell what a node has for a replicated disk. Changes nothing."""
+
+    verb = "replica survey"
+
+    service: str
+    resource: str
+    named: Optional[str] = None  # the device or the volume group that the operator has named
+    lists_room: bool = True
+
+    def answer(self, root: Root, node: str) -> ReplicaFacts:
+        obstacle = _obstacle()
+        if obstacle is not None:
+            return ReplicaFacts(obstacle)
+        dump = _configuration()
+        status = status_of(self.resource) if _MODULE.exists() else None
+        path = resource_path(root, self.resource)
+        is_defined = re.search(rf'(?m)^resource\s+"?{re.escape(self.resource)}"?\s', dump) is not None
+        minors = re.findall(r"(?:/dev/drbd|\bminor\s+)(\d+)", dump)
+        minors += [name[4:] for name in names_in("/sys/block") if re.fullmatch(r"drbd\d+", name)]
+        version = text_of(_MODULE / "version") or stdout_of("modinfo", "--field", "version", "drbd")
+        return ReplicaFacts(
+            host_name=socket.gethostname(),
+            handler=_hbmgr_path(),
+            has_auto_promote=version.startswith("9"),
+            offers=tuple(self._offers(root, node, dump)) if self.lists_room else (),
+            used_minors=tuple(map(int, minors)),
+            used_ports=tuple(map(int, re.findall(r"address\s[^;]*:(\d+)\s*;", dump))),
+            has_resource=is_defined or path.exists() or status is not None,
+            has_claim=_claim_of(root, self.service) is not None,
+            text=path.read_text() if path.exists() else "",
+            disk_state=status.volumes[0].disk if status is not None and status.volumes else None,
+            needs_bytes=_needs_bytes(self.resource, status),
+        )
+
+    def screened(self, document: Mapping[str, object]) -> Mapping[str, object]:
+        """The resource's file must stay exact, and is never shown."""
+        return {**super().screened(document), "text": document.get("text", "")}
+
+    def _offers(self, root: Root, node: str, dump: str) -> list[Backing]:
+        claimed = _claimed_devices(root, node, dump, self.resource)
+        if self.named is not None and self.named.startswith("/"):
+            _require_blank(self.named, claimed)
+            return [blank_devices.backing_of(self.named)]
+        groups = blank_devices.free_groups(
+            self.resource, set(configured_values(root, node, "vgname", "name"))
+        )
+        if self.named is None:
+            return [*blank_devices.blank_devices(claimed), *groups]
+        if self.named not in (backing.group for backing in groups):
+            raise StepFailed(f"{self.named} is no volume group of this node alone with free space: see vgs")
+        return [backing for backing in groups if backing.group == self.named]
+
+
+def _hbmgr_path() -> str:
+    return shutil.which("hbmgr", path=SYSTEM_PATH) or ""
+
+
+def _obstacle() -> Optional[str]:
+    if shutil.which("drbdadm", path=SYSTEM_PATH) is None:
+        return f"DRBD's tools are missing: {install_command('drbd-utils')}"
+    if not _MODULE.exists() and not stdout_of("modinfo", "--field", "filename", "drbd"):
+        remedy = "install a kernel that has it; on Ubuntu try linux-modules-extra-$(uname -r)"
+        return f"the kernel lacks the module drbd: {remedy}"
+    if not stdout_of("systemctl", "cat", "drbd@.target"):
+        return "DRBD's tools lack the unit drbd@.target: install a newer drbd-utils"
+    return None
+
+
+def _configuration() -> str:
+    """Return all resources; the devices of a file that cannot be read would look unused."""
+    result = run(["drbdadm", "dump", "all"], QUERY_LIMIT_S)
+    if result.status != 0 and "no resources defined" not in result.stderr + result.stdout:
+        raise StepFailed("DRBD cannot read its configuration: see drbdadm dump all")
+    return result.stdout
+
+
+def _claimed_devices(root: Root, node: str, dump: str, own_resource: str) -> set[str]:
+    """Return the devices that a service, the heartbeat or another resource names; they may still be blank."""
+    names = list(configured_values(root, node, "dev"))
+    names += [row[2] for _, row in split_columns(text_of(root.hb / "monitor")) if len(row) > 2]
+    for name, body in re.findall(r'(?ms)^resource\s+"?([^\s"]+)"?\s*\{(.*?)^\}', dump):
+        if name != own_resource:
+            names += re.findall(r'disk\s+"?(/[^\s";]+)', body)
+    return set(map(device_of, names))
+
+
+def _require_blank(path: str, claimed: set[str]) -> None:
+    problem = blank_devices.why_not_blank(path, claimed)
+    if problem is not None:
+        raise StepFailed(f"{path} {problem}: a replica needs a blank device; see docs/replicated-disk.md")
+
+
+def _needs_bytes(resource: str, status: Optional[DrbdStatus]) -> int:
+    """DRBD keeps a bit for each 4 KiB, and a log, at the device's end."""
+    if status is None:
+        return 0
+    sizes = []
+    for query in ("sh-dev", "sh-ll-dev"):
+        facts = device_facts(stdout_of("drbdadm", query, resource).strip())
+        sizes.append(0 if isinstance(facts, str) else facts.size_bytes)
+    replicated, backing = sizes
+    return min(backing, replicated + replicated // 32768 + blank_devices.MIB) if replicated else backing
+
+
+@dataclass(frozen=True)
+class MakeReplica(Request[None]):
+    """Turn a blank device, or a new volume, into a replica without data, and have it connect."""
+
+    verb = "replica make"
+
+    service: str
+    claim: Claim
+    is_replacement: bool = False  # True if the service exists; DRBD then fills the replica from the other one
+
+    def answer(self, root: Root, node: str) -> None:
+        resource = self.claim.resource
+        backing = self.claim.backing
+        path = resource_path(root, resource)
+        run_ok("modprobe", "drbd")
+        status = status_of(resource)
+        if self.is_replacement and status is not None and status.has_disk:
+            raise StepFailed(f"this node has a replica of {resource} already")
+        if not self.is_replacement and (status is not None or path.exists()):
+            raise StepFailed(f"DRBD has a resource {resource} already")
+        if backing.group is None:
+            _require_blank(backing.path, _claimed_devices(root, node, _configuration(), resource))
+        elif _has_volume(backing):
+            raise StepFailed(f"{backing.path} exists already: if it is blank, name it with --replicate")
+        if not self.is_replacement:
+            _write_claim(root, self.service, self.claim)
+        if backing.group is not None:
+            size = ("--size", f"{backing.size_bytes // blank_devices.MIB}m")
+            run_ok(
+                "lvcreate", "--yes", *size, "--name", resource, "--addtag", _tag(self.claim), backing.group
+            )
+            blank_devices.erase_ends(
+                backing.path
+            )  # its extents may have belonged to a volume that was removed
+        replace_file(path, self.claim.text.encode(), 0o600)
+        run_ok("drbdadm", "create-md", resource)  # without --force, DRBD also refuses data that it knows
+        run_ok("systemctl", "enable", "--now", f"drbd@{resource}.target")
+        run_ok("drbdadm", "adjust", resource)
+
+
+def _tag(claim: Claim) -> str:
+    return f"opensvc-hb.{claim.resource}"
+
+
+def _has_volume(backing: Backing, selection: str = "") -> bool:
+    """Raises StepFailed if LVM gives no answer."""
+    criteria = f"lv_path={backing.path}{selection}"
+    result = run(["lvs", "--noheadings", "--options", "lv_name", "--select", criteria], QUERY_LIMIT_S)
+    if result.status != 0:
+        raise StepFailed("LVM does not list its volumes: see lvs")
+    return bool(result.stdout.strip())
+
+
+@dataclass(frozen=True)
+class DiscardReplica(Request[None]):
+    """Undo `MakeReplica`. Without a claim, nothing is done."""
+
+    verb = "replica discard"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> None:
+        claim = _claim_of(root, self.service)
+        if claim is None:
+            return
+        path = resource_path(root, claim.resource)
+        if path.exists():  # it is written before the device is
+            run_ok("systemctl", "disable", "--now", f"drbd@{claim.resource}.target")
+            if _MODULE.exists() and status_of(claim.resource) is not None:
+                run_ok("drbdadm", "down", claim.resource)
+            if claim.backing.group is None:
+                self._erase(claim)
+            path.unlink()
+        if claim.backing.group is not None and _has_volume(claim.backing, f" && lv_tags={{{_tag(claim)}}}"):
+            run_ok("lvremove", "--yes", claim.backing.path)
+        end_claim(root, self.service)
+
+    def _erase(self, claim: Claim) -> None:
+        """After a boot, the name may stand for another device: only one with DRBD's metadata is erased."""
+        device = claim.backing.path
+        signatures = stdout_of("wipefs", "--no-act", "--noheadings", "--output", "TYPE", device).split()
+        if "drbd" in signatures and blank_devices.backing_of(device) == claim.backing:
+            blank_devices.erase_ends(device)
+
+
+@dataclass(frozen=True)
+class RenewClaim(Request[None]):
+    """Restore the claim of this run, after the service's file was written and taken back without a start."""
+
+    verb = "replica claim"
+
+    service: str
+    claim: Claim
+
+    def answer(self, root: Root, node: str) -> None:
+        if text_of(resource_path(root, self.claim.resource)) == self.claim.text.strip():
+            _write_claim(root, self.service, self.claim)
+
+
+@dataclass(frozen=True)
+class BeginFirstCopy(Request[None]):
+    """Declare this node's new replica the valid one; that overwrites the other one."""
+
+    verb = "replica begin"
+
+    service: str
+    port: int
+
+    def answer(self, root: Root, node: str) -> None:
+        claim = _claim_of(root, self.service)
+        if claim is None:
+            raise StepFailed("this command has made no replica here")
+
+        def states() -> set[str]:
+            status = status_of(claim.resource)
+            if status is None or not status.is_connected or status.volumes[0].peer_state == DISK_UNKNOWN:
+                return set()
+            return {status.volumes[0].disk, status.volumes[0].peer_state}
+
+        if not wait_until(lambda: bool(states()), CONNECT_LIMIT_S, 0.5):
+            raise StepFailed(f"the replicas do not connect: open TCP port {self.port} between the nodes")
+        if states() != {_NEW_DISK}:
+            raise StepFailed(
+                f"a replica of {claim.resource} is not new, so none is overwritten: see drbdadm status"
+            )
+        run_ok("drbdadm", "primary", "--force", claim.resource)
+
+
+@dataclass(frozen=True)
+class SetRole(Request[None]):
+    """Make a node's replica primary or secondary, without force."""
+
+    verb = "replica role"
+
+    service: str
+    resource: str
+    role: str
+
+    def answer(self, root: Root, node: str) -> None:
+        argv = ("drbdadm", self.role, self.resource)
+        # DRBD refuses while udev has the device open, or during another change of its state.
+        if not wait_until(lambda: run(argv, QUERY_LIMIT_S).status == 0, _STATE_CHANGE_LIMIT_S, 0.5):
+            run_ok(*argv)
+
+
+@dataclass(frozen=True)
+class WriteResource(Request[None]):
+    """Replace the file of a resource in which only the other node's device has changed."""
+
+    verb = "replica file"
+
+    service: str
+    resource: str
+    text: str = field(repr=False)
+
+    def answer(self, root: Root, node: str) -> None:
+        replace_file(resource_path(root, self.resource), self.text.encode(), 0o600)
+
+
+@dataclass(frozen=True)
+class CopyProgress:
+    """The reply to `ReadProgress`."""
+
+    is_complete: bool
+    is_connected: bool
+    share: float  # the part that both nodes have, from 0 to 1
+
+
+@dataclass(frozen=True)
+class ReadProgress(Request[CopyProgress]):
+    """Tell how far the replicas are equal."""
+
+    verb = "replica progress"
+
+    service: str
+    resource: str
+
+    def answer(self, root: Root, node: str) -> CopyProgress:
+        status = status_of(self.resource)
+        if status is None or not status.volumes:
+            return CopyProgress(is_complete=False, is_connected=False, share=0.0)
+        volume = status.volumes[0]
+        share = 0.0 if volume.unsynced is None else 1.0 - volume.unsynced
+        is_connected = status.is_connected and DISKLESS not in (volume.disk, volume.peer_state)
+        return CopyProgress(volume.disk == volume.peer_state == UP_TO_DATE, is_connected, share)

@@ -1,0 +1,139 @@
+"""A disk that DRBD replicates between two nodes: its resource, and the steps that make it. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import Optional
+
+from opensvc_hb.admin.host.blank_devices import Backing
+from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.host.replicas import (
+    BeginFirstCopy,
+    Claim,
+    DiscardReplica,
+    MakeReplica,
+    RenewClaim,
+    Replica,
+    SetRole,
+)
+from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
+from opensvc_hb.admin.plan import InOrder, On, Step
+from opensvc_hb.admin.service_text import section_text
+from opensvc_hb.agent.adapters.installed_sections import value_of
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.errors import HbError
+from opensvc_hb.parsing.printable import size_text
+
+SECTION = "disk#1"
+
+
+class ReplicatedDisk(StorageKind):
+    """The DRBD resource below a file system. Only the node with the data is ever forced to be primary."""
+
+    def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
+        if disk.replica is None:
+            return []
+        return [section_text(SECTION, {"type": "drbd", "res": disk.replica.resource})]
+
+    def steps_before_copy(self, disk: WantedDisk) -> list[Step]:
+        replica = disk.replica
+        if replica is None:
+            return []
+        service = disk.service
+        own_node, other_node = replica.ends
+        steps = [
+            Step(
+                f"on {node}, take back the unfinished replica of an earlier run",
+                On(node, DiscardReplica(service)),
+            )
+            for node in disk.unfinished_nodes
+        ]
+        for node, claim in _claims(disk, replica).items():
+            text = f"{making_text(node, claim.backing)}, as /etc/drbd.d/{replica.resource}.res describes it"
+            steps.append(Step(text, On(node, MakeReplica(service, claim)), On(node, DiscardReplica(service))))
+        place = f"{replica.ends[other_node].address}, TCP port {replica.port}"
+        begin = On(own_node, BeginFirstCopy(service, replica.port))
+        # If the other node went first, DRBD would hold the writes of this primary.
+        steps.append(
+            Step(
+                f"begin the first copy from {own_node} to {other_node} ({place})",
+                begin,
+                _role(disk, replica, "secondary"),
+            )
+        )
+        mkfs = ("mkfs.ext4", "-q", "-E", "nodiscard", "-L", service[:16], replica.device)
+        steps.append(Step(f"make an ext4 on {replica.device}", On(own_node, RunCommands(service, (mkfs,)))))
+        return steps
+
+    def steps_after_copy(self, disk: WantedDisk, is_mounted: bool) -> list[Step]:
+        replica = disk.replica
+        if replica is None:
+            return []
+        claims = [On(node, RenewClaim(disk.service, claim)) for node, claim in _claims(disk, replica).items()]
+        undo = InOrder([*claims, _role(disk, replica, "primary")])
+        return [Step(f"leave {replica.device} to the cluster", _role(disk, replica, "secondary"), undo)]
+
+    def activations(self, config: ResolvedConfig) -> list[str]:
+        return [f"drbdadm primary {resource}" for resource in resources_of(config)]
+
+
+def resources_of(config: ResolvedConfig) -> list[str]:
+    resources = []
+    for section in config.file.sections:
+        with contextlib.suppress(HbError):  # a reference that cannot be resolved
+            if section.startswith("drbd#") or (
+                section.startswith("disk#") and value_of(config, section, "type") == "drbd"
+            ):
+                resources.append(value_of(config, section, "res"))
+    return resources
+
+
+def _role(disk: WantedDisk, replica: Replica, role: str) -> On:
+    return On(next(iter(replica.ends)), SetRole(disk.service, replica.resource, role))
+
+
+def _claims(disk: WantedDisk, replica: Replica) -> dict[str, Claim]:
+    text = resource_text(replica, disk.secret)
+    return {node: Claim(replica.resource, end.backing, text) for node, end in replica.ends.items()}
+
+
+def making_text(node: str, backing: Backing) -> str:
+    kind = "the blank" if backing.group is None else "the new volume"
+    return f"on {node}, make a replica on {kind} {backing.path} ({size_text(backing.size_bytes)})"
+
+
+def resource_text(replica: Replica, secret: str) -> str:
+    """Return DRBD's file. The secret lets no other host connect; it encrypts nothing."""
+    lines = [
+        "# Written by hbmgr add, the same on both nodes: docs/replicated-disk.md",
+        f"resource {replica.resource} {{",
+        f"    device {replica.device};",
+        "    meta-disk internal;",
+        *(["    options { auto-promote no; }"] if replica.has_auto_promote else []),
+        "    net {",
+        "        protocol C; ping-int 1; timeout 9; verify-alg crc32c;",
+        f'        cram-hmac-alg sha256; shared-secret "{secret}";',
+        "    }",
+        "    disk { fencing resource-and-stonith; c-min-rate 10M; }",
+        "    handlers {",
+        f'        fence-peer "{replica.handler} replica fence-peer";',
+        f'        split-brain "{replica.handler} replica split-brain";',
+        "    }",
+    ]
+    for end in replica.ends.values():
+        address = f"ipv6 [{end.address}]" if ":" in end.address else end.address
+        lines.append(
+            f'    on {end.host_name} {{ disk "{end.backing.path}"; address {address}:{replica.port}; }}'
+        )
+    return "\n".join([*lines, "}", ""])
+
+
+def with_device(text: str, host_name: str, path: str) -> Optional[str]:
+    """Return a resource's file with another device for one node; None if it has no simple place for that."""
+    sections = list(re.finditer(rf'\bon\s+"?{re.escape(host_name)}"?\s*\{{([^{{}}]*)\}}', text))
+    if len(sections) != 1 or re.search(r"\bvolume\s", text):
+        return None
+    section = sections[0]
+    body = re.sub(r"\s*(?<![\w-])disk\s+[^;]+;", "", section[1])
+    return f'{text[: section.start(1)]} disk "{path}";{body}{text[section.end(1) :]}'

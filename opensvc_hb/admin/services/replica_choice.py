@@ -1,0 +1,239 @@
+"""Where do the two replicas of a new disk lie, and over which network? Changes nothing."""
+
+from __future__ import annotations
+
+import ipaddress
+import itertools
+import re
+from dataclasses import replace
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.blank_devices import MIB, SMALLEST_BYTES, Backing
+from opensvc_hb.admin.host.replicas import Replica, ReplicaEnd, ReplicaFacts, SurveyReplicas, resource_name
+from opensvc_hb.admin.kinds.disk import usable_bytes
+from opensvc_hb.admin.services.node_facts import NodeFacts
+from opensvc_hb.admin.services.wanted import WantedService
+from opensvc_hb.admin.session import Session
+from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
+from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.parsing.printable import size_text
+
+FIRST_PORT = 7789
+_PROPOSED_BYTES = 10 << 30  # the least size that is proposed for a new volume, if its group has that much
+_GROWTH = 4  # a new volume is proposed for so many times the data
+_EXTENT_BYTES = 4 * MIB
+_SIZED_GROUP = re.compile(r"([\w+.-]+):(\d+)([MGT])")
+_UNIT_BYTES = {"M": MIB, "G": MIB << 10, "T": MIB << 20}
+
+
+class NamedRoom:
+    """The values of --replicate: `[NODE=]DEVICE` or `[NODE=]GROUP[:SIZE]`."""
+
+    def __init__(self, values: Sequence[str], nodes: Sequence[str]) -> None:
+        self._by_node: dict[str, str] = {}
+        for value in sorted(values, key=lambda text: "=" in text):
+            node, _, room = value.rpartition("=")
+            if node and node not in nodes:
+                raise WrongInvocation(f"add --replicate: {node} is none of {', '.join(nodes)}")
+            if not (re.fullmatch(r"/dev/[\w/.:+@-]+|[\w+.-]+", room) or _SIZED_GROUP.fullmatch(room)):
+                raise WrongInvocation(
+                    f"add --replicate {value}: write a device, or a volume group as vg0:20G"
+                )
+            self._by_node.update(dict.fromkeys([node] if node else nodes, room))
+
+    def name(self, node: str) -> Optional[str]:
+        room = self._by_node.get(node)
+        sized = _SIZED_GROUP.fullmatch(room or "")
+        return sized[1] if sized else room
+
+    def size_bytes(self, node: str) -> Optional[int]:
+        sized = _SIZED_GROUP.fullmatch(self._by_node.get(node, ""))
+        return int(sized[2]) * _UNIT_BYTES[sized[3]] if sized else None
+
+
+def choose_room(
+    session: Session,
+    node: str,
+    offers: Sequence[Backing],
+    named: NamedRoom,
+    least_bytes: int,
+    wanted_bytes: int,
+) -> Backing:
+    """Return a node's room, with the size of a new volume; only the operator chooses one. Raises Refused."""
+    sized = [_with_size(node, offer, named.size_bytes(node), wanted_bytes) for offer in offers]
+    fitting = sorted(
+        (offer for offer in sized if offer.size_bytes >= least_bytes),
+        key=lambda offer: (offer.group is not None, -offer.size_bytes),
+    )
+    if not fitting:
+        room = named.name(node) or "blank disk, blank partition or free space of a volume group"
+        problem = f"{room} is smaller than" if named.name(node) else f"it has no {room} with"
+        raise Refused(f"{node}: {problem} {size_text(least_bytes)}: give it a larger device")
+    if named.name(node) is not None:
+        return fitting[0]
+    by_name = {offer.group or offer.path: offer for offer in fitting}
+    if not session.operator.is_interactive:
+        options = " or ".join(f"--replicate {node}={name}" for name in by_name)
+        raise Refused(f"name the room for the replica of {node}: {options}")
+    lines = [f"\n{node} has this room for a replica:"]
+    for name, offer in by_name.items():
+        kind = "blank" if offer.group is None else "a new volume in this group"
+        lines.append(f"  {name}  {size_text(offer.size_bytes)}  {kind}")
+    session.report("\n".join(lines))
+    return by_name[session.operator.choose(f"Room on {node}", list(by_name), next(iter(by_name)))]
+
+
+def _with_size(node: str, offer: Backing, stated_bytes: Optional[int], wanted_bytes: int) -> Backing:
+    if offer.group is None:
+        return offer
+    if stated_bytes is not None and stated_bytes > offer.size_bytes:
+        raise Refused(f"{node}: {offer.group} has only {size_text(offer.size_bytes)} free")
+    rounded_up = -(-wanted_bytes // _EXTENT_BYTES) * _EXTENT_BYTES
+    return replace(offer, size_bytes=stated_bytes or min(rounded_up, offer.size_bytes))
+
+
+class ReplicaChooser:
+    """The checks and the questions for one new service."""
+
+    def __init__(self, session: Session, wanted: WantedService) -> None:
+        self._session = session
+        self._wanted = wanted
+        self._resource = resource_name(wanted.name)
+        self._named = NamedRoom(wanted.replicate, session.nodes.names)
+
+    def offer(self, node_facts: Mapping[str, NodeFacts], needs_bytes: int) -> Optional[Replica]:
+        """Propose a replicated disk on a terminal, or say what it would need; None if there is to be none."""
+        if not (self._session.root.hb / "monitor").exists() or len(node_facts) != 2:
+            return None
+        try:
+            if any(link.type.is_disk for link in self._cluster().links):
+                return None  # the nodes share disks
+            facts = self._survey(node_facts)
+            for node, found in facts.items():
+                if not any(offer.size_bytes >= _least_bytes(needs_bytes) for offer in found.offers):
+                    raise Refused(
+                        f"{node} has no blank device and no free space of a volume group for the data"
+                    )
+        except HbError as error:
+            self._session.report(f"\nNo replicated disk is proposed: {error}")
+            return None
+        question = "DRBD can replicate a disk, so that a power cut loses no confirmed write. Use it?"
+        return (
+            self._decide(node_facts, facts, needs_bytes) if self._session.operator.confirm(question) else None
+        )
+
+    def require(self, node_facts: Mapping[str, NodeFacts], needs_bytes: int) -> Replica:
+        """Return the disk for --replicate; raises Refused."""
+        return self._decide(node_facts, self._survey(node_facts), needs_bytes)
+
+    def unfinished_nodes(self) -> tuple[str, ...]:
+        """Return the nodes with a replica of an interrupted run; refuse another resource of that name."""
+        request = SurveyReplicas(self._wanted.name, self._resource, lists_room=False)
+        facts = self._session.nodes.send_to_all(request)
+        self._require_usable(facts)
+        return tuple(node for node, found in facts.items() if found.has_claim)
+
+    def _cluster(self) -> ClusterFiles:
+        return read_cluster_files(self._session.root, self._session.node, check_host=False)
+
+    def _survey(self, node_facts: Mapping[str, NodeFacts]) -> dict[str, ReplicaFacts]:
+        if len(node_facts) != 2:
+            raise Refused("a replicated disk has two nodes: name them with --kw 'DEFAULT.nodes=NODE NODE'")
+        if any(facts.dialect for facts in node_facts.values()):
+            raise Refused("beside an installed agent, make a replicated disk by hand: docs/drbd.md")
+        cluster = self._cluster()
+        if not cluster.settings.fences and not any(link.type.is_slot for link in cluster.links):
+            remedy = f"hbmgr setup {self._session.nodes.names[1]} --witness USER@HOST"
+            raise Refused(f"without a witness, no node would take a replicated disk over: first run {remedy}")
+        facts = {}
+        for node in node_facts:
+            request = SurveyReplicas(self._wanted.name, self._resource, self._named.name(node))
+            facts[node] = self._session.nodes.send(node, request)
+        self._require_usable(facts)
+        return facts
+
+    def _require_usable(self, facts: Mapping[str, ReplicaFacts]) -> None:
+        errors = [f"{node}: {found.obstacle}" for node, found in facts.items() if found.obstacle]
+        for node, found in facts.items():
+            if found.has_resource and not found.has_claim:
+                remedy = "choose another name for the service, or see docs/drbd.md"
+                errors.append(f"{node}: DRBD has a resource {self._resource}, which may hold data: {remedy}")
+        handlers = {found.handler for found in facts.values()}
+        if not errors and (len(handlers) > 1 or not all(handlers)):
+            errors.append(
+                "DRBD calls hbmgr by one path on both nodes: install the product in the same way on both"
+            )
+        if errors:
+            raise Refused("\n".join(errors))
+
+    def _decide(
+        self, node_facts: Mapping[str, NodeFacts], facts: Mapping[str, ReplicaFacts], needs_bytes: int
+    ) -> Replica:
+        addresses = self._addresses(node_facts)
+        wanted_bytes = max(_PROPOSED_BYTES, _GROWTH * needs_bytes)
+        ends: dict[str, ReplicaEnd] = {}
+        for node, found in facts.items():
+            room = choose_room(
+                self._session, node, found.offers, self._named, _least_bytes(needs_bytes), wanted_bytes
+            )
+            if room.lasting_id and room.lasting_id in (end.backing.lasting_id for end in ends.values()):
+                raise Refused(
+                    f"both nodes have {room.path} with one ID, so it may be shared: name it with --disk"
+                )
+            ends[node] = ReplicaEnd(room, found.host_name, addresses[node])
+            wanted_bytes = room.size_bytes
+        own, other = facts.values()
+        return Replica(
+            self._resource,
+            minor=_first_free(0, {*own.used_minors, *other.used_minors}),
+            port=_first_free(FIRST_PORT, {*own.used_ports, *other.used_ports}),
+            ends=ends,
+            handler=own.handler,
+            has_auto_promote=own.has_auto_promote and other.has_auto_promote,
+        )
+
+    def _addresses(self, node_facts: Mapping[str, NodeFacts]) -> dict[str, str]:
+        """Return each node's address in one network of the heartbeats, a private one if there is any."""
+        own_node, other_node = node_facts
+        links = self._cluster().links
+
+        def listening(node: str, sender: str) -> list[str]:
+            addresses = node_facts[node].addresses
+            found = []
+            for link in links:
+                if link.node == sender and link.type.is_unicast:
+                    found += [entry.address for entry in addresses if entry.address == link.address]
+                elif link.node == sender and not link.type.is_slot:
+                    found += [entry.address for entry in addresses if entry.interface == link.device][:1]
+            return found
+
+        pairs = list(zip(listening(own_node, other_node), listening(other_node, own_node)))
+        if not pairs:
+            raise Refused(f"{own_node} and {other_node} have no network of heartbeats, which DRBD would use")
+        pair = min(pairs, key=_is_public)
+        if _is_public(pair) and not self._wanted.unencrypted:
+            problem = f"DRBD's traffic is not encrypted, and {' and '.join(pair)} are public addresses"
+            operator = self._session.operator
+            if not (
+                operator.is_interactive and operator.confirm(f"{problem}. Send the data that way?", False)
+            ):
+                remedy = "add a private network or a VPN to the heartbeats, or agree with --unencrypted"
+                raise Refused(f"{problem}: {remedy}")
+        return dict(zip(node_facts, pair))
+
+
+def _is_public(addresses: Sequence[str]) -> bool:
+    return any(ipaddress.ip_address(address).is_global for address in addresses)
+
+
+def _least_bytes(needs_bytes: int) -> int:
+    """Return the least size of a device whose file system takes the data."""
+    size_bytes = max(SMALLEST_BYTES, needs_bytes)
+    while usable_bytes(size_bytes) < needs_bytes:
+        size_bytes += size_bytes // 50
+    return size_bytes
+
+
+def _first_free(first: int, used: set[int]) -> int:
+    return next(number for number in itertools.count(first) if number not in used)

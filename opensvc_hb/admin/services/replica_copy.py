@@ -1,0 +1,113 @@
+"""How does a node get its copy of a replicated disk: at first, and after it or its device was replaced?
+
+DRBD copies by itself from the replica that is up to date to one without data, so nothing is forced here.
+"""
+
+from __future__ import annotations
+
+import time
+
+from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.host.replicas import (
+    CONNECT_LIMIT_S,
+    Claim,
+    MakeReplica,
+    ReadProgress,
+    SurveyReplicas,
+    WriteResource,
+)
+from opensvc_hb.admin.host.services import own_file_text
+from opensvc_hb.admin.kinds.replicated import making_text, resources_of, with_device
+from opensvc_hb.admin.plan import On, Plan, Step, approve, run_plan
+from opensvc_hb.admin.services.replica_choice import NamedRoom, choose_room
+from opensvc_hb.admin.services.wanted import WantedService
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.storage.drbd import DISKLESS, UP_TO_DATE
+from opensvc_hb.parsing.ini import parse
+
+POLL_S = 2.0
+
+
+def replicated_resources(session: Session, service: str) -> list[str]:
+    text = own_file_text(session.root, service)
+    return resources_of(ResolvedConfig(parse(text, service, KEYS), service, session.node))
+
+
+def restore_replicas(session: Session, wanted: WantedService) -> bool:
+    """Give a node a new replica if it lacks one; tell whether one does."""
+    name = wanted.name
+    for resource in replicated_resources(session, name):
+        steps = _replacement_steps(session, wanted, resource)
+        if steps:
+            if approve(session, steps):
+                run_plan(session, Plan(["add", name], [name], steps))
+            return True
+    return False
+
+
+def _replacement_steps(session: Session, wanted: WantedService, resource: str) -> list[Step]:
+    """Return the steps that give a node without a replica a new one; raises Refused."""
+    service = wanted.name
+    facts = session.nodes.send_to_all(SurveyReplicas(service, resource, lists_room=False))
+    for node, found in facts.items():
+        if found.obstacle:
+            raise Refused(f"{node}: {found.obstacle}")
+    lacking = [node for node, found in facts.items() if found.disk_state in (None, DISKLESS)]
+    if not lacking:
+        return []
+    sources = [node for node, found in facts.items() if found.disk_state == UP_TO_DATE and found.text]
+    if len(facts) != 2 or not sources:
+        raise Refused(f"no node has a replica of {service} that is known to be up to date: see hbmgr status")
+    source = facts[sources[0]]
+    node = lacking[0]
+    named = NamedRoom(wanted.replicate, session.nodes.names)
+    offers = session.nodes.send(node, SurveyReplicas(service, resource, named.name(node))).offers
+    session.report(
+        f"{node} has no replica of {service}. If its device is intact, run there: drbdadm adjust {resource}"
+    )
+    room = choose_room(session, node, offers, named, source.needs_bytes, source.needs_bytes)
+    text = with_device(source.text, facts[node].host_name, room.path)
+    if text is None:
+        raise Refused(f"/etc/drbd.d/{resource}.res has no simple section for {node}: see docs/drbd.md")
+    write = On(sources[0], WriteResource(service, resource, text))
+    make = On(node, MakeReplica(service, Claim(resource, room, text), is_replacement=True))
+    return [
+        Step(
+            f"on {sources[0]}, write the device of {node} into /etc/drbd.d/{resource}.res",
+            write,
+            is_final=True,
+        ),
+        Step(f"{making_text(node, room)}, which DRBD fills from {sources[0]}", make, is_final=True),
+    ]
+
+
+def await_copy(session: Session, service: str, resource: str) -> bool:
+    """Show the progress until both replicas are whole; tell whether they are. Ctrl-C only ends the wait."""
+    request = ReadProgress(service, resource)
+    progress = session.send_here(request)
+    if progress.is_complete:
+        return True
+    session.report(f"{service} is protected when both nodes have all data. Ctrl-C ends only this display")
+    connected_at = boottime()
+    shown_tenths = -1
+    try:
+        while not progress.is_complete:
+            if progress.is_connected:
+                connected_at = boottime()
+            elif boottime() > connected_at + CONNECT_LIMIT_S:
+                raise StepFailed(
+                    f"the replicas of {service} are not connected, so it is not protected: see hbmgr status"
+                )
+            if progress.is_connected and int(10 * progress.share) != shown_tenths:
+                shown_tenths = int(10 * progress.share)
+                session.report(f"  {100 * progress.share:.0f} % are copied")
+            time.sleep(POLL_S)  # DRBD reports no progress by itself
+            progress = session.send_here(request)
+    except KeyboardInterrupt:
+        session.report(f"The copy goes on, and {service} is not protected yet: see hbmgr status")
+        return False
+    session.report("Both nodes have all data")
+    return True
