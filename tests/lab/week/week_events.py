@@ -158,6 +158,8 @@ def crash_three_times_without_spare(week: Week) -> None:
     def crash_three_times() -> None:
         for _ in range(3):
             type_on(week.servers, f"systemctl kill --signal KILL {PHP_UNIT}")
+            if week.suite == "bookworm":  # this unit has no `Restart=` there, so the administrator acts
+                week.plain.run(f"systemctl restart {PHP_UNIT}", LIMIT_S)
             week.wait_until_served(4.0)
 
     _without_spare(week, crash_three_times)
