@@ -6,11 +6,13 @@ its power goes, and when the test ends.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from pathlib import Path
 from typing import Protocol
 
 _DECISION = re.compile(r"something is still held here: .*: the node is not reset: ")
+_LOG_FOLDERS = ("var/log/opensvc", "var/log/opensvc-hb")  # the second one beside an installed agent
 
 
 class Resettable(Protocol):
@@ -24,11 +26,11 @@ class Resettable(Protocol):
 
 def refused_resets(root: Path) -> list[str]:
     """Return the lines in which the guardians of a root directory have decided a reset in vain."""
-    log = root / "var/log/opensvc/guardian.log"
-    try:
-        lines = log.read_text(errors="replace").splitlines() if log.is_file() else []
-    except OSError:  # the test has broken that disk
-        return []
+    lines = []
+    for folder in _LOG_FOLDERS:
+        log = root / folder / "guardian.log"
+        with contextlib.suppress(OSError):  # the test has broken that disk
+            lines += log.read_text(errors="replace").splitlines() if log.is_file() else []
     return [line for line in lines if _DECISION.search(line)]
 
 
