@@ -28,7 +28,7 @@ from tests.vm.vm import File
 HERE = Path(__file__).resolve().parent
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
-LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
+LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_two_commands.py", "test_vm_replicated_disk.py")
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install --yes /root/opensvc-hb*.deb"
 INSTALL_LIMIT_S = 300.0
 
