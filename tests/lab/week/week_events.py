@@ -183,7 +183,7 @@ def restart_network(week: Week) -> None:
     for command in ("systemctl restart systemd-networkd", "networkctl reconfigure eth0") * 2:
         type_on(week.servers, command)
         week.wait_until_served(3.0)
-    assert "configured" in week.active.run("networkctl list eth0"), "networkd has not touched the interface"
+    week.active.wait("networkctl list eth0", "configured")  # otherwise networkd has not touched it
 
 
 def recover_slowly(week: Week) -> None:
