@@ -92,6 +92,8 @@ def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
             words = ["n2" if word == "n1" else word for word in words]
         if "--to" in words:
             words[-1] = lab.peer_of(where.name).name
+        if program == "hbmgr" and words[0] == "sync" and "--from" in words:  # never towards a running service
+            words[words.index("--from") + 1] = where.name
         ended = getattr(where, program)(*words)
         if bool(ended.status) != any(re.match(form, line) for form in REFUSED):
             wrong.append(f"{where.name}# {line}: {ended.status}: {ended.err or ended.out}")
