@@ -61,8 +61,8 @@ class _ReleasedState:
         return value
 
 
-def _as_written_by(nodes, config, event):
-    """Return an event as it is if these nodes write their slots like 0.5.0."""
+def as_written_by(nodes, config, event):
+    """Return an event as it is if these nodes write their slots like 0.5.0, or an earlier release."""
     if isinstance(event, events.BeatReceived) and event.beat.sender in nodes:
         return dataclasses.replace(event, heeds_promises=False)
     if not isinstance(event, events.LinkDrained) or event.slot is None:
@@ -80,7 +80,7 @@ def decides_on(nodes):
 
     def steps_there(core, happened, now):
         if core.config.node not in nodes:
-            return steps(core, [_as_written_by(nodes, core.config, event) for event in happened], now)
+            return steps(core, [as_written_by(nodes, core.config, event) for event in happened], now)
         state = core.released if isinstance(core, _ReleasedState) else _translate(core)
         state, effects = released_steps(state, _translate(tuple(happened)), now)
         return _ReleasedState(state), _translate(effects)

@@ -21,6 +21,7 @@ from opensvc_hb import errors
 from opensvc_hb.core.model import effects, events, node_state
 from opensvc_hb.sim.cluster import inboxes
 from tests.sim import released_names
+from tests.sim.last_core import as_written_by
 
 PACKAGE = "released_hb"
 _PARTS = ("config", "effects", "events", "messages", "node_state", "states", "watching")
@@ -179,7 +180,7 @@ def decides_on(nodes):
 
     def steps_there(core, happened, now):
         if core.config.node not in nodes:
-            return steps(core, happened, now)
+            return steps(core, [as_written_by(nodes, core.config, event) for event in happened], now)
         whole = core.released if isinstance(core, ReleasedState) else None
         if whole is None:
             whole = then["node_state"].new_node(translate(core.config))
