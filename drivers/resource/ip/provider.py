@@ -94,7 +94,8 @@ class IpProvider(Resource):
             fix = f"svcmgr -s {self.context.svcname} start --rid {self.rid}"
             yield Finding(f"{problem} was ended before it succeeded", fix, Severity.DANGER)
         elif retried.failure is not None:
-            advice = "It is tried again each minute. To see its output, run it by hand on this node"
+            place = f"[{self.rid}] of the service's file"
+            advice = f"It is tried again each minute. To see its output, run the command of {place} by hand"
             yield Finding(f"{problem} {retried.failure}. {advice}", severity=Severity.DANGER)
 
     def held(self) -> tuple[str, ...]:

@@ -82,6 +82,12 @@ class RsyncCopy(SyncResource):
         """Tell whether the node's copy is missing or older than `sync_max_delay` minutes."""
         return synchronize.is_late(self._last_sync_s(node), self.wall_clock(), self.options["sync_max_delay"])
 
+    def _has_failed(self, node: str) -> bool:
+        """Tell whether the last copy to a node has failed. A later copy from that node settles it too."""
+        name = synchronize.failure_name(node, self.context.svcname, self.rid)
+        failed_s = _read_stamp(f"{self.context.var}/{name}")
+        return failed_s is not None and failed_s >= (self._last_sync_s(node) or 0.0)
+
     def _last_sync_s(self, node: str) -> Optional[float]:
         name = synchronize.stamp_name(self.context.svcname, self.rid)
         return _read_stamp(f"{self.context.var}/sync/{node}/{name}")

@@ -197,17 +197,17 @@ class Rsync(RsyncCopy):
         return float(self.options["timeout"])
 
     def status(self) -> Status:
-        """A recent copy is not enough if another node may have newer files."""
+        """A recent copy is not enough if a later one has failed, or another node may have newer files."""
         warnings = []
         if self.rest is Status.UP and self.context.node not in self.context.drpnodes:
             for node in self._target_nodes():
-                warnings += self._newer_files_warning(node) if node != self.context.node else []
+                warnings += self._warnings_about(node) if node != self.context.node else []
         for warning in warnings:
             self.say(warning)
         status = super().status()
         return Status.WARN if warnings and status is Status.UP else status
 
-    def _newer_files_warning(self, node: str) -> list[str]:
+    def _warnings_about(self, node: str) -> list[str]:
         peer_writes = PeerWrites(self.context, self.rid, node)
         kept = peer_writes.listed()
         if kept:
@@ -215,6 +215,8 @@ class Rsync(RsyncCopy):
         is_unsettled = peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy()
         if is_unsettled and self._is_first_since_start(node):
             return [f"{node} ran the service and made no last copy, so it may have newer files"]
+        if self._has_failed(node) and not self._is_overdue(node):
+            return [f"the last copy to {node} has failed"]
         return []
 
     def send(self, peer: Peer) -> str:

@@ -322,7 +322,8 @@ def _pair_steps(
     node = client.node
     sources = ",".join(entry.address for entry in client.addresses)
     authorize = Authorize(server, facts.user, node, f'restrict,from="{sources}"')
-    accept_text = f"on {server}, add to {facts.home}/{_KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
+    addition = f"add to {facts.home}/{_KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
+    accept_text = f"on {server}, let root of {node} run any command as root, by sudo; {addition}"
     remember = RememberLogin(server, facts.user, found, facts.host_keys)
     login = f"{facts.user}@{found.address} with sudo"
     remember_text = f"on {node}, remember the login {login} in {_login_files(root, server)[0]}, and try it"

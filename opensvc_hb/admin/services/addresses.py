@@ -14,6 +14,7 @@ from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.process.secret_words import MASK
 
 PROVIDER_SECTION = "ip#provider"
+_NODE_REFERENCE = re.compile(r"(?i)(?<![$%])\{(\w*(?:node|host)\w*)\}")
 _SECTION_TEXT = re.compile(rf"(?ms)^(\[{PROVIDER_SECTION}\]\n.*?)(?=^\[|\Z)")
 
 
@@ -22,6 +23,16 @@ def provider_lines(command: Optional[str]) -> list[str]:
     if command is None:
         return []
     return [f"{PROVIDER_SECTION}.type=provider", f"{PROVIDER_SECTION}.command={command}"]
+
+
+def command_warnings(command: Optional[str]) -> list[str]:
+    """The plan hides the command's words, so nobody would see there that a node's name is not filled in."""
+    words = _NODE_REFERENCE.findall(command or "")
+    return [
+        f"warning: --ip-command gets {{{word}}} as it stands: for the node's name, write {{nodename}}"
+        for word in dict.fromkeys(words)
+        if word.lower() not in ("nodename", "short_nodename", "nodes", "clusternodes", "nodemgr")
+    ]
 
 
 def shown_text(text: str) -> str:

@@ -20,7 +20,7 @@ from opensvc_hb.admin.kinds.disk import common_disks, usable_bytes
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, require_usable_disk
 from opensvc_hb.admin.service_text import quoted, values_of, with_keywords
 from opensvc_hb.admin.services import app_check
-from opensvc_hb.admin.services.addresses import AddressPlacer, provider_lines
+from opensvc_hb.admin.services.addresses import AddressPlacer, command_warnings, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
 from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
 from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, shared_networks
@@ -195,9 +195,20 @@ class ServiceDraft:
             if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
                 self._ip_command = questions.choose_ip_command()
         self._require_complete()
+        for warning in self.warnings():
+            self._session.report(warning)
         self._require_programs()
         self.check_disk(wanted.mkfs)
         self._find_gateways()
+
+    def warnings(self) -> list[str]:
+        """Return what the options permit, but hardly mean."""
+        warnings = command_warnings(self._ip_command)
+        has_sections = any(not line.startswith(("DEFAULT.", "ip#", "hb#")) for line in self._keywords)
+        if not (self.programs or self.disk or has_sections):
+            problem = f"{self._name} has no application: after a move, none answers at its address"
+            warnings.append(f"warning: {problem}. To name one, use an option such as --unit")
+        return warnings
 
     def _state_price(self) -> None:
         if self.kind.brings_directories and self.own_facts.dialect:

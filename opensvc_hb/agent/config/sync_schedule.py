@@ -104,6 +104,11 @@ def stamp_name(svcname: str, rid: str) -> str:
     return f"{svcname}!{rid}"
 
 
+def failure_name(node: str, svcname: str, rid: str) -> str:
+    """Return the stamp file of the last copy to a node, if that copy has failed."""
+    return f"sync/{node}/{stamp_name(svcname, rid)}.failed"
+
+
 def last_copy_name(node: str, svcname: str) -> str:
     """Return the file with the epoch of a node's run, if that run has ended with a copy of all its data."""
     return f"sync/{node}/{svcname}.last-copy"

@@ -25,7 +25,7 @@ from opensvc_hb.agent.actions.run import is_refused
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
-from opensvc_hb.agent.config.sync_schedule import exact_stamp_time, last_sent_name, stamp_name
+from opensvc_hb.agent.config.sync_schedule import exact_stamp_time, failure_name, last_sent_name, stamp_name
 from opensvc_hb.agent.resource import ActionError, Peer, Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -228,6 +228,9 @@ class SyncRun:
         self._finish_on_peers([(peer, sent_stamps[peer.node]) for peer in peers if sent_stamps[peer.node]])
         for member in resources:
             target_nodes = _as_sync(member).targets(target_kind)
+            for node in nodes:
+                if node in target_nodes and member.rid not in IMPLICIT_SYNCS:
+                    self._note_result(member, node, is_sent=member.rid in sent_stamps.get(node, ()))
             if all(member.rid in sent_stamps.get(node, ()) for node in target_nodes):
                 name = last_sent_name(self.service.name, member.rid)
                 self._write_stamp(self.loader.root.var / name, sent_stamps[target_nodes[0]][member.rid])
@@ -235,6 +238,15 @@ class SyncRun:
         for node in reached:
             unsent_files.forget(self.loader.root, unsent_files.Transfer(self.service.name, node))
         return [node for node in nodes if node not in reached]
+
+    def _note_result(self, member: ServiceResource, node: str, is_sent: bool) -> None:
+        """Without this note, the status would be green until the last good copy is overdue."""
+        path = self.loader.root.var / failure_name(node, self.service.name, member.rid)
+        if is_sent:
+            with contextlib.suppress(OSError):
+                path.unlink()
+        else:
+            self._write_stamp(path, _as_sync(member).stamp())
 
     def _leave_to_daemon(self, nodes: Sequence[str]) -> None:
         """Have the daemon send the service's own files to these nodes later."""

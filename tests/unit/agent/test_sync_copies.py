@@ -407,6 +407,17 @@ def test_failed_rsync_transfer_is_reported_with_its_reason(pair, more, reason):
     assert (stamps / "svc!sync#1").read_text() == EARLIER_STAMP
 
 
+def test_failed_copy_is_in_the_status_at_once_and_until_one_succeeds(pair):
+    data(pair)
+    assert pair.sync()[0] == 0
+    pair.n2.top.rename(pair.top / "away")
+    assert pair.sync()[0] == 1
+    assert "the last copy to n2 has failed" in pair.status(pair.n1)
+    (pair.top / "away").rename(pair.n2.top)
+    assert pair.sync()[0] == 0
+    assert "warn" not in pair.status(pair.n1)
+
+
 def test_invalid_sync_sections_are_refused(pair):
     pair.n1.service(
         "svc", BASE + "sync_period = 12:00-13\n[sync#1]\ntype = copy\nsrc = /a\nsnap = true\ntarget = all\n"

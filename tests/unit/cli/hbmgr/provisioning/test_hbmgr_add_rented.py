@@ -7,7 +7,7 @@ import pytest
 
 from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.services.addresses import shown_text
+from opensvc_hb.admin.services.addresses import command_warnings, shown_text
 from opensvc_hb.errors import WrongInvocation
 from tests.unit.cli.hbmgr.provisioning import test_hbmgr_add_data as data
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
@@ -101,6 +101,20 @@ def test_bad_input_is_refused(cluster, words, reason):
 def test_routed_address_gets_its_mask_and_the_interface_of_each_route(cluster, words, lines):
     cluster.add("--ip", f"{FLOATING}/32", *words)
     assert f"ipname = {FLOATING}\nnetmask = 32\n{lines}" in file_of(cluster)
+
+
+@pytest.mark.parametrize("has_program", [False, True])
+def test_address_without_an_application_is_a_warning(cluster, has_program):
+    words = ("--script", cluster.script) if has_program else ()
+    _, output = cluster.add("--ip", f"{FLOATING}/32", *words)
+    assert ("warning: web has no application" in output) is not has_program
+
+
+@pytest.mark.parametrize(
+    ("word", "is_wrong"), [("{node}", True), ("{hostname}", True), ("{nodename}", False), ("${HOST}", False)]
+)
+def test_reference_that_names_no_node_is_a_warning(word, is_wrong):
+    assert bool(command_warnings(f"move --to {word}")) is is_wrong
 
 
 def test_token_of_the_provider_s_command_is_only_in_a_file_for_root(cluster):

@@ -117,8 +117,9 @@ def test_plan_shows_each_line_that_a_login_adds():
     plan = "\n".join(planned_logins(own_user, SshServer("198.51.100.2", 22)))
     assert "on n2, create the user opensvc-peer" in plan
     assert "on n1, create" not in plan
-    assert 'on n1, add to /srv/admin/.ssh/authorized_keys: restrict,from="198.51.100.2,' in plan
-    assert "on n2, add to /var/lib/opensvc-peer/.ssh/authorized_keys" in plan
+    assert 'by sudo; add to /srv/admin/.ssh/authorized_keys: restrict,from="198.51.100.2,' in plan
+    assert "on n2, let root of n1 run any command as root" in plan
+    assert "add to /var/lib/opensvc-peer/.ssh/authorized_keys" in plan
 
 
 def test_logins_that_work_need_no_step_and_a_closed_port_is_refused_first():
