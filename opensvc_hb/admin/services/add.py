@@ -178,7 +178,7 @@ class AddCommand:
         name = self._name
         report = self._session.report
         has_peers = len(self._session.nodes.names) > 1
-        for warning in self._draft.warnings():  # again, because the steps have pushed them off the screen
+        for warning in self._draft.warnings:  # again, because the steps have pushed them off the screen
             report(warning)
         for place in self._draft.left_behind:
             report(f"warning: {place} does not move with {name}")

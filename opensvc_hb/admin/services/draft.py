@@ -33,6 +33,7 @@ from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, volume_of
 
+_ADJUSTMENT = re.compile(r"(DEFAULT|env|(ip|hb|check)#\w+)\.|fs#\w+\.mnt_opt")
 _NO_PLACES = (
     "No directory with its data was found. If it will store any, such as uploads in the users' homes,\n"
     "name each directory with --mount: only those move."
@@ -70,6 +71,7 @@ class ServiceDraft:
         self._ip_command = wanted.ip_command
         self._placer = AddressPlacer(session, wanted.keywords)
         self.left_behind: Sequence[DataPlace] = ()
+        self.warnings: Sequence[str] = ()
         self.addresses = wanted.addresses
         self.node_facts: dict[str, NodeFacts] = {}
 
@@ -157,7 +159,7 @@ class ServiceDraft:
         wanted = self._wanted
         is_interactive = self._operator.is_interactive
         takes_all_stacks = wanted.all_stacks
-        is_open = is_interactive and not self.programs and (takes_all_stacks or not wanted.keywords)
+        is_open = is_interactive and not self.programs and (takes_all_stacks or not self._has_own_sections)
         is_open = is_open or (is_interactive and self.kind.brings_directories and not self.disk)
         if is_open:
             self.discover(list_programs=True)
@@ -195,17 +197,22 @@ class ServiceDraft:
             if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
                 self._ip_command = questions.choose_ip_command()
         self._require_complete()
-        for warning in self.warnings():
+        self.warnings = self._find_warnings()
+        for warning in self.warnings:
             self._session.report(warning)
         self._require_programs()
         self.check_disk(wanted.mkfs)
         self._find_gateways()
 
-    def warnings(self) -> list[str]:
+    @property
+    def _has_own_sections(self) -> bool:
+        """Whether --kw says what is to run, and does not only adjust what the dialogue would write."""
+        return any(not _ADJUSTMENT.match(line) for line in self._wanted.keywords)
+
+    def _find_warnings(self) -> list[str]:
         """Return what the options permit, but hardly mean."""
         warnings = command_warnings(self._ip_command)
-        has_sections = any(not line.startswith(("DEFAULT.", "ip#", "hb#")) for line in self._keywords)
-        if not (self.programs or self.disk or has_sections):
+        if not (self.programs or self.disk or self._has_own_sections):
             problem = f"{self._name} has no application: after a move, none answers at its address"
             warnings.append(f"warning: {problem}. To name one, use an option such as --unit")
         return warnings

@@ -183,5 +183,6 @@ def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     elif parts.mounts:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
         yield from (f"    {command}" for command, _ in parts.mounts)
-        for path in parts.drop_ins:
-            yield f"If you put the data on the node's own disk instead, delete {path}"
+        if parts.drop_ins:
+            yield "Its units start only while these are mounted. If a node has the data itself, run there:"
+            yield f"    rm {' '.join(parts.drop_ins)}; systemctl daemon-reload"

@@ -8,6 +8,7 @@ import pytest
 from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.services.addresses import command_warnings, shown_text
+from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import WrongInvocation
 from tests.unit.cli.hbmgr.provisioning import test_hbmgr_add_data as data
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
@@ -108,6 +109,16 @@ def test_address_without_an_application_is_a_warning(cluster, has_program):
     words = ("--script", cluster.script) if has_program else ()
     _, output = cluster.add("--ip", f"{FLOATING}/32", *words)
     assert ("warning: web has no application" in output) is not has_program
+
+
+def test_keyword_that_a_refusal_proposes_does_not_end_the_dialogue(cluster, monkeypatch):
+    def choose_programs(*_):
+        raise Refused("it has asked")
+
+    monkeypatch.setattr(sys, "stdin", Keyboard("\n" * 9))
+    monkeypatch.setattr(AddDialogue, "choose_programs", choose_programs)
+    with pytest.raises(Refused, match="it has asked"):
+        cluster.add("--ip", f"{FLOATING}/32", "--kw", "DEFAULT.node_paths=/root/secret.env", form="text")
 
 
 @pytest.mark.parametrize(
