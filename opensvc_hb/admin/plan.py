@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import json
 import signal
+import subprocess
 from dataclasses import dataclass, replace
 from typing import Any, Callable, Container, Iterator, NamedTuple, Optional, Sequence, TypeVar
 
@@ -24,6 +25,8 @@ from opensvc_hb.linux.json_records import to_json_value
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import StoredPlan, is_plan_running, plan_lock_name, plan_path, stored_plans
+
+STEP_ERRORS = (HbError, OSError, subprocess.TimeoutExpired)  # any other exception is a fault of ours
 
 PLAN_VERSION = 1
 _ABORT_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -198,7 +201,7 @@ def run_steps(session: Session, steps: Sequence[Step]) -> list[object]:
                 started_count = started_count + 1
                 session.operator.changed = True
                 results.append(step.do(session))
-    except (HbError, OSError, KeyboardInterrupt) as error:
+    except (*STEP_ERRORS, KeyboardInterrupt) as error:
         with _handle_signals(lambda _signum, _frame: session.report("wait: the steps are being undone")):
             undo_result_text = _undo_steps(session, steps[:started_count], len(steps))
         text = "was interrupted" if isinstance(error, KeyboardInterrupt) else f"failed: {failure_text(error)}"
@@ -218,7 +221,7 @@ def _undo_steps(session: Session, started_steps: Sequence[Step], planned_count: 
             session.report(f"undoing step {step_number}: {step.text}")
             try:
                 step.undo(session)
-            except (HbError, OSError) as error:  # stop here: it is unsafe to undo the earlier steps
+            except STEP_ERRORS as error:  # stop here: it is unsafe to undo the earlier steps
                 return f"step {step_number} was not undone, nor any before it: {failure_text(error)}. {hint}"
     session.operator.changed = False
     return "all steps were undone"
@@ -240,4 +243,6 @@ def _handle_signals(handler: Callable[..., object]) -> Iterator[None]:
 
 
 def failure_text(error: BaseException) -> str:
+    if isinstance(error, subprocess.TimeoutExpired):
+        return f"{error.cmd[0]} did not end within {error.timeout:g} s: is the node busy?"
     return plain_text(error) if isinstance(error, OSError) else str(error)

@@ -59,7 +59,7 @@ from opensvc_hb.admin.kinds.copies import RequireCopyTools
 from opensvc_hb.admin.kinds.table import DescribeDisk
 from opensvc_hb.admin.nodes.request import Request, encoded
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client
-from opensvc_hb.admin.plan import failure_text
+from opensvc_hb.admin.plan import STEP_ERRORS, failure_text
 from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.gateway_check import PingGateway
 from opensvc_hb.admin.services.node_facts import SurveyNode
@@ -78,7 +78,6 @@ from opensvc_hb.admin.sync.requests import (
 )
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
-from opensvc_hb.errors import HbError
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
 
@@ -118,7 +117,7 @@ def answer_message(root: Root, node: str, message: Mapping[str, Any]) -> dict[st
         return {"error": f"it says that it is {node}: correct its address, or its name in `nodes`"}
     try:
         return encoded(request.answer(root, node))
-    except (HbError, OSError) as error:
+    except STEP_ERRORS as error:
         return {"error": failure_text(error)}
 
 

@@ -6,6 +6,7 @@ import argparse
 import json
 import os
 import signal
+import subprocess
 
 import pytest
 
@@ -63,6 +64,16 @@ def test_signal_undoes_completed_steps_and_second_signal_does_not_interrupt_undo
         assert (log, signal.getsignal(number)) == (["a", "undo a"], signal.SIG_DFL)
     finally:
         signal.signal(number, before)
+
+
+def test_program_that_exceeds_its_time_fails_the_step_and_the_plan_is_undone():
+    def hang(_session):
+        raise subprocess.TimeoutExpired(["systemctl", "start"], 120.0)
+
+    log = []
+    with pytest.raises(StepsFailed, match="systemctl did not end within 120 s"):
+        run_steps(session(), [step(log, "one"), step(log, "two", do=hang)])
+    assert log == ["one", "undo two", "undo one"]
 
 
 def test_failed_undo_stops_rollback_of_earlier_steps():
