@@ -63,9 +63,8 @@ def add_service(session: Session, wanted: WantedService, questions: AddQuestions
             AddCommand(session, wanted, questions).execute()
     if session.operator.changed and choose_agent(session.root).active is None:
         for resource in replicated_resources(session, wanted.name):
-            if await_copy(session, wanted.name, resource) and session.node in nodes_running(
-                session.root, wanted.name
-            ):
+            is_copied = await_copy(session, wanted.name, resource)
+            if is_copied and session.node in nodes_running(session.root, wanted.name):
                 sync_to_peers(session, wanted.name)
 
 
@@ -79,9 +78,8 @@ class StartNewService:
         KeepCopies(self.service)(session)
         wait_for_first_reports(session.root, self.service)
         GiveOrder("on", self.service, "hbmgr add")(session)
-        if not replicated_resources(
-            session, self.service
-        ):  # until its first copy has ended, a sync is refused
+        # Until the first copy of a replicated disk has ended, a sync is refused.
+        if not replicated_resources(session, self.service):
             sync_to_peers(session, self.service)
 
 
@@ -206,8 +204,7 @@ class AddCommand:
     def _survey(self, earlier: Optional[ServiceChange]) -> tuple[ServiceChange, Survey]:
         texts = {node: facts.file for node, facts in self._draft.node_facts.items()}
         # While the service is at rest, somebody may have run the application by hand, on the old data.
-        # A replicated disk is never made again once a node has the file, because the service may have used
-        # it.
+        # Once a node has the file, a replicated disk is never made again: the service may have used it.
         may_copy_again = earlier is not None and earlier.directories and earlier.replica is None
         if not any(texts.values()) or (may_copy_again and is_at_rest(self._session.root, self._name)):
             return self._survey_data(earlier, texts)
