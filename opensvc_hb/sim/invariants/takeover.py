@@ -112,6 +112,9 @@ class TakeoverChecker:
             return True
         if core.in_standby() and excuses.was_sent_to_standby():
             return True
+        # A peer that was away when this node got the service may run it without a lease (U20).
+        if core.instances[excuses.name].uninformed & other_nodes and self._witness.has_seen("services"):
+            return True
         if excuses.name in self._world.reservations.steal_delays_s:
             return True
         # A peer whose services are unknown may run any of them.
