@@ -261,9 +261,12 @@ def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
 
 
 def _state_after_old_stop(instance: Instance, avail: Avail) -> Optional[State]:
-    """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
+    """Return the state of an instance that an earlier daemon or the guardian has stopped; else None."""
     if instance.pending_stop.final_state is not None and avail is Avail.DOWN:
         return instance.pending_stop.final_state
+    was_killed = instance.next_start.guardian_killed_at is not None
+    if was_killed and instance.state is State.FROZEN_START and avail is Avail.DOWN:
+        return State.FROZEN_STOP
     ends_frozen = instance.pending_stop.final_state is State.FROZEN_STOP and instance.state is State.STOPPING
     return State.FROZEN_START if ends_frozen else None
 

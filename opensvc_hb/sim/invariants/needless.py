@@ -44,7 +44,7 @@ class Fact(enum.Enum):
     SILENT = enum.auto()  # its daemon hangs, may not send, or is away, and no peer has to wait for it
     RESTARTING = enum.auto()  # its daemon is away, and could announce that
     STALLED = enum.auto()  # the whole machine does not run
-    UNPROVABLE_STALL = enum.auto()  # a peer has run during that stall, or the stall was short
+    UNPROVABLE_STALL = enum.auto()  # that stall was short, has cut a recheck short, or a peer has run in it
     STUBBORN = enum.auto()  # a service has something that a kill does not end, or the guardian cannot see
     ENDING = enum.auto()  # its guardian has rightly begun to end the services
 
@@ -161,7 +161,7 @@ class NeedChecker:
 
     def _is_stall_unprovable(self, host: Host, peers: list[Host]) -> bool:
         if host.asleep:
-            return any(not peer.asleep for peer in peers)
+            return bool(host.runner.frozen) or any(not peer.asleep for peer in peers)
         stall_s = host.woke_at - host.asleep_since
         is_short = stall_s < LONG_STALL_TIMEOUTS * host.config.longest_timeout_s
         return is_short and self._world.now == host.woke_at
