@@ -125,6 +125,7 @@ class SimExecutor:
             if effect.reply is not None:
                 self._dispatch_effect(node, host, effect.reply)
             sim_state.log_line(node, "daemon exits")
+            host.has_exited = True
             sim_state.kill_daemon(node)
         return 0.0
 

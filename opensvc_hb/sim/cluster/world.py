@@ -74,6 +74,7 @@ class World(SimState):
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
         host.forget_daemon()
         host.woke_at = self.now
+        host.has_exited = False
         config = config_seen_by_daemon(host)
         host.core = new_node(config)
         host.permit = StartPermit()

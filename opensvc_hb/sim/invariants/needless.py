@@ -152,7 +152,8 @@ class NeedChecker:
         if not config.lease_links or self._world.now > host.ended_at + short_s:
             return False
         is_crash_announced = self._world.settings.is_supervised and host.crash_count <= NOTICES_MAX
-        if not (host.has_promised or is_crash_announced):
+        # The guardian learns of a promise only at the daemon's exit.
+        if not ((host.has_promised and host.has_exited) or is_crash_announced):
             return False
         # Only its slot shows that a peer obeys a promise, and a new daemon needs a moment to read that.
         settled_at = host.ended_at - config.longest_timeout_s
