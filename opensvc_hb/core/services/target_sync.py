@@ -7,11 +7,12 @@ instances apply, on nodes of older releases as well.
 
 from __future__ import annotations
 
+from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, check_without_result
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FAILED, FROZEN, UP, State
+from opensvc_hb.core.model.states import FAILED, FROZEN, UP, Avail, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.rules.situation import RetryTiming, Rule
@@ -90,6 +91,12 @@ def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> N
     pending = instance.pending_stop
     freeze = freeze_of(target) if target is not None and target.state is TargetState.OFF else pending.freeze
     end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
+    is_clean = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
+    if is_clean and not renewal.is_lease_valid(turn.state, turn.now):
+        # A stop needs the lease: the guardian would kill it, and might reset the node.
+        reason = "its failed start has left nothing to stop"
+        change_state(turn, replace(instance, freeze=freeze), end_state, reason, rule)
+        return
     final_state = None if pending.final_state is None else end_state
     instance = pending_stop.set_outcome(pending_stop.note_cancel_purpose(instance, None), final_state, freeze)
     begin_stop(turn, instance, Purpose.TARGET, end_state, reason, rule)
