@@ -13,6 +13,7 @@ from opensvc_hb.core.lease.self_fencing import stop_for_lease
 from opensvc_hb.core.lifecycle.shutdown import stop_to_leave
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S, adopt
 from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import beat_interval_for
 from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
@@ -237,7 +238,8 @@ def _on_start_finished(turn: Turn, instance: Instance, action: RunningAction, ev
         # Pause longer if the store failed: a full or dead disk stays so, and retries would fill the journal.
         # On a degraded node, quick retries would also take the processor from a guardian that is starting.
         may_pass_soon = event.outcome is ActionResult.NOT_RUN and not turn.state.degraded_reason
-        retry_pause_s = turn.config.beat_interval_s if may_pass_soon else turn.config.longest_timeout_s
+        timeout_s = turn.config.longest_timeout_s
+        retry_pause_s = beat_interval_for([timeout_s]) if may_pass_soon else timeout_s
         change_state(turn, next_start.pause(instance, turn.now + retry_pause_s), State.STOPPED, event.detail)
         return
     problem = _start_problem(event)
