@@ -5,7 +5,7 @@ Called by `checker` after every step, and by `liveness` when all is at rest.
 
 from __future__ import annotations
 
-from typing import Callable
+from typing import Callable, Iterator
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.instance import Purpose
@@ -70,7 +70,13 @@ class ReplyChecker:
 
     def check_all_answered(self) -> None:
         """Check that every command to a daemon that still runs has been answered."""
+        for text in self.open_commands():
+            self._require(False, text, "never answered")
+
+    def open_commands(self) -> Iterator[str]:
+        """Describe each command whose daemon still runs, and has not answered it."""
         for command_id, (node, run_id, cmd) in self._world.orders.items():
             is_alive = self._world.hosts[node].run_id == run_id and self._world.hosts[node].core is not None
             is_answered = command_id in self._answered_command_ids.get((node, run_id), ())
-            self._require(is_answered or not is_alive, f"{node} owes an answer to {cmd}", "never answered")
+            if is_alive and not is_answered:
+                yield f"{node} owes an answer to {cmd}"
