@@ -88,9 +88,8 @@ def await_copy(session: Session, service: str, resource: str) -> bool:
     """Show the progress until both replicas are whole; tell whether they are. Ctrl-C only ends the wait."""
     request = ReadProgress(service, resource)
     progress = session.send_here(request)
-    if progress.is_complete:
-        return True
-    session.report(f"{service} is protected when both nodes have all data. Ctrl-C ends only this display")
+    if not progress.is_complete:
+        session.report(f"{service} is protected when both nodes have all data. Ctrl-C ends only this display")
     connected_at = boottime()
     shown_tenths = -1
     try:
