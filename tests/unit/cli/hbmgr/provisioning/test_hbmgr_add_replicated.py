@@ -100,6 +100,18 @@ def test_data_move_to_a_replicated_disk_whose_settings_the_driver_accepts(cluste
     assert "nothing to do" in replicate(cluster)
 
 
+def test_end_of_the_first_copy_is_reported_even_if_nobody_had_to_wait(cluster):
+    def copy_at_once():
+        cluster.drbd.finish_copy(0)
+        empty_the_disk()
+
+    empty_the_disk = cluster.drbd.on_mkfs
+    cluster.drbd.on_mkfs = copy_at_once
+    output = replicate(cluster)
+    assert output.endswith("Both nodes have all data")
+    assert "are copied" not in output
+
+
 def test_enter_takes_the_blank_disk_of_one_node_and_the_volume_group_of_the_other(cluster, monkeypatch):
     n2 = cluster.drbd.machines["n2"]
     n2.devices = {"/dev/sdb": "ext4"}
