@@ -201,6 +201,9 @@ $pcs resource create ping ocf:pacemaker:ping dampen=5s multiplier=1000 host_list
 $pcs resource create fs ocf:heartbeat:Filesystem device={disk} directory={application.data} fstype=ext4
 $pcs resource create ip ocf:heartbeat:IPaddr2 ip={address} cidr_netmask=24
 $pcs resource create app {application.pcs_resource}
+for resource in fs ip app; do
+    $pcs resource update $resource op monitor interval={period_s:g}s
+done
 $pcs resource group add cache fs ip app
 $pcs constraint location cache rule score=-INFINITY 'pingd lt 1 or not_defined pingd'
 $pcs constraint location add first cache n2 score=-INFINITY
@@ -209,10 +212,10 @@ _CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
 class PacemakerSetup(Setup):
-    """A group, a fence device and a ping of the users' network, with the times that `pcs` chooses."""
+    """A group, a fence device and a ping of the users' network, with our interval of checks."""
 
     column = figures.PACEMAKER
-    period_s = 60.0
+    period_s = Ours.period_s
     move = "crm_resource --move --resource cache --node n2"
     history = f"set +e; cibadmin --query --scope resources; crm_mon --one-shot; {Setup.history}"
 
@@ -226,7 +229,9 @@ class PacemakerSetup(Setup):
     def configure(self, site: Site, application: Application) -> None:
         super().configure(site, application)
         client = site.switch.address(CLIENT, USERS_CABLE)
-        script = _PCS.format(application=application, disk=DATA_DISK, address=ADDRESS, client=client)
+        script = _PCS.format(
+            application=application, disk=DATA_DISK, address=ADDRESS, client=client, period_s=self.period_s
+        )
         site.n1.run(script, READY_LIMIT_S)
         for node in site.nodes:
             write(node.system, "/etc/corosync/corosync.conf", _corosync_conf(site))

@@ -1,4 +1,4 @@
-"""Measures the chosen cells of the table of faults, one software after the other."""
+"""Measures the chosen cells of the table of faults, with the software in turns."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import io
 import itertools
 import os
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Collection
+from typing import Collection, Sequence
 
 from tests.bench import figures, goals
 from tests.bench.faults.applications import APPLICATIONS
@@ -28,6 +29,16 @@ TIMEOUT_S = 5.0  # the default of `hbmgr setup`
 LOGS = Path(__file__).resolve().parents[3] / "build/bench/faults"
 
 
+@dataclass(frozen=True, eq=False)
+class Cell:
+    """One software meets one fault."""
+
+    setup: Setup
+    files: Files  # of its nodes, which are set up for the application
+    application: str
+    fault: str
+
+
 def measure_faults(plan: Plan) -> None:
     """Add a figure for each chosen cell."""
     timeout_s = plan.timeout(TIMEOUT_S)
@@ -36,47 +47,54 @@ def measure_faults(plan: Plan) -> None:
     for tree in plan.agents:
         with plan.attempt(f"the agent in {tree}"):
             setups.append(OursWithAgent(timeout_s, tree))
-    for setup in setups:
-        # the nodes print each command; an error repeats what matters of that
-        with plan.attempt(f"faults, {setup.column}"), contextlib.redirect_stdout(io.StringIO()):
-            for (case, what), samples in _measure_column(plan, setup).items():
-                target = goals.fault_target(what, timeout_s, isinstance(setup, OursWithAgent))
-                plan.add("faults", case, what, setup.column, samples, target, unit="s")
+    # the nodes print each command; an error repeats what matters of that
+    with contextlib.ExitStack() as kept, contextlib.redirect_stdout(io.StringIO()):
+        cells = [cell for setup in setups for cell in _prepare_cells(plan, setup, kept)]
+        results = _measure_in_turns(plan, cells)
+    for cell in cells:
+        case = APPLICATIONS[cell.application].case
+        for what, samples in results[cell].items():
+            target = goals.fault_target(what, timeout_s, isinstance(cell.setup, OursWithAgent))
+            plan.add("faults", case, what, cell.setup.column, samples, target, unit="s")
 
 
 def _chosen(possible: Collection[str], wanted: Collection[str]) -> list[str]:
     return [name for name in possible if not wanted or name in wanted]
 
 
-def _measure_column(plan: Plan, setup: Setup) -> dict[tuple[str, str], list[float]]:
+def _prepare_cells(plan: Plan, setup: Setup, kept: contextlib.ExitStack) -> list[Cell]:
+    """Return the chosen cells of one software; the files of its nodes exist until `kept` is closed."""
     applications = _chosen(setup.applications, plan.applications)
     faults = _chosen(setup.faults, plan.faults)
-    if not applications or not faults:
-        return {}
-    jobs = []
-    with contextlib.ExitStack() as kept, ThreadPoolExecutor(plan.at_once) as pool:
-        blank = kept.enter_context(installed(setup))
-        for application in applications:
-            with plan.attempt(f"{setup.column} {application}"):
-                files = kept.enter_context(configured(setup, blank, APPLICATIONS[application]))
-                for number, fault in itertools.product(range(1, plan.times(1) + 1), faults):
-                    jobs.append((files, number, application, fault))
-        results = list(pool.map(lambda job: _attempt(plan, setup, *job), jobs))
-    samples: dict[tuple[str, str], list[float]] = {}
-    for (_files, _number, application, _fault), waits_s in zip(jobs, results):
-        for what, wait_s in waits_s.items():
-            samples.setdefault((APPLICATIONS[application].case, what), []).append(wait_s)
-    return samples
+    cells: list[Cell] = []
+    if applications and faults:
+        with plan.attempt(f"faults, {setup.column}"):
+            blank = kept.enter_context(installed(setup))
+            for application in applications:
+                with plan.attempt(f"{setup.column} {application}"):
+                    files = kept.enter_context(configured(setup, blank, APPLICATIONS[application]))
+                    cells += [Cell(setup, files, application, fault) for fault in faults]
+    return cells
 
 
-def _attempt(
-    plan: Plan, setup: Setup, files: Files, number: int, application: str, fault: str
-) -> dict[str, float]:
-    name = f"{setup.column} {application} {fault} {number}"
+def _measure_in_turns(plan: Plan, cells: Sequence[Cell]) -> dict[Cell, dict[str, list[float]]]:
+    """Take the columns of a row one after the other, so that a slow hour of the machine hits them all."""
+    by_row = sorted(cells, key=lambda cell: (cell.application, list(FAULTS).index(cell.fault)))
+    jobs = list(itertools.product(range(1, plan.times(1) + 1), by_row))
+    results: dict[Cell, dict[str, list[float]]] = {cell: {} for cell in cells}
+    with ThreadPoolExecutor(plan.at_once) as pool:
+        for (_number, cell), waits_s in zip(jobs, pool.map(lambda job: _attempt(plan, *job), jobs)):
+            for what, wait_s in waits_s.items():
+                results[cell].setdefault(what, []).append(wait_s)
+    return results
+
+
+def _attempt(plan: Plan, number: int, cell: Cell) -> dict[str, float]:
+    name = f"{cell.setup.column} {cell.application} {cell.fault} {number}"
     log = LOGS / f"{name.replace(' ', '-')}.log"
     waits_s = {}
     with plan.attempt(name):
-        waits_s = take_sample(setup, files, APPLICATIONS[application], FAULTS[fault], log)
+        waits_s = take_sample(cell.setup, cell.files, APPLICATIONS[cell.application], FAULTS[cell.fault], log)
         times = " and ".join(f"{figures.number(wait_s)} s" for wait_s in waits_s.values())
         say(f"{name}: {times}, load {os.getloadavg()[0]:.1f}")
     return waits_s
