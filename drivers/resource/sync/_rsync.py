@@ -6,6 +6,7 @@ clock times, since two nodes compare them.
 
 from __future__ import annotations
 
+import os
 import re
 import tempfile
 import time
@@ -85,8 +86,11 @@ class RsyncCopy(SyncResource):
     def _has_failed(self, node: str) -> bool:
         """Tell whether the last copy to a node has failed. A later copy from that node settles it too."""
         name = synchronize.failure_name(node, self.context.svcname, self.rid)
-        failed_s = _read_stamp(f"{self.context.var}/{name}")
-        return failed_s is not None and failed_s >= (self._last_sync_s(node) or 0.0)
+        path = f"{self.context.var}/{name}"
+        failed_s = _read_stamp(path)
+        if failed_s is None:  # a note that cannot be read still reports a failure
+            return os.access(path, os.F_OK)
+        return failed_s >= (self._last_sync_s(node) or 0.0)
 
     def _last_sync_s(self, node: str) -> Optional[float]:
         name = synchronize.stamp_name(self.context.svcname, self.rid)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.agent.config.sync_schedule import DAY_NAMES, last_sent_name
+from opensvc_hb.agent.config.sync_schedule import DAY_NAMES, failure_name, last_sent_name
 from opensvc_hb.node import unsent_files
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S, wait_for
@@ -412,6 +412,8 @@ def test_failed_copy_is_in_the_status_at_once_and_until_one_succeeds(pair):
     assert pair.sync()[0] == 0
     pair.n2.top.rename(pair.top / "away")
     assert pair.sync()[0] == 1
+    assert "the last copy to n2 has failed" in pair.status(pair.n1)
+    (pair.n1.root.var / failure_name("n2", "svc", "sync#1")).write_text("")
     assert "the last copy to n2 has failed" in pair.status(pair.n1)
     (pair.top / "away").rename(pair.n2.top)
     assert pair.sync()[0] == 0
