@@ -46,3 +46,16 @@ class SuspendScenarios(CloneScenarios):
         revert_at_s = snapshot_age_s + suspend_duration_s
         revert_lines = [f"+{revert_at_s:.4f} revert {node}", f"+{revert_at_s + 0.01:.4f} resume {node}"]
         return [f"snapshot {node}", f"+{snapshot_age_s:.4f} {off_line}", *revert_lines]
+
+    def reverted_to_its_takeover(self, node: str) -> list[str]:
+        """A node is reverted to the moment after its takeover, once the other node has taken over from it."""
+        other = self.other(node)
+        snapshot_at_s = self._rnd_s(1.5, 2.0)
+        suspend_at_s = snapshot_at_s + self._rnd_s(2.0, 3.0)
+        revert_at_s = suspend_at_s + self._rnd_s(1.5, 2.0)
+        return [
+            f"kill {other}",
+            *delay_lines([f"snapshot {node}", f"boot {other}"], snapshot_at_s),
+            *delay_lines([f"suspend {node}"], suspend_at_s),
+            *delay_lines([f"revert {node}", f"resume {node}"], revert_at_s),
+        ]
