@@ -56,7 +56,8 @@ class Cluster(ReadersLab):
             text, variables = line.split("\t")
             event = json.loads(text)
             is_standing = event["event"] == "alarm" and (event["alarm"], event["service"]) in standing
-            if event["event"] == "summary":
+            # On a busy machine, one cluster alone may have a short alarm, and a summary that it is over.
+            if event["event"] == "summary" and not event["text"].startswith("over: "):
                 kind = "summary"
             elif not event["alarm"] or is_standing:
                 kind = "/".join(
