@@ -136,7 +136,7 @@ class LivenessPhase:
         """A switch that the other node refuses is answered only at its time limit, in a healthy cluster."""
         replies = self._checker.replies
         deadline = self._world.now + self._settle_limit_s()
-        while any(replies.open_commands()) and self._world.now < deadline:
+        while replies.are_only_switches_open() and self._world.now < deadline:
             self._world.run(POLL_SHARE * self._spec.longest_timeout_s)
         replies.check_all_answered()
 
