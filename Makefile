@@ -99,7 +99,7 @@ vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's 
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
 	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
-bench: venv setup-slow ## every figure of docs/performance.md, next to Pacemaker (root; hours; FULL=1: more samples; AGENT=DIR)
+bench: venv setup-slow ## every figure of docs/performance.md, next to Pacemaker (root; two hours; FULL=1: more samples; AGENT=DIR)
 	@tests/bench/install-peers
 	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 

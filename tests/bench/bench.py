@@ -1,6 +1,6 @@
 """`make bench`: every figure of docs/performance.md, next to Pacemaker and keepalived.
 
-    bench.py                      all benchmarks; with --full, three times as many samples
+    bench.py                      the benchmarks of that page; with --full, three times as many samples
     bench.py takeover --services 1 --timeout 0.3 --repeat 5 --software opensvc_hb,keepalived
     bench.py faults --application unit --fault crash,cable --software opensvc_hb,manager
     bench.py --table FILE...      print the table of earlier runs
@@ -47,17 +47,21 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("benchmarks", nargs="*", metavar="BENCHMARK", help=f"{', '.join(BENCHMARKS)}; all")
+    parser.add_argument("benchmarks", nargs="*", metavar="BENCHMARK", help=", ".join(BENCHMARKS))
     parser.add_argument("--full", action="store_true", help="three times as many samples")
     parser.add_argument("--services", type=_numbers(int), default=(), metavar="N[,N]")
     parser.add_argument("--timeout", type=float, default=0.0, metavar="SECONDS")
     parser.add_argument("--repeat", type=int, default=0, help="samples; minutes for false")
-    for option, names in (("--software", NAMES), ("--application", APPLICATIONS), ("--fault", FAULTS)):
-        parser.add_argument(option, type=_some_of(names), default=(), help=f"{','.join(names)}; all")
+    for option, names, usual in (
+        ("--software", NAMES, "all"),
+        ("--application", APPLICATIONS, "unit"),
+        ("--fault", FAULTS, "all"),
+    ):
+        parser.add_argument(option, type=_some_of(names), default=(), help=f"{','.join(names)}; {usual}")
     parser.add_argument(
         "--agent", type=Path, action="append", default=[], metavar="DIR", help="a real agent, for faults"
     )
-    parser.add_argument("--at-once", type=int, default=AT_ONCE, help=f"clusters for faults; {AT_ONCE}")
+    parser.add_argument("--at-once", type=int, default=AT_ONCE, help=f"sites for faults and week; {AT_ONCE}")
     parser.add_argument("--output", type=Path, help=f"JSON; default {RESULTS}/BENCHMARKS.json")
     earlier = "earlier runs; of what was measured again, the last one"
     parser.add_argument("--table", type=Path, nargs="+", metavar="FILE", help=f"print {earlier}")
@@ -153,7 +157,7 @@ def run(options: argparse.Namespace) -> int:
     )
     machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
     path = options.output or RESULTS / f"{'-'.join(options.benchmarks) or 'all'}.json"
-    for name in options.benchmarks or BENCHMARKS:
+    for name in options.benchmarks or figures.DOCUMENTED:
         BENCHMARKS[name](plan)
         facts = {
             **machine,

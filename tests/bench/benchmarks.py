@@ -1,6 +1,7 @@
 """The benchmarks: what each one measures, how often, and against which limit.
 
-Each figure is a row of docs/performance.md. Limits that come from other figures of the run are in `goals`.
+`figures.TABLES` names those that docs/performance.md shows.
+Limits that come from other figures of the run are in `goals`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from tests.bench.commands import kept_results, time_command
 from tests.bench.control_socket import longest_gap_while_asked_s
 from tests.bench.database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
 from tests.bench.false_takeovers import watch_under_load
+from tests.bench.faults.docker_host import measure_docker_host
 from tests.bench.faults.table import measure_faults
 from tests.bench.faults.week import measure_week
 from tests.bench.figures import NO_CLUSTER, OURS, Target
@@ -27,13 +29,12 @@ from tests.bench.growth.sizes import SIZES, ClusterSize
 from tests.bench.guarded import OpensvcWithBoth, OpensvcWithDevice, OpensvcWithEtcd, PacemakerWithDevice
 from tests.bench.keepalived import Keepalived
 from tests.bench.pacemaker import Pacemaker
-from tests.bench.plan import Plan, column_of
+from tests.bench.plan import SAMPLES, Plan, column_of
 from tests.bench.references.earlier_release import EarlierRelease
 from tests.bench.references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
 from tests.bench.takeover import PowerCut, cold_start, cut_power, halt, planned_switch
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
-SAMPLES = 5
 OUTAGE_TIMEOUT_S = 3.0
 PACEMAKER_SERVICES_MAX = 100
 """With more resources one sample of Pacemaker takes minutes, so a run takes only one."""
@@ -68,6 +69,12 @@ def bench_week(plan: Plan) -> None:
     """Clients use PostgreSQL and nginx through an administrator's week, beside a plain server."""
     if OURS in plan.columns:
         measure_week(plan)
+
+
+def bench_docker(plan: Plan) -> None:
+    """A docker host with many stacks loses its power, or its networks."""
+    if OURS in plan.columns:
+        measure_docker_host(plan)
 
 
 def _page_outages(plan: Plan, benchmark: str, case: str, *kinds: type[Cluster]) -> None:
@@ -307,7 +314,9 @@ def _time_commands(plan: Plan, cluster: Cluster, case: str) -> None:
         ("svcmgr -s SVC print status", Target(150.0)),
     ):
         argv = command.replace("SVC", cluster.services[0]).split()
-        plan.add("commands", case, f"`{command}`", OURS, time_command(node, argv, plan.times(5)), target)
+        plan.add(
+            "commands", case, f"`{command}`", OURS, time_command(node, argv, plan.times(SAMPLES)), target
+        )
 
 
 # -- at ten times the size --------------------------------------------------------------------
@@ -348,6 +357,7 @@ def _measure_computation(plan: Plan, size: ClusterSize) -> None:
 BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "faults": bench_faults,
     "week": bench_week,
+    "docker": bench_docker,
     "outage": bench_outage,
     "database": bench_database,
     "container": bench_container,

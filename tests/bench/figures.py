@@ -306,6 +306,23 @@ def markdown_table(figures: Sequence[Figure]) -> str:
     return "\n".join(lines) + "\n"
 
 
+def week_table(figures: Sequence[Figure]) -> str:
+    """Return a table with a row for each event, and with the cluster and the plain server for each client."""
+    clients = dict.fromkeys(figure.what for figure in figures)
+    columns = [(client, software) for client in clients for software in (OURS, MANAGER)]
+    by_event: dict[str, dict[tuple[str, str], Figure]] = {}
+    for figure in figures:
+        by_event.setdefault(figure.case, {})[figure.what, figure.software] = figure
+    titles = (f"{client}, {'cluster' if software == OURS else 'plain'}" for client, software in columns)
+    lines = [f"| | {' | '.join(titles)} | samples |", "|---|" + "--:|" * (len(columns) + 1)]
+    for event, by_column in by_event.items():
+        count = min(len(figure.samples) for figure in by_column.values())
+        lines.append(
+            f"| {event} | {' | '.join(cell(by_column.get(column)) for column in columns)} | {count} |"
+        )
+    return "\n".join(lines) + "\n"
+
+
 def machine_text(machine: Mapping[str, str]) -> str:
     """Return the hardware and the versions of a run, as a line of the documentation."""
     versions = "; ".join(f"{name} {machine[name]}" for name in (*COLUMNS, *TOOLS) if name in machine)
@@ -317,14 +334,12 @@ TOOLS = ("Python", "Docker")
 TABLES = {
     "faults": ("faults",),
     "week": ("week",),
-    "outage": ("outage", "database", "container"),
-    "takeover": ("takeover", "cold", "halt", "switch"),
-    "guards": ("guards",),
-    "overload": ("false", "control"),
+    "docker": ("docker",),
     "cost": ("idle", "commands"),
     "growth": ("growth",),
 }
 """The tables of the documentation, and the benchmarks that each of them shows."""
+DOCUMENTED = tuple(benchmark for benchmarks in TABLES.values() for benchmark in benchmarks)
 
 
 def documented(document: str, results: Results) -> str:
@@ -332,9 +347,8 @@ def documented(document: str, results: Results) -> str:
     for name, benchmarks in TABLES.items():
         found = [figure for figure in results.figures if figure.benchmark in benchmarks]
         if found:
-            document = with_table(document, markdown_table(found), name)
-    if all(figure.benchmark in ("faults", "week") for figure in results.figures):
-        return document  # their nodes have their own Debian, which the text next to each table describes
+            table = week_table(found) if name == "week" else markdown_table(found)
+            document = with_table(document, table, name)
     return with_table(document, machine_text(results.machine), "machine")
 
 

@@ -32,6 +32,7 @@ FAILED_MOVE = "a move fails on the other node"
 # After a power cut, our share of the outage of a page or a database may be the larger of these two.
 SHARE_MS = 100.0
 SHARE_OF_WHOLE = 0.1
+DOCKER_FACTOR = 1.2  # of a plain start of docker, for the takeover of a docker host
 # How many times the usual work each size has. A journal adds none, so its factor only allows for noise.
 WORK = {figures.MANY_SERVICES: 10.0, figures.MANY_NODES: 8.0, figures.FULL_JOURNAL: 1.5}
 
@@ -79,7 +80,7 @@ def _find(measured: Sequence[Figure], row: str, column: str) -> Optional[Figure]
 
 
 def _is_outage(figure: Figure) -> bool:
-    return figure.benchmark in figures.TABLES["outage"] and figure.unit == "ms"
+    return figure.benchmark in ("outage", "database", "container") and figure.unit == "ms"
 
 
 def _bound_of(figure: Figure) -> Optional[Bound]:
@@ -89,6 +90,8 @@ def _bound_of(figure: Figure) -> Optional[Bound]:
         return Bound(figures.USUAL_SIZE, WORK[figure.software])
     if figure.software not in figures.OUR_COLUMNS:
         return None
+    if figure.benchmark == "docker":
+        return Bound(MANAGER, DOCKER_FACTOR)
     if figure.what == CRASH and figure.software == OURS:
         managed = "a unit" if figure.case == "a start script" else figure.case  # a script has no manager
         return Bound(MANAGER, row=f"{managed}: {CRASH}", margin=0.5)

@@ -13,7 +13,8 @@ from tests.bench import figures
 from tests.bench.figures import Figure, Target
 
 FULL_FACTOR = 3
-AT_ONCE = 4
+SAMPLES = 3
+AT_ONCE = 3
 Kind = TypeVar("Kind", bound=type)
 
 
@@ -34,9 +35,9 @@ class Plan:
     Args:
         columns: the software that takes part.
         services, timeout_s, repeat: () or 0 for the default of each benchmark.
-        applications, faults: the rows of the table of faults; () for all.
+        applications, faults: the rows of the table of faults; () for those of a unit, and for all faults.
         agents: the files of real OpenSVC agents, each of which gets a column in that table.
-        at_once: the number of its samples that run side by side.
+        at_once: the number of samples of the faults, or of the week, that run side by side.
     """
 
     columns: tuple[str, ...]

@@ -70,11 +70,11 @@ def test_updating_benchmark_document_replaces_only_the_old_results_table():
 
 
 def test_updating_one_benchmark_table_leaves_the_other_table_unchanged():
-    names = ("takeover", "guards", "machine")
+    names = ("cost", "growth", "machine")
     page = "".join(f"{figures.BEGIN.format(name)}old {name}\n{figures.END.format(name)}" for name in names)
     machine = {"cpus": "2 x Z80", "memory": "1 GiB", "keepalived": "2.2"}
-    filled = figures.documented(page, Results(machine, (replace(aimed(1.0), benchmark="guards"),)))
-    assert [name for name in names if f"old {name}" in filled] == ["takeover"]
+    filled = figures.documented(page, Results(machine, (replace(aimed(1.0), benchmark="growth"),)))
+    assert [name for name in names if f"old {name}" in filled] == ["cost"]
     assert "| c: w | 2 ms (1 to 9) | 3 |" in filled
     assert "Processors: 2 x Z80. Memory: 1 GiB.\nkeepalived 2.2." in filled
 
@@ -88,11 +88,23 @@ def test_benchmark_table_in_documentation_shows_samples_and_no_targets():
     ]
 
 
-def test_every_benchmark_has_a_table_in_the_documentation():
+def test_table_of_the_week_has_one_row_for_each_event():
+    hang = Figure("week", "a hang", "nginx", "s", figures.OURS, (7.0, 8.0, 9.0))
+    crash = replace(hang, case="a crash", samples=(2.0,))
+    assert figures.week_table((hang, crash, replace(crash, software=figures.MANAGER))).splitlines() == [
+        "| | nginx, cluster | nginx, plain | samples |",
+        "|---|--:|--:|--:|",
+        "| a hang | 8 s (7 to 9) |  | 3 |",
+        "| a crash | 2 s | 2 s | 1 |",
+    ]
+
+
+def test_documentation_has_a_table_for_each_usual_benchmark_and_names_the_others():
     benchmarks = re.findall(r"(?m)^def bench_(\w+)", Path(__file__).with_name("benchmarks.py").read_text())
-    assert sorted(name for names in figures.TABLES.values() for name in names) == sorted(benchmarks)
+    assert set(figures.DOCUMENTED) <= set(benchmarks)
     page = (Path(__file__).parents[2] / "docs/performance.md").read_text()
-    assert all(figures.BEGIN.format(name) in page for name in figures.TABLES)
+    assert re.findall(r"<!-- (\w+) begin -->", page) == ["machine", *figures.TABLES]
+    assert [name for name in benchmarks if name not in figures.DOCUMENTED and f"`{name}`" not in page] == []
 
 
 def test_limit_comes_from_another_figure_of_the_run():
@@ -106,6 +118,11 @@ def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
     alone = Figure("faults", "a unit", goals.CRASH, "s", figures.MANAGER, (0.25,))
     script = replace(alone, case="a start script", software=figures.OURS)
     assert [figure.target for figure in goals.with_goals([alone, script])] == [None, Target(0.75)]
+
+
+def test_takeover_of_a_docker_host_may_take_a_fifth_longer_than_a_plain_start():
+    plain = Figure("docker", "30 stacks", "a power cut", "s", figures.MANAGER, (10.0,))
+    assert goals.with_goals([plain, replace(plain, software=figures.OURS)])[1].target == Target(12.0)
 
 
 def test_power_cut_may_cost_two_seconds_more_with_an_installed_agent():

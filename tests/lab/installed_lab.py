@@ -28,7 +28,7 @@ SUITE = DEBIAN_RELEASES[os.environ.get("LAB_DEBIAN", "12")]
 """The Debian of every test that does not name one."""
 SUITES = [SUITE] if "LAB_DEBIAN" in os.environ else list(DEBIAN_RELEASES.values())
 """For the few tests that run on each Debian: `@pytest.mark.parametrize("suite", SUITES)`."""
-PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 INSIDE = """
 set -e
 mount --bind "$1" "$1" && cd "$1"

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 import time
-from datetime import datetime
 
 import pytest
 
@@ -30,18 +29,6 @@ from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-PROXY = {
-    "services": {
-        "proxy": app(
-            "proxy",
-            "/certificates",
-            ports=["80:80"],
-            networks=["edge"],
-            volumes=["./certificates:/certificates", f"{SOCKET}:ro"],
-        )
-    },
-    "networks": {"edge": {"name": "edge"}},
-}
 # It borrows the node's docker client. As it has no restart policy, docker alone would not start it again.
 MANAGER = {"services": {"manager": app("manager", volumes=[SOCKET, "/:/node:ro"], restart="no")}}
 AS_MANAGER = "docker exec manager-manager-1 chroot /node"
@@ -58,7 +45,6 @@ VPN = {
     },
     "networks": EDGE,
 }
-STACK_COUNT = 30
 
 
 class Month(WholeHost):
@@ -66,12 +52,8 @@ class Month(WholeHost):
 
     def prepare(self) -> None:
         timeout = f"--timeout {os.environ['MONTH_TIMEOUT']}" if "MONTH_TIMEOUT" in os.environ else ""
-        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb {timeout}", LIMIT_S)
-        self.set_daemon_json(self.n1)
-        self.n1.run("systemctl restart docker", LIMIT_S)
-        for name in ("app", "blog"):
-            self.registry.publish(name, 1)
-        self.up("proxy", PROXY, {})
+        self.set_up_with_proxy(timeout)
+        self.registry.publish("blog", 1)
         self.up("blog", database_stack("blog", "blog"), {"blog": ["blog:/files", "blog-db:/var/lib/db"]})
         self.up("manager", MANAGER, {})
         wait_until_none(lambda: self.missing_words("192.0.2.1"))
@@ -274,40 +256,12 @@ class Month(WholeHost):
     # -- many stacks, and the way back ------------------------------------------------------------
 
     def grow(self) -> None:
-        """Each third stack has a database and a network of its own."""
-        count = len(self.active.run("docker compose ls --quiet").split())
-        for number in range(count, STACK_COUNT):
-            name = f"app{number}"
-            self.up(name, (web_stack if number % 3 else database_stack)(name), {name: [f"{name}:/files"]})
-        self.store("of-many")
+        self.deploy_many_stacks()
 
     def compare_starts(self) -> None:
-        """An isolation and a power cut with all stacks. The times are only printed."""
-        self.isolate()
-        self._compare_with_plain_start()
-        self.active.run(f"sync --file-system {STACKS_DIR}")
-        self.take_over_after_power_cut()
-        self.expect_data()
-        self._compare_with_plain_start()
-        self.expect_data()
-
-    def _compare_with_plain_start(self) -> None:
-        """Compare the last takeover, from its decision on, with `systemctl start docker` on the same disk."""
-        decision = rf"(\S+ \S+) \+00:00 {self.active.name} {SERVICE}: \w+ -> STARTING"
-        decided_at = re.findall(decision, self.active.status("TZ=UTC hbmgr events", LIMIT_S))[-1]
-        takeover_s = self._last_start() - datetime.fromisoformat(f"{decided_at}+00:00").timestamp()
-        names = self.active.status("docker ps --format '{{.Names}}'", LIMIT_S).split()
-        self.active.run(f"hbmgr hold {SERVICE}; systemctl stop docker.socket docker containerd", LIMIT_S)
-        began_at = time.time()
-        self.active.run(f"systemctl start docker; docker start {' '.join(names)} >/dev/null", LIMIT_S)
-        plain_s = self._last_start() - began_at
-        self.active.run(f"hbmgr on {SERVICE}", LIMIT_S)
-        times = f"takeover {takeover_s:.1f} s, plain start {plain_s:.1f} s"
-        print(f"MEASURED with {len(names)} containers: {times}, at a load of {os.getloadavg()[0]:.1f}")
-
-    def _last_start(self) -> float:
-        last_start = max(line.split()[1] for line in self.start_times(self.active))
-        return datetime.fromisoformat(f"{last_start[:19]}+00:00").timestamp() + float(f"0{last_start[19:-1]}")
+        """An isolation and a power cut with all stacks. `bench.py docker` judges the times."""
+        print("MEASURED after an isolation:", self.time_isolation())
+        print("MEASURED after a power cut:", self.time_power_cut())
 
     def remove(self) -> None:
         self.store("before-remove")

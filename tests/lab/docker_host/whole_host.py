@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 import time
-from typing import Mapping
+from datetime import datetime
+from typing import Mapping, NamedTuple
 
 from tests import released
 from tests.lab.docker_host.registry import HOST, Registry
@@ -19,6 +20,7 @@ DISK = "/dev/disk/by-id/scsi-data"
 SOCKET = "/var/run/docker.sock:/var/run/docker.sock"
 SETTINGS = {"insecure-registries": [HOST], "default-address-pools": [{"base": "172.20.0.0/16", "size": 24}]}
 FINDING_LIMIT_S = 60.0
+STACK_COUNT = 30
 
 
 def recipe_line(beginning: str) -> str:
@@ -46,6 +48,27 @@ def database_stack(name: str, image: str = "app") -> dict[str, object]:
     return {**stack, "volumes": {"db": {}}}
 
 
+PROXY = {
+    "services": {
+        "proxy": app(
+            "proxy",
+            "/certificates",
+            ports=["80:80"],
+            networks=["edge"],
+            volumes=["./certificates:/certificates", f"{SOCKET}:ro"],
+        )
+    },
+    "networks": {"edge": {"name": "edge"}},
+}
+
+
+class StartTimes(NamedTuple):
+    """The seconds until the last container runs."""
+
+    takeover_s: float  # from its decision on
+    plain_start_s: float  # of docker after a clean stop, on the same disk
+
+
 class WholeHost(StackHost):
     """The site, and the node that should run docker."""
 
@@ -54,6 +77,21 @@ class WholeHost(StackHost):
         self.registry = Registry(site.client)
         self.active, self.spare = site.nodes
         self.releases: dict[str, int] = {}  # the release that each host should answer with
+
+    def set_up_with_proxy(self, setup_options: str = "") -> None:
+        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb {setup_options}", LIMIT_S)
+        self.set_daemon_json(self.n1)
+        self.n1.run("systemctl restart docker", LIMIT_S)
+        self.registry.publish("app", 1)
+        self.up("proxy", PROXY, {})
+
+    def deploy_many_stacks(self) -> None:
+        """Each third stack has a database and a network of its own."""
+        count = len(self.active.run("docker compose ls --quiet").split())
+        for number in range(count, STACK_COUNT):
+            name = f"app{number}"
+            self.up(name, (web_stack if number % 3 else database_stack)(name), {name: [f"{name}:/files"]})
+        self.store("of-many")
 
     def write(self, name: str, stack: object) -> None:
         """Replace a compose file by a new one, as an editor or git does."""
@@ -156,3 +194,34 @@ class WholeHost(StackHost):
         self.active.run(f"hbmgr switch {SERVICE}", LIMIT_S)
         self.expect_move()
         self.expect_nothing_on(self.spare)
+
+    def time_isolation(self) -> StartTimes:
+        self.isolate()
+        return self._compare_with_plain_start()
+
+    def time_power_cut(self) -> StartTimes:
+        self.active.run(f"sync --file-system {STACKS_DIR}")
+        self.active.kill()
+        self.expect_move()
+        self.spare.power_on()
+        self.expect_nothing_on(self.spare)
+        self.expect_green()
+        return self._compare_with_plain_start()
+
+    def _compare_with_plain_start(self) -> StartTimes:
+        decision = rf"(\S+ \S+) \+00:00 {self.active.name} {SERVICE}: \w+ -> STARTING"
+        decided_at = re.findall(decision, self.active.status("TZ=UTC hbmgr events", LIMIT_S))[-1]
+        takeover_s = self._last_start() - datetime.fromisoformat(f"{decided_at}+00:00").timestamp()
+        names = self.active.status("docker ps --format '{{.Names}}'", LIMIT_S).split()
+        self.active.run(f"hbmgr hold {SERVICE}; systemctl stop docker.socket docker containerd", LIMIT_S)
+        began_at = time.time()
+        self.active.run(f"systemctl start docker; docker start {' '.join(names)} >/dev/null", LIMIT_S)
+        plain_start_s = self._last_start() - began_at
+        self.active.run(f"hbmgr on {SERVICE}", LIMIT_S)
+        self.expect_data()
+        self.expect_green()
+        return StartTimes(takeover_s, plain_start_s)
+
+    def _last_start(self) -> float:
+        last_start = max(line.split()[1] for line in self.start_times(self.active))
+        return datetime.fromisoformat(f"{last_start[:19]}+00:00").timestamp() + float(f"0{last_start[19:-1]}")
