@@ -143,6 +143,15 @@ class SwitchRequest:
     group: tuple[str, ...] = ()  # the services that are expected to move, this one included
 
 
+@dataclass(frozen=True)
+class SwitchRefusal:
+    """This node's answer to a peer whose `SwitchRequest` it does not obey."""
+
+    node: str  # the peer that has asked
+    sequence: int  # the `state_sequence` of that peer's entry with the request
+    why: str
+
+
 class CopyNeed(enum.Enum):
     """Whether a stop copies the service's data to the other nodes."""
 
@@ -213,6 +222,7 @@ class Switchover:
     rule_id: str = ""  # the rule that began the last move; "" if an operator did
     request: Optional[SwitchRequest] = None  # our request to the peer that runs the service
     answered: tuple[tuple[str, int], ...] = ()  # (peer, sequence) of the switch requests last answered
+    refusal: Optional[SwitchRefusal] = None  # announced until the refused peer's entry changes
     group: tuple[str, ...] = ()  # all members of the last move; () for a service that is tied to none
     failure: str = ""  # the reason why the last hand-over failed; "" if it has not
     blames_member: bool = False  # whether `failure` names another member of the group as the cause

@@ -77,6 +77,10 @@ class Entry:
     # one that the sender has answered. Both bump `state_sequence`, and older releases do not send them.
     disk_question: int = 0
     disk_answer: int = 0
+    # The `SwitchRefusal` that the sender announces. It bumps `state_sequence`; older releases do not send it.
+    refused_node: str = ""
+    refused_sequence: int = 0
+    why_refused: str = ""
 
     @property
     def failed_resources(self) -> str:

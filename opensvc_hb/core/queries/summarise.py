@@ -208,7 +208,7 @@ def _is_target_on(instance: Instance) -> bool:
 def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
     service = node.config.services.get(instance.service)
     state = State.UNKNOWN if instance.health.status_unknown else instance.state
-    request = instance.switchover.request
+    request, refusal = instance.switchover.request, instance.switchover.refusal
     if hides_stopped and state in PERMISSIVE and instance.target is not None and not _is_target_on(instance):
         state = State.FORCE_STOP
     stay_reason = instance.pending_stop.why_stayed and one_line(STAYED + instance.pending_stop.why_stayed)
@@ -234,6 +234,9 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         switch_request=stay_reason
         if request is None or request.is_accepted
         else f"{request.epoch} {request.to} {request.who}",
+        refused_node=refusal.node if refusal else "",
+        refused_sequence=refusal.sequence if refusal else 0,
+        why_refused=refusal.why if refusal else "",
         unproven_check=""
         if service is None
         else encode_unproven_check(check_without_result(service, instance)),

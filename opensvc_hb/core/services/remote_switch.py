@@ -1,17 +1,18 @@
 """An operator switches a service that runs on another node: this node asks that one to hand it over.
 
 The request travels in the table, and names the epoch that is to end. So it cannot move a later run of the
-service. The node that runs the service checks the request like a `switch` typed there, and decides once. A
-node of an older release ignores the request; the operator is then told what to run there.
+service. The node that runs the service checks the request like a `switch` typed there, and decides once. It
+announces a refusal in its own table. A node of an older release ignores the request, or refuses it silently;
+the operator is then told what to run there.
 """
 
 from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.instance import Instance, SwitchRequest
+from opensvc_hb.core.model.instance import Instance, SwitchRefusal, SwitchRequest
 from opensvc_hb.core.model.journal_entry import Facts
-from opensvc_hb.core.model.messages import PROBING, STAYED
+from opensvc_hb.core.model.messages import PROBING, STAYED, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, order_for
@@ -106,6 +107,7 @@ def undo_failed_move(turn: Turn, name: str) -> None:
 
 def process_switch_requests(turn: Turn, name: str) -> None:
     """Obey the peers' requests, and follow our own."""
+    _withdraw_refusal(turn, turn.instances[name])
     for peer in turn.peers.values():
         if _has_open_request(turn.instances[name], peer):
             _handle_request(turn, turn.instances[name], peer)
@@ -117,6 +119,16 @@ def process_switch_requests(turn: Turn, name: str) -> None:
 def is_requested(turn: Turn, instance: Instance) -> bool:
     """Tell whether a peer waits for this node's decision on its request to switch the service."""
     return any(_has_open_request(instance, peer) for peer in turn.peers.values())
+
+
+def _withdraw_refusal(turn: Turn, instance: Instance) -> None:
+    """Stop announcing a refusal when the entry that it answers has changed."""
+    refused = instance.switchover.refusal
+    if refused is None:
+        return
+    entry = turn.peers[refused.node].table.get(instance.service) if refused.node in turn.peers else None
+    if entry is None or entry.state_sequence != refused.sequence:
+        turn.announce(switchover.with_refusal(instance, None))
 
 
 def _has_open_request(instance: Instance, peer: Peer) -> bool:
@@ -158,7 +170,10 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     )
     why = why or ("" if allows_running(instance.target) else "its target is not on")
     turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(peer.node, "switch", who=who))
-    if not why:
+    if why:
+        refused = SwitchRefusal(peer.node, peer_entry.state_sequence, one_line(why))
+        turn.announce(switchover.with_refusal(instance, refused))
+    else:
         related_moves.move_group(turn, group, to_node, text)
 
 
@@ -177,6 +192,8 @@ def _track_switch_request(turn: Turn, instance: Instance, request: SwitchRequest
     if request.is_accepted and entry is not None and entry.switch_request.startswith(STAYED):
         reason = f"it stays on {request.node}: {entry.switch_request.removeprefix(STAYED)}"
         reply = None if entry.problem == PROBING else (ExitCode.FAILED, reason)
+    if entry is not None and not request.is_accepted and _is_refused(turn, instance, entry):
+        reply = ExitCode.REFUSED, f"it stays on {request.node}: {entry.why_refused}"
     if reply is None:
         return
     for waiter in instance.pending:
@@ -184,6 +201,11 @@ def _track_switch_request(turn: Turn, instance: Instance, request: SwitchRequest
             turn.reply(waiter.command_id, reply[0], f"{name}: {reply[1]}")
     other_waiters = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
     _announce_request(turn, replace(instance, pending=other_waiters), None)
+
+
+def _is_refused(turn: Turn, instance: Instance, entry: Entry) -> bool:
+    """Tell whether a peer has refused our newest entry. It decides anew on each one, and may yet obey."""
+    return (entry.refused_node, entry.refused_sequence) == (turn.config.node, instance.state_sequence)
 
 
 def _group_outcome(turn: Turn, name: str, request: SwitchRequest) -> Optional[tuple[ExitCode, str]]:

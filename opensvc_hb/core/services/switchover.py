@@ -20,6 +20,7 @@ from opensvc_hb.core.model.instance import (
     Instance,
     Purpose,
     Switchover,
+    SwitchRefusal,
     SwitchRequest,
     has_released,
     is_switching,
@@ -102,6 +103,10 @@ def resume_moves(turn: Turn, event: DaemonStarted) -> None:
 
 def with_switch_request(instance: Instance, request: Optional[SwitchRequest]) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, request=request))
+
+
+def with_refusal(instance: Instance, refusal: Optional[SwitchRefusal]) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, refusal=refusal))
 
 
 def forget_return(instance: Instance) -> Instance:

@@ -93,7 +93,7 @@ class LivenessPhase:
         self._check_targets()
         self._run_operator_commands()
         self._check_targets()
-        self._await_answers()
+        self._checker.replies.check_all_answered()
         if check_pulled_cable(self._checker, self._spec, self._do):
             self._await_healthy()
         check_power_cut(self._checker, self._spec.node_names, self._do, self._settle_limit_s())
@@ -131,14 +131,6 @@ class LivenessPhase:
                 healthy_since = None
                 self._checker.must(self._world.now < deadline, problem, NOT_UP_INVARIANT)
             self._world.run(poll_interval_s)
-
-    def _await_answers(self) -> None:
-        """A switch that the other node refuses is answered only at its time limit, in a healthy cluster."""
-        replies = self._checker.replies
-        deadline = self._world.now + self._settle_limit_s()
-        while replies.are_only_switches_open() and self._world.now < deadline:
-            self._world.run(POLL_SHARE * self._spec.longest_timeout_s)
-        replies.check_all_answered()
 
     def _required_healthy_s(self) -> float:
         """Return how long the cluster must stay healthy; after a failure, until the next probe."""

@@ -5,13 +5,13 @@ Called by `checker` after every step, and by `liveness` when all is at rest.
 
 from __future__ import annotations
 
-from typing import Callable, Iterator
+from typing import Callable
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.instance import Purpose
 from opensvc_hb.core.model.messages import UNABLE_MARKS
 from opensvc_hb.core.model.node_state import Liveness, NodeState, is_stopping
-from opensvc_hb.core.model.states import ActionVerb, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, State
 from opensvc_hb.sim.cluster.world import World
 
 # The most requests to start one service within a timeout; failed starts on several nodes cause some.
@@ -70,17 +70,7 @@ class ReplyChecker:
 
     def check_all_answered(self) -> None:
         """Check that every command to a daemon that still runs has been answered."""
-        for node, command in self._open_commands():
-            self._require(False, f"{node} owes an answer to {command}", "never answered")
-
-    def are_only_switches_open(self) -> bool:
-        verbs = {command.split()[0] for _node, command in self._open_commands()}
-        return verbs == {Verb.SWITCH.value}
-
-    def _open_commands(self) -> Iterator[tuple[str, str]]:
-        """Yield the node and the text of each command whose daemon still runs, and has not answered it."""
         for command_id, (node, run_id, cmd) in self._world.orders.items():
             is_alive = self._world.hosts[node].run_id == run_id and self._world.hosts[node].core is not None
             is_answered = command_id in self._answered_command_ids.get((node, run_id), ())
-            if is_alive and not is_answered:
-                yield node, cmd
+            self._require(is_answered or not is_alive, f"{node} owes an answer to {cmd}", "never answered")

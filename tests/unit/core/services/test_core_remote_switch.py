@@ -113,6 +113,34 @@ def test_refused_switch_request_is_not_executed_later():
     assert stops(receive(state, make_beat(CONFIG, [replace(entry, state_sequence=4)], 61))[1])
 
 
+def test_refusal_is_announced_until_the_request_is_withdrawn():
+    frozen = node(State.STARTED, State.STOPPED, frozen_in_agent=frozenset({"svc1"}))
+    entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
+    state, effects = receive(frozen, make_beat(CONFIG, [entry]))
+    [own] = only(effects, fx.SendNow)[-1].beat.table
+    assert (own.refused_node, own.refused_sequence, "frozen" in own.why_refused) == ("deb2", 2, True)
+    _, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOPPED, sequence=3)], 61))
+    [own] = only(effects, fx.SendNow)[-1].beat.table
+    assert (own.refused_node, own.why_refused) == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("refused_node", "age", "is_answered"),
+    [
+        ("deb1", 0, True),
+        pytest.param("deb1", 1, False, id="the peer may yet obey our newer entry"),
+        pytest.param("deb3", 0, False, id="the request of a third node"),
+    ],
+)
+def test_operator_gets_the_refusal_of_the_active_node_at_once(refused_node, age, is_answered):
+    state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
+    sequence = state.instances["svc1"].state_sequence - age
+    refusal = {"refused_node": refused_node, "refused_sequence": sequence, "why_refused": "it is frozen"}
+    state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STARTED, 4, sequence=2, **refusal)]))
+    assert replies_in(effects) == is_answered * [(ExitCode.REFUSED, "it stays on deb2: it is frozen")]
+    assert (state.instances["svc1"].switchover.request is None) is is_answered
+
+
 def test_switch_request_cancels_the_restart_of_a_resource():
     """A restart that waits for a link lasts longer than the request."""
     restart = RunningAction(3, ActionVerb.RESTART, Purpose.MONITOR, State.STARTED, NOW)
