@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.bench.figures import MANAGER, OURS
 from tests.bench.plan import SAMPLES, Plan, say
-from tests.lab.docker_host.whole_host import STACK_COUNT, StartTimes, WholeHost, recipe_line
-from tests.lab.stacks.stack_host import LIMIT_S, SERVICE, docker_site
+from tests.lab.docker_host.whole_host import STACK_COUNT, StartTimes, WholeHost
+from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, docker_site
 
 FAULTS = {"a power cut": WholeHost.time_power_cut, "an isolation": WholeHost.time_isolation}
 
@@ -27,7 +27,7 @@ def measure_docker_host(plan: Plan) -> None:
         site.boot(Path(folder), ["data"])
         host = WholeHost(site)
         host.set_up_with_proxy()
-        host.n1.run(recipe_line(f"hbmgr add {SERVICE}"), LIMIT_S, presses_enter=True)
+        host.n1.run(f"hbmgr add {SERVICE} --docker --ip {ADDRESS}", LIMIT_S, presses_enter=True)
         host.deploy_many_stacks()
         host.expect_green()
         for _ in range(plan.times(SAMPLES)):
