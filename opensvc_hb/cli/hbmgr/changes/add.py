@@ -20,6 +20,11 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import size_text
 
 
+def _own_words(program: str) -> list[str]:
+    """Return the words of a program's name and folder; a higher folder, such as /opt/stacks, is shared."""
+    return [word for part in program.split("/")[-2:] for word in re.split(r"[@.]", part)]
+
+
 class AddDialogue:
     """The `AddQuestions` on a terminal."""
 
@@ -33,9 +38,7 @@ class AddDialogue:
             for each in candidates
         ]
         matches = [
-            number
-            for number, each in enumerate(candidates, 1)
-            if service in re.split(r"[/@.]", each.names[0])
+            number for number, each in enumerate(candidates, 1) if service in _own_words(each.names[0])
         ]
         default = int(len(candidates) == 1)
         stacks = [each for each in candidates if each.kind.is_stack]

@@ -58,6 +58,12 @@ def test_enter_takes_docker_as_a_whole_unless_a_stack_is_named_as_the_service(mo
     assert AddDialogue().choose_programs(service, programs).names == [chosen]
 
 
+def test_enter_takes_docker_as_a_whole_if_only_the_folder_above_a_stack_is_named_as_the_service(monkeypatch):
+    monkeypatch.setattr("sys.stdin", Keyboard("\n"))
+    programs = {"compose": ["/opt/stacks/proxy/compose.yaml"], "docker": ["dockerd"]}
+    assert AddDialogue().choose_programs("stacks", programs).names == ["dockerd"]
+
+
 def test_option_takes_no_name():
     options = make_parser(["add"]).parse_args(["add", "--docker", "stacks"])
     assert wanted_service(options).programs == {"docker": ["dockerd"]}
