@@ -37,7 +37,7 @@ def boot_wait_notes(config: Config) -> list[Finding]:
 
 def service_count_notes(config: Config) -> list[Finding]:
     """Return advice if the timeout is short for the number of services."""
-    # Measured in docs/performance.md: with a timeout of 1 s, 1000 services fail over and back even on slow
+    # Measured by `bench.py takeover`: with a timeout of 1 s, 1000 services fail over and back even on slow
     # machines. With 0.3 s, a slow machine lost its lease while starting them, and kept restarting them.
     count = len(config.services)
     timeout_s = config.longest_timeout_s
