@@ -74,7 +74,7 @@ class AnsibleSite(ReleasedSite):
             "cd /root/shop; rm packages/*-openha_*; dpkg --extract packages/opensvc-hb_*.deb /new"
         )
         playbook = "/new/usr/share/doc/opensvc-hb/examples/ansible-install.yml"
-        command = f"HOME=/root ansible-playbook -i n1,n2 {playbook} -e cluster_dir=/root/shop"
+        command = f"HOME=/root ansible-playbook -u root -i n1,n2 {playbook} -e cluster_dir=/root/shop"
         self.client.run(command, LIMIT_S)
         assert re.findall(r"changed=(\d+)", self.client.run(command, LIMIT_S)) == ["0", "0"]
 
