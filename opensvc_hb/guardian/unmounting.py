@@ -74,15 +74,25 @@ class Unmounting:
                 if mount_fd is None:
                     continue
                 exit_stack.callback(os.close, mount_fd)
-                self._try_request(mount_fd, _THAW, bytes(4))  # a frozen file system outlives its last mount
-                if mount.fs_type in _TYPES_WITH_SHUTDOWN and self.may_write():
-                    thread = threading.Thread(target=libc().syncfs, args=(mount_fd,), daemon=True)
+                if mount.fs_type in _TYPES_WITH_SHUTDOWN:
+                    thread = threading.Thread(target=self._thaw_and_sync, args=(mount_fd,), daemon=True)
                     thread.start()
                     flushes[mount.device] = (mount, mount_fd, thread)
+                else:
+                    self._thaw(mount_fd)
             for mount, mount_fd, thread in flushes.values():
                 thread.join(max(0.0, until - boottime()))
                 if thread.is_alive() and self._try_request(mount_fd, _SHUT_DOWN, _WITHOUT_FLUSH):
                     self.note(f"the unsynced data of {mount.mount_point} were dropped: its disk was too slow")
+
+    def _thaw_and_sync(self, mount_fd: int) -> None:
+        """Both can hang: even a thaw waits for a lock that any `sync` holds until the disk answers."""
+        self._thaw(mount_fd)
+        if self.may_write():
+            libc().syncfs(mount_fd)
+
+    def _thaw(self, mount_fd: int) -> None:
+        self._try_request(mount_fd, _THAW, bytes(4))  # a frozen file system outlives its last mount
 
     def _try_request(self, mount_fd: int, request: int, argument: bytes) -> bool:
         if not self.may_write():
