@@ -75,7 +75,8 @@ class Unmounting:
                     continue
                 exit_stack.callback(os.close, mount_fd)
                 if mount.fs_type in _TYPES_WITH_SHUTDOWN:
-                    thread = threading.Thread(target=self._thaw_and_sync, args=(mount_fd,), daemon=True)
+                    own_fd = os.dup(mount_fd)  # the thread may outlast this call
+                    thread = threading.Thread(target=self._thaw_and_sync, args=(own_fd,), daemon=True)
                     thread.start()
                     flushes[mount.device] = (mount, mount_fd, thread)
                 else:
@@ -85,11 +86,14 @@ class Unmounting:
                 if thread.is_alive() and self._try_request(mount_fd, _SHUT_DOWN, _WITHOUT_FLUSH):
                     self.note(f"the unsynced data of {mount.mount_point} were dropped: its disk was too slow")
 
-    def _thaw_and_sync(self, mount_fd: int) -> None:
+    def _thaw_and_sync(self, own_fd: int) -> None:
         """Both can hang: even a thaw waits for a lock that any `sync` holds until the disk answers."""
-        self._thaw(mount_fd)
-        if self.may_write():
-            libc().syncfs(mount_fd)
+        try:
+            self._thaw(own_fd)
+            if self.may_write():
+                libc().syncfs(own_fd)
+        finally:
+            os.close(own_fd)
 
     def _thaw(self, mount_fd: int) -> None:
         self._try_request(mount_fd, _THAW, bytes(4))  # a frozen file system outlives its last mount

@@ -6,9 +6,11 @@ In each scenario the service's own stop would fail.
 import contextlib
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, GuardOrder
@@ -207,12 +209,9 @@ def scenario_hung_disk(work):
         assert "an unfinished release" in report.text
 
 
-def scenario_slow_disk(work):
+def release_slow_disk(work, shared, holdings):
     """The disk goes on only after the guardian has given up its cached data."""
-    with (
-        hung_file_system(work, "ext4") as (shared, holdings),
-        lease_ends(work, holdings, 4 * SHORT_T) as daemon,
-    ):
+    with lease_ends(work, holdings, 4 * SHORT_T) as daemon:
         wait_for(lambda: mounts_at(read_mounts(), str(work / "data"))[0].is_failed, "the shutdown")
         shared.resume("n1")
         assert "unsynced data" in daemon.event("has released the resources of svc1").text
@@ -220,6 +219,21 @@ def scenario_slow_disk(work):
         sh("mount", shared.device_of("n1"), str(work / "data"))
         assert (work / "data/synced").read_text() == "kept"
         sh("umount", str(work / "data"))
+
+
+def scenario_slow_disk(work):
+    """The synced data are kept."""
+    with hung_file_system(work, "ext4") as (shared, holdings):
+        release_slow_disk(work, shared, holdings)
+
+
+def scenario_slow_disk_during_a_sync(work):
+    """The `sync` holds the lock of the file system that the guardian's thaw needs."""
+    with hung_file_system(work, "ext4") as (shared, holdings):
+        sync = subprocess.Popen(["sync", "--file-system", str(work / "data")], stderr=subprocess.DEVNULL)
+        wait_for(lambda: psutil.Process(sync.pid).status() == psutil.STATUS_DISK_SLEEP, "the sync waits")
+        release_slow_disk(work, shared, holdings)
+        sync.wait()
 
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)
