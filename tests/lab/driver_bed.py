@@ -123,8 +123,18 @@ def run_scenario(scenario, work, tools=""):
         tools: folders of programs beside the system's, as in PATH.
     """
     assert os.geteuid() == 0, "these tests need root"
+    # A scenario that takes too long gets an interrupt, so that it lets its hung disk go on.
+    # After a kill, that disk would stay behind and block each mount of this machine.
+    time_limit = [
+        "timeout",
+        "--foreground",
+        "--signal=INT",
+        f"--kill-after={DEADLINE_S}",
+        f"{2 * DEADLINE_S}",
+    ]
     done = subprocess.run(
         [
+            *time_limit,
             "unshare",
             "--mount",
             "--net",
@@ -138,7 +148,6 @@ def run_scenario(scenario, work, tools=""):
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=2 * DEADLINE_S,
         env={
             **os.environ,
             "PATH": f"{os.environ['PATH']}:{tools}",
