@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import re
+from functools import partial
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.admin.data.paths import parse_mount
@@ -19,58 +20,70 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import size_text
 
+_ALL_STACKS = Programs(NO_APPLICATION, [], takes_all_stacks=True)
+
 
 def _own_words(program: str) -> list[str]:
     """Return the words of a program's name and folder; a higher folder, such as /opt/stacks, is shared."""
     return [word for part in program.split("/")[-2:] for word in re.split(r"[@.]", part)]
 
 
+def _running_programs(running: Mapping[str, Sequence[str]]) -> list[Programs]:
+    return [
+        Programs(APPLICATION_KINDS[option], [name]) for option, names in running.items() for name in names
+    ]
+
+
+def _choices(programs: Sequence[Programs]) -> list[tuple[str, Programs]]:
+    """Return each line of the question with its meaning: what runs, all stacks, and what is not listed."""
+    choices = [
+        (each.kind.listed_text or f"{each.names[0]}  ({each.kind.description} that runs here)", each)
+        for each in programs
+    ]
+    stack_count = sum(each.kind.is_stack for each in programs)
+    if stack_count > 1:
+        choices.append((f"all {stack_count} compose stacks, on one disk and one address", _ALL_STACKS))
+    for kind in APPLICATION_KINDS.values():
+        if kind.unlisted_text is not None:
+            choices.append((kind.unlisted_text, Programs(kind, [])))
+    return choices
+
+
+def _proposal(service: str, programs: Sequence[Programs]) -> Optional[Programs]:
+    """Propose the application that is named like the service, docker, all stacks, or the only one."""
+    matches = [each for each in programs if service in _own_words(each.names[0])]
+    if len(matches) == 1:
+        return matches[0]
+    for each in programs:
+        if each.kind.only_name is not None:
+            return each
+    if sum(each.kind.is_stack for each in programs) > 1:
+        return _ALL_STACKS
+    return programs[0] if len(programs) == 1 else None
+
+
+def _parse_choice(candidates: Sequence[Programs], answer: str) -> list[Programs]:
+    words = answer.replace(",", " ").split() or [""]
+    chosen = [candidates[questions.parse_number(len(candidates), word) - 1] for word in words]
+    if len(chosen) > 1 and not all(each.kind is chosen[0].kind and each.kind.is_repeated for each in chosen):
+        raise ValueError("only systemd units can be combined, or only compose files")
+    return chosen
+
+
 class AddDialogue:
     """The `AddQuestions` on a terminal."""
 
     def choose_programs(self, service: str, running: Mapping[str, Sequence[str]]) -> Programs:
-        """Propose the application that is named like the service, docker, all stacks, or the only one."""
-        candidates: list[Programs] = []
-        for option, names in running.items():
-            candidates += [Programs(APPLICATION_KINDS[option], [name]) for name in names]
-        lines = [
-            each.kind.listed_text or f"{each.names[0]}  ({each.kind.description} that runs here)"
-            for each in candidates
-        ]
-        matches = [
-            number for number, each in enumerate(candidates, 1) if service in _own_words(each.names[0])
-        ]
-        default = int(len(candidates) == 1)
-        stacks = [each for each in candidates if each.kind.is_stack]
-        if len(stacks) > 1:
-            lines.append(f"all {len(stacks)} compose stacks, on one disk and one address")
-            candidates.append(Programs(NO_APPLICATION, [], takes_all_stacks=True))
-            default = len(candidates)
-        for number, each in enumerate(candidates, 1):
-            if each.kind.only_name is not None:
-                default = number
-        if len(matches) == 1:
-            default = matches[0]
-        for kind in APPLICATION_KINDS.values():
-            if kind.unlisted_text is not None:
-                lines.append(kind.unlisted_text)
-                candidates.append(Programs(kind, []))
-
-        def parse_numbers(answer: str) -> list[Programs]:
-            words = answer.replace(",", " ").split() or [""]
-            chosen = [candidates[questions.parse_number(len(lines), word) - 1] for word in words]
-            if len(chosen) > 1 and not all(
-                each.kind is chosen[0].kind and each.kind.is_repeated for each in chosen
-            ):
-                raise ValueError("only systemd units can be combined, or only compose files")
-            return chosen
-
+        programs = _running_programs(running)
+        lines, candidates = zip(*_choices(programs))
+        proposal = _proposal(service, programs)
+        default = "" if proposal is None else str(candidates.index(proposal) + 1)
         print(
             "\nWhat is to run on one node at a time? "
             "For several units, type their numbers in the order of start."
         )
         questions.show_list(lines)
-        chosen = questions.prompt("Number", str(default or ""), parse_numbers)
+        chosen = questions.prompt("Number", default, partial(_parse_choice, candidates))
         if chosen[0].takes_all_stacks:
             return chosen[0]
         question = "Its path" if chosen[0].kind.is_path else "Its name"
