@@ -20,6 +20,7 @@ from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
 FILES = ("conf/a", "conf/b", "conf/part/c", "conf/part/d")
 IMAGE = "shop:1"
 ROUNDS = 20
+ROUNDS_MAX = 60  # a history goes on until it has had both a change and a refusal
 
 
 class History:
@@ -129,11 +130,13 @@ def test_no_content_of_only_one_node_leaves_its_path_without_a_consent(tmp_path,
         history.cluster.compare,
         history.sync_with_consent,
     )
-    for _ in range(ROUNDS):
+    for number in range(1, ROUNDS_MAX + 1):
         for event in history.random.sample((history.edit, history.edit, *others), 2):
             event()
             history.note_holders()
         history.sync_without_consent()
         history.note_holders()
+        if number >= ROUNDS and history.sent_count > 0 and history.kept_count > 0:
+            break
     assert history.sent_count > 0
     assert history.kept_count > 0
