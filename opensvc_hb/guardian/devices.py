@@ -1,7 +1,10 @@
 """Has the kernel released the devices of a service? Without that proof the service has not ended.
 
 The kernel is asked when nothing else is left of the service, and only an answer from after that moment
-counts. Runs in: the guardian process.
+counts. An unmount ends its claim only after the mount has vanished. So "in use" counts only if the kernel was
+asked after the last stop or release had ended.
+
+Runs in: the guardian process.
 """
 
 from __future__ import annotations
@@ -24,8 +27,13 @@ class DeviceProofs:
     def __post_init__(self) -> None:
         self._asked_since: dict[ServiceDevice, float] = {}
         self._released: set[ServiceDevice] = set()
+        self._job_ended_at: dict[str, float] = {}  # by svcname
         self._last_queried_at = 0.0
         self._retry_at = 0.0
+
+    def note_end_of_job(self, svcname: str) -> None:
+        """Ask again for each device of this service that was in use: a stop or a release has just ended."""
+        self._job_ended_at[svcname] = self.clock()
 
     def uses(self, devices: Sequence[ServiceDevice]) -> Mapping[ServiceDevice, Optional[Sequence[str]]]:
         """Return the uses of each device that is not proven released, None if unknown; forget all others."""
@@ -38,7 +46,7 @@ class DeviceProofs:
         unreleased = {}
         has_new_device = False
         for device in devices:
-            is_current = self.query.queried_at >= self._asked_since[device]
+            is_current = self._is_answer_current(device)
             has_new_device = has_new_device or not is_current
             uses = self.query.answer.get(device) if is_current else None
             if uses is not None and not uses:
@@ -48,6 +56,12 @@ class DeviceProofs:
         if has_new_device or now >= self._retry_at:
             self.query.begin(list(unreleased))
         return unreleased
+
+    def _is_answer_current(self, device: ServiceDevice) -> bool:
+        since = self._asked_since[device]
+        if self.query.answer.get(device):
+            since = max(since, self._job_ended_at.get(device.svcname, since))
+        return self.query.queried_at >= since
 
     def forget_others(self, svcnames: frozenset[str]) -> None:
         """Forget the answers for all services except these, because the others may start again."""

@@ -147,6 +147,7 @@ class Measures:
 
     def _on_release_finished(self, job: StopResult) -> None:
         """After a failed release, the service's own stop gets the remaining time: its drivers know more."""
+        self._scanner.devices.note_end_of_job(job.svcname)
         details = f": {job.last_line}" if job.last_line else ""
         if job.status == 0:
             self._released.add(job.service)
@@ -169,6 +170,7 @@ class Measures:
             self.stops.add(service, svcname, _STOP_RETRY_S)
 
     def _on_stop_finished(self, job: StopResult) -> None:
+        self._scanner.devices.note_end_of_job(job.svcname)
         order = self._memory().order
         if job.status == 0:
             is_due = order is not None and self._clock() >= order.at(STOP_SHARE)

@@ -148,6 +148,24 @@ def test_proof_of_release_lasts_until_the_service_may_have_started_again():
     assert devices.uses([WEB_DISK]) == {WEB_DISK: None}
 
 
+@pytest.mark.parametrize(("answer", "left"), [(("claimed",), {WEB_DISK: None}), ((), {})])
+def test_claim_that_was_seen_during_an_unmount_is_asked_for_again(answer, left):
+    """A slow answer arrives after the release has ended, and would reset a node that holds nothing."""
+    now = KILLED_AT
+    asked = []
+    query = SimpleNamespace(begin=asked.extend, answer={}, queried_at=0.0)
+    devices = DeviceProofs(query, lambda: now)
+    devices.uses([WEB_DISK])
+    now += 0.1
+    devices.note_end_of_job("web")
+    query.answer, query.queried_at = {WEB_DISK: answer}, KILLED_AT
+    asked.clear()
+    assert devices.uses([WEB_DISK]) == left
+    assert asked == list(left)
+    query.queried_at = now
+    assert devices.uses([WEB_DISK]) == ({WEB_DISK: answer} if answer else {})
+
+
 def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
     processes = Processes(runtime=str(tmp_path))
     observed.write(processes.runtime, "db", ["su"])
