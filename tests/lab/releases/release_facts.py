@@ -16,6 +16,8 @@ _SAMPLE = re.compile(r"^(opensvc_\w+)(\{.*\})? (\S+)$", re.MULTILINE)
 _METRIC_TYPE = re.compile(r"^# TYPE (\S+) (\S+)$", re.MULTILINE)
 _MEASURED_SUFFIXES = ("_seconds", "_total", "_bytes")
 _FOR_PEOPLE = "inputs"  # the key of a decision whose content docs/compatibility.md does not promise
+# In each release, a link has a number here only if it has happened to be silent for long.
+_NUMBER_OR_NULL = "json.silences[].silent_s"
 
 Facts = Mapping[str, "set[str]"]  # for each place in an answer, the types and words that stand there
 
@@ -51,7 +53,8 @@ def json_types(status: int, output: str) -> Facts:
     """Return the exit code, keys and types of a JSON document whose words depend on the timing of a run."""
     facts = defaultdict(set, exit_code(status, output))
     for place, value in _places_in(output):
-        facts[place].add(_type_of(value))
+        is_unmeasured = place == _NUMBER_OR_NULL and value is None
+        facts[place].add("<number>" if is_unmeasured else _type_of(value))
     return facts
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.lab.releases.release_corrections import wrong_result_of
-from tests.lab.releases.release_facts import Difference, changes, json_values, metrics
+from tests.lab.releases.release_facts import Difference, changes, json_types, json_values, metrics
 
 
 @pytest.mark.parametrize(
@@ -12,6 +12,13 @@ from tests.lab.releases.release_facts import Difference, changes, json_values, m
         (json_values, '{"a": 1, "text": "one way"}', '{"a": 2.5, "text": "another way", "b": 1}', []),
         (json_values, '{"a": {"b": [1]}}', "{}", ["json.a: <dict> -> absent"]),
         (json_values, '{"a": 1}', '{"a": null}', ["json.a: <number> -> <NoneType>"]),
+        (json_types, '{"silences": [{"silent_s": 4.5}]}', '{"silences": [{"silent_s": null}]}', []),
+        (
+            json_types,
+            '{"silences": [{"silent_s": null}]}',
+            '{"silences": [{}]}',
+            ["json.silences[].silent_s: <number> -> absent"],
+        ),
         (json_values, '[{"ok": true}]', '[{"ok": false}]', ["json[].ok: True -> False"]),
         (json_values, '{"state": "OK"}', '{"state": "WARNING"}', ["json.state: OK -> WARNING"]),
         (json_values, "{}", "no document", ["json: <dict> -> absent"]),
