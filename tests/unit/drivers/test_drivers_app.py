@@ -14,7 +14,7 @@ from opensvc_hb.agent.resource import ActionError, Occasion, Severity, Status
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
-from tests.lab.lab import TREE
+from tests.documented import TOP
 from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
@@ -515,7 +515,7 @@ def test_unknown_program_that_outlives_a_hung_stop_is_an_alarm_until_it_is_start
 
 
 def test_example_launcher_kills_a_program_that_was_started_by_hand_if_its_stop_hangs(tmp_path, monkeypatch):
-    example = (TREE / "conf.d/examples/launcher").read_text()
+    example = (TOP / "conf.d/examples/launcher").read_text()
     path = script(tmp_path, example.replace("/run/${here##*/}.pid", str(tmp_path / "pid")))
     resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
     monkeypatch.setattr(sys.modules[type(resource).__module__], "SCRIPT_END_S", 0.5)
