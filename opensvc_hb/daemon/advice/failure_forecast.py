@@ -206,7 +206,7 @@ class _Model:
     def _hang_case(self) -> Case:
         case = self._silence_case(Failure.HANG)
         if self._manual and not self._has_watchdog:
-            return replace(case, fate=Fate(FailureOutcome.STARTS, 60), why="it has them again when it wakes")
+            return replace(case, fate=Fate(FailureOutcome.STAYS), why="they go on when it wakes")
         if self._manual or self._can_fence or self._has_watchdog or self._all_reserve or self._has_replicas:
             return case
         explanation = "they run twice for a moment when it wakes; a watchdog (hb.conf) prevents that"
