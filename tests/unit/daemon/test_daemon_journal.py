@@ -248,7 +248,7 @@ def test_journal_thread_writes_entries_in_order(path):
     thread.start()
     for number in range(1, 500):
         thread.put(thread.stamp(entry(number)))
-    thread.close()
+    thread.close(LIMIT_S)
     assert numbers(read_entries(path)) == list(range(500))
     assert thread.statistics() == JournalStatistics(0, 0)
 
@@ -262,7 +262,7 @@ def test_flush_callback_runs_when_all_entries_are_written(path):
             thread.put(thread.stamp(entry(number)))
         thread.when_written(lambda: found.put(numbers(read_entries(path))))
         assert found.get(timeout=LIMIT_S) == list(range(count))
-    thread.close()
+    thread.close(LIMIT_S)
 
 
 def test_slow_disk_never_blocks_queueing_of_entries(path):
@@ -283,7 +283,7 @@ def test_slow_disk_never_blocks_queueing_of_entries(path):
     assert thread.statistics() == JournalStatistics(unwritten=10, lost=20)
     assert thread.statistics().is_backlogged
     release.set()
-    thread.close()
+    thread.close(LIMIT_S)
     assert numbers(read_entries(path)) == [0, *range(21, 31)]
 
 
@@ -293,7 +293,7 @@ def test_entry_is_timestamped_when_queued(path):
     thread.put(thread.stamp(entry(0)))
     now[0] = 99.0
     thread.start()
-    thread.close()
+    thread.close(LIMIT_S)
     assert [record.at_s for record in read_entries(path)] == [10.0]
 
 
@@ -338,7 +338,7 @@ def test_journal_statistics_count_entries_waiting_for_disk_space(path):
         "the trouble to be counted",
     )
     path.parent.unlink()
-    thread.close()
+    thread.close(LIMIT_S)
     assert numbers(read_entries(path)) == [0]
 
 
