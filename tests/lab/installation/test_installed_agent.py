@@ -241,7 +241,8 @@ def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_
     n1.agent(
         "web", "start", "--rid", "ip#1", "--local" if lab.kind.family is Family.V2 else "--cluster"
     ).check()
-    lab.wait(lambda: "(address 10.99.99.1)" in " ".join(n2.hbmgr("status").out.split()), "n2 shows the alarm")
+    part = "a part of it is up (address 10.99.99.1 on "
+    lab.wait(lambda: part in " ".join(n2.hbmgr("status").out.split()), "n2 shows the alarm")
     _assert_refused(n2.agent("web", *start), "resources of web are up on n1")
     n2.machine.environment["OPENSVC_HB_CALLER"] = "1"
     n2.agent("web", *start)
