@@ -375,8 +375,8 @@ def test_server_stop_is_not_delayed_by_client_that_never_reads(path):
         server.later.get(timeout=LIMIT_S)({"ok": True, "text": "z" * 5_000_000})
         begin = time.monotonic()
         server.server.close(limit_s=0.2)
+        wait_for(lambda: not server.server._thread.is_alive(), "the end of the server's thread")
         assert time.monotonic() - begin < LIMIT_S / 2
-    assert not server.server._thread.is_alive()
 
 
 DAEMON_WITH_CHILD = """
