@@ -77,6 +77,8 @@ class Turn:
         self.previous_digest = b"" if state.summary is None else state.summary.digest
         self.instances: Mapping[str, Instance] = state.instances
         self.peers: dict[str, Peer] = dict(state.peers)
+        # The order by which a stop of this turn is in time. The guardian gets its next one after the turn.
+        self.guard_order = state.guard_order
         self.effects: list[fx.Effect] = []
         self.dirty: set[str] = set()
         self.must_persist = False
@@ -409,8 +411,8 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     if is_clean_failure and peer_states & {State.START_READY, State.STARTING}:
         return ActionVerb.VERIFY  # our heartbeats have already permitted the peer's start
     is_guarded = purpose is Purpose.LEASE or instance.state in RUNS_OR_CHANGES
-    if is_guarded and state.guard_order is not None and instance.service in dict(state.guard_order.services):
-        guard_orders.append(state.guard_order)
+    if is_guarded and turn.guard_order is not None and instance.service in dict(turn.guard_order.services):
+        guard_orders.append(turn.guard_order)
     if purpose is Purpose.LEASE and state.lease.until is not None:  # may end before the guardian's order
         guard_orders.append(GuardOrder(state.lease.until, guardian_timeout_s(state)))
     return (
@@ -451,7 +453,7 @@ def _gives_notice(turn: Turn, instance: Instance, purpose: Purpose) -> bool:
 
 def _is_stop_in_time(turn: Turn, instance: Instance) -> bool:
     """Tell whether an instance needs the lease, and the guardian's time for its stop is not over."""
-    order = turn.state.guard_order
+    order = turn.guard_order
     return order is not None and turn.now < order.at(ABORT_SHARE) and needs_lease(turn.state, instance)
 
 

@@ -169,8 +169,11 @@ def renew_after_recheck(turn: Turn, recheck: Recheck) -> None:
     """Renew a lease that has expired in a stall, now that no peer can have used that."""
     timeout_s = _sent_timeout_s(turn.state, recheck.sequence)
     renewed_by = "the proof that nobody took over in a stall"
-    lease = Lease(recheck.began_at + END_SHARE * timeout_s, recheck.began_at, renewed_by, timeout_s=timeout_s)
-    turn.state = replace(turn.state, lease=lease)
+    until = recheck.began_at + END_SHARE * timeout_s
+    turn.state = replace(turn.state, lease=Lease(until, recheck.began_at, renewed_by, timeout_s=timeout_s))
+    # By the guardian's old deadline, a stop that has waited for the recheck would be too late.
+    if turn.guard_order is not None:
+        turn.guard_order = replace(turn.guard_order, until=until)
 
 
 def renew_on_ack(turn: Turn) -> None:
