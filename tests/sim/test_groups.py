@@ -49,6 +49,7 @@ def leave(cluster):
         ("app,db", "", ["check app on deb2 fails"]),
         ("app,db", "", ["check app on deb2 breaks"]),
         ("app@deb1+deb3,db", "", []),
+        ("app@deb1+deb3,db", "", ["check app on deb3 fails"]),  # deb2 does not know the checks of app
         ("app,db,x@deb2+deb3+deb1", ",app/hard_anti_affinity/x", []),
     ],
 )

@@ -83,6 +83,8 @@ def is_no_worse(state: NodeState, name: str, node: str, must_pass: str = "") -> 
 
     Such a check is no reason against a move: a gateway that is away for all nodes stops nothing.
     """
+    if name not in state.config.services:  # a follower that only other nodes have: its checks are unknown
+        return False
     required = state.config.services[name].required_checks
     first_id = id_of_check(failed_check(state, name, node))
     if first_id not in required:
