@@ -673,8 +673,7 @@ def test_guardian_handles_thousand_services_with_little_memory(site):
     assert [daemon.guardian.start_refusal(name) for name in many] == [""] * 1000
     rollup = Path(f"/proc/{daemon.pid}/smaps_rollup").read_text()
     own_kib = sum(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Private_Dirty:"))
-    limit_mib = 13 if sys.version_info >= (3, 13) else 12  # the same imports take 0.7 MiB more on Python 3.13
-    assert 0 < own_kib < limit_mib * 1024
+    assert 0 < own_kib < 12 * 1024
 
 
 def test_guardian_aborts_its_stop_action_when_daemon_finishes_its_own_stop(site):
