@@ -22,8 +22,8 @@ from functools import partial
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
-from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level, proven_stopped
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.crash import CrashAnnouncer
 from opensvc_hb.guardian.devices import DeviceProofs

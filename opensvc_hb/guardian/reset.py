@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.core.model.config import ResetKind
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian.watchdog import Message, Watchdog, WatchdogDevice
 from opensvc_hb.linux.kernel_files import write_to
 from opensvc_hb.linux.libc import last_error, libc

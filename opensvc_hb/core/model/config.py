@@ -99,16 +99,6 @@ class LeasePolicy(enum.Enum):
     YES = "yes"  # require a lease: a node without a disk or etcd link is a configuration error
 
 
-class ResetKind(enum.Enum):
-    """The keyword `reset` of hb.conf."""
-
-    AUTO = "auto"  # use the watchdog, if configured, and sysrq; no reset where sysrq is refused
-    WATCHDOG = "watchdog"
-    SYSRQ = "sysrq"
-    PROCESS1 = "process1"
-    NONE = "none"
-
-
 class TakeoverPolicy(enum.Enum):
     """Whether a takeover from a silent peer needs an operator."""
 

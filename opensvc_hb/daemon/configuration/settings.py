@@ -19,9 +19,9 @@ from opensvc_hb.core.model.config import (
     LeasePolicy,
     Policies,
     Protocol,
-    ResetKind,
     TakeoverPolicy,
 )
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.device import Device, is_device_section, read_device, reject_shared_devices
 from opensvc_hb.links.etcd import credentials

@@ -6,7 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.core.model.config import HealPolicy, LeasePolicy, Protocol, ResetKind, TakeoverPolicy
+from opensvc_hb.core.model.config import HealPolicy, LeasePolicy, Protocol, TakeoverPolicy
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.configuration.settings import OPTIONS, Settings, read_settings, waiting_for_restart

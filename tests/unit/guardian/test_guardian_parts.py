@@ -21,9 +21,10 @@ from hypothesis import strategies as st
 
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import LeasePolicy, Link, LinkType, Policies, ResetKind, Service
+from opensvc_hb.core.model.config import LeasePolicy, Link, LinkType, Policies, Service
 from opensvc_hb.core.model.events import ActionResult, GuardianActed, Ticked
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, compose_config
 from opensvc_hb.daemon.configuration.files import ClusterFiles, _missing_slot_errors
@@ -459,7 +460,7 @@ machine = int(sys.argv[1])
 if os.getpid() == 1:
     sys.exit(subprocess.run([sys.executable, "-c", sys.argv[2], *sys.argv[1:]]).returncode)
 assert Path("/proc/self/ns/pid").stat().st_ino != machine, "only in a namespace of the test's own"
-from opensvc_hb.core.model.config import ResetKind
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian.reset import Machine, Resetter
 resetter = Resetter(True, Machine())
 resetter.configure(ResetKind.PROCESS1, "")

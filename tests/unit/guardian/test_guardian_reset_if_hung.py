@@ -6,7 +6,6 @@ import os
 
 import pytest
 
-from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.core.model.guardian_schedule import (
     ABORT_SHARE,
     HUNG_RESET_SHARE,
@@ -20,6 +19,7 @@ from opensvc_hb.core.model.guardian_schedule import (
     hung_reset_at,
     next_actions,
 )
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.clock import boottime
