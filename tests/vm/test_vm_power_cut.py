@@ -16,7 +16,7 @@ from tests.vm.services import (
     STACK_VOLUME,
     WEB,
 )
-from tests.vm.vm import STATE_LIMIT_S, File, wait
+from tests.vm.vm import File, wait
 
 WRITE_TO_THE_DISK = f"dd if=/dev/zero of={STACK_DISK} bs=4096 count=1 seek=100000 oflag=direct conv=notrunc"
 """Far behind the volume group's only volume."""
@@ -56,8 +56,6 @@ def test_former_active_node_cannot_write_to_disk_after_takeover(bed, tell):
     assert_up(cluster, deb1)
     tell("deb1 has the service")
     loses_its_power(cluster, tell)
-    # A background status yields to the test's commands on deb1. If `vgs` times out, `switch` refuses.
-    wait(lambda: deb2.is_protected(WEB), STATE_LIMIT_S, "deb1 could take the service", bed.report)
     deb2.run(f"hbmgr switch {WEB}", 120).check()
     deb1.wait_state(WEB, "STARTED")
     assert_up(cluster, deb1)

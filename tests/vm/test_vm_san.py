@@ -60,8 +60,14 @@ def has_volume(node):
 
 def wait_spare(bed, node):
     """Return when a node could take the service, and does not have its volume."""
+
+    def is_ready():
+        status = node.daemon_status()
+        service = status["services"].get("web") if status else None
+        return service is not None and service["protection"] == "protected"
+
     node.wait_state("web", "STOPPED")
-    wait(lambda: node.is_protected("web"), SET_UP_LIMIT_S, f"{node.name} could take the service", bed.report)
+    wait(is_ready, SET_UP_LIMIT_S, f"{node.name} could take the service", bed.report)
     assert not has_volume(node)
 
 

@@ -325,12 +325,6 @@ class Vm(ClusterNode):
         except client.DaemonError:
             return None
 
-    def is_protected(self, svcname: str) -> bool:
-        """Tell whether this node's daemon says that a service would survive the death of its node."""
-        status = self.daemon_status()
-        service = status["services"].get(svcname) if status else None
-        return service is not None and service["protection"] == "protected"
-
     def _login(self) -> str:
         return f"root@{self.ssh_address}"
 
