@@ -24,7 +24,7 @@ from opensvc_hb.agent.adapters.installed_steps import serving
 from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
 from opensvc_hb.node.installed_agent import find_agent
 from tests.lab.agents.trees import make_tree
-from tests.waiting import LIMIT_S
+from tests.waiting import LIMIT_S, wait_for
 
 DRIVER = Path(__file__).parents[3] / "drivers/legacy/resHbOpenHA.py"
 ACTIONS = DRIVER.with_name("opensvc_hb_actions.py")
@@ -51,6 +51,7 @@ class Daemon:
         self.path = str(path)
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
+        self.requests = []
         self.standby = {}
         self.target, self.warnings, self.changes = None, [], 0
         self.verbs = set("on off hold start stop switch giveback freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
@@ -67,6 +68,7 @@ class Daemon:
     def _serve(self, connection):
         with connection, connection.makefile("rb") as lines:
             request = json.loads(lines.readline() or b"{}")
+            self.requests.append(request.get("request"))
             time.sleep(self.pause_s)
             answer = self._answer(request)
             with contextlib.suppress(OSError):  # it has not waited for us
@@ -270,7 +272,7 @@ one.svc = Service
 began = time.time()
 for _ in range(20):
     driver.daemon.seen("web")
-print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], one.need_stonith()))
+print("%f %s %s" % (time.time() - began, driver.daemon.seen("web")[0], one.need_stonith()))
 """
 
 
@@ -289,8 +291,12 @@ def test_slow_daemon_delays_opensvc_agent_only_once_by_half_a_second(tmp_path, p
     daemon.peer = "UNKNOWN"
     assert scene()[1:] == ["up", "True"]
     daemon.pause_s = 5.0
-    tenths, word, fences = scene(answer_s=0.5)
-    assert (5 <= int(tenths) < 20 * 5, word, fences) == (True, "warn", "False")
+    daemon.requests.clear()
+    waited_s, word, fences = scene(answer_s=0.5)
+    assert (word, fences) == ("warn", "False")
+    assert 0.499 <= float(waited_s) < 20 * 0.5  # Python 2.7 rounds a timeout to the nearest millisecond
+    wait_for(lambda: "instances" in daemon.requests, "the daemon has read the request")
+    assert daemon.requests.count("instances") == 1
 
 
 STONITH = """
