@@ -81,6 +81,14 @@ def set_priority(nice_value: int, process_id: int = 0) -> None:
         write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice_value).encode())
 
 
+def reset_nice_value(pid: int, nice_value: int) -> None:
+    """Give ordinary priority to each thread of a process that has this nice value, if that is granted."""
+    for thread_id in map(int, names_in(f"/proc/{pid}/task")):
+        with contextlib.suppress(OSError):
+            if os.getpriority(os.PRIO_PROCESS, thread_id) == nice_value:
+                set_priority(0, thread_id)
+
+
 def renice_threads() -> Grant:
     """Raise the priority of the ordinary threads that are started from now on.
 

@@ -24,6 +24,10 @@ _NON_ACTION_VERBS = (
     ActionVerb.NOTIFY,
     ActionVerb.COMPARE,
 )
+# Listing the services goes first, because a starting daemon waits for it. Checks and status queries yield to
+# actions (nice 0), and to the services that are coming up. A comparison does not yield: on a busy node it
+# would time out, and turn the verdict to unknown.
+_NICE_VALUES = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10}
 
 
 @dataclass(frozen=True)
@@ -48,6 +52,13 @@ class Request(RunAction):
     @property
     def is_action(self) -> bool:
         return self.verb not in _NON_ACTION_VERBS
+
+    @property
+    def nice_value(self) -> int:
+        """The nice value with which a worker begins this request."""
+        if self.verb is ActionVerb.STATUS and self.at_once:  # a recovery may wait for this status
+            return 0
+        return _NICE_VALUES.get(self.verb, 0)
 
 
 @dataclass(frozen=True)

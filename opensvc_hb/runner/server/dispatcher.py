@@ -23,6 +23,7 @@ finished, but has a thread hung in the kernel, is reaped when possible.
 from __future__ import annotations
 
 import errno
+import functools
 import selectors
 import signal
 from typing import Callable, Optional, Sequence
@@ -30,11 +31,11 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb
 from opensvc_hb.linux.managers.slow_start import last_wait_at
-from opensvc_hb.linux.process.table import Processes, list_processes, ticks_now
+from opensvc_hb.linux.process.table import list_processes, ticks_now
 from opensvc_hb.runner.protocol.messages import Channel, Evaluated, Request, encode
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport, read_report
-from opensvc_hb.runner.server.job import PERMIT_EXPIRED_TEXT, Job, continue_termination
+from opensvc_hb.runner.server.job import PERMIT_EXPIRED_TEXT, Job, continue_termination, stop_yielding
 from opensvc_hb.runner.server.listener import WorkerListener
 from opensvc_hb.runner.server.output import OutputForwarder
 from opensvc_hb.runner.server.pool import REQUEST_BYTES_MAX, Worker, WorkerExit, WorkerPool, max_workers
@@ -191,11 +192,10 @@ class Dispatcher:
             return
         is_status_batch = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
         self._listener.expect(worker, is_status_batch)
-        job.worker = worker
-        job.session = Session(worker.pid, worker.started_ticks, ticks_now())
+        job.attach_worker(worker, Session(worker.pid, worker.started_ticks, ticks_now()), self._clock())
         self._job_by_pid[worker.pid] = job
         self._throttle.on_begin(job.request.request_id, job.request.is_action and job.request.at_once)
-        self._advance_next_deadline(job.deadline)
+        self._advance_next_deadline(job.due_at)
         worker.orders.send(job.order)
 
     def _on_fork_error(self, job: Job, error: OSError) -> None:
@@ -279,8 +279,10 @@ class Dispatcher:
         now = self._clock()
         if now < self._next_deadline_at:
             return
-        process_table: Optional[Processes] = None
+        processes = functools.cache(list_processes)  # the table is read once at most
         for job in list(self._jobs.values()):
+            if now >= job.yields_until:
+                stop_yielding(job, now, processes())
             if job.terminator is None and now >= job.deadline and job.hangs:
                 self._on_job_done(job)
                 continue
@@ -290,12 +292,9 @@ class Dispatcher:
                 self._kill(job, ActionResult.TIMED_OUT, f"its time limit of {job.request.limit_s:g} s passed")
             if job.terminator is None or now < job.terminator.poll_at:
                 continue
-            if process_table is None:
-                process_table = list_processes()
-            if continue_termination(job, now, process_table, self._output_forwarder.warn):
+            if continue_termination(job, now, processes(), self._output_forwarder.warn):
                 self._on_job_done(job)
-        due_ats = (job.terminator.poll_at if job.terminator else job.deadline for job in self._jobs.values())
-        self._next_deadline_at = min(due_ats, default=_NEVER)
+        self._next_deadline_at = min((job.due_at for job in self._jobs.values()), default=_NEVER)
 
     def cancel(self, request_id: int) -> None:
         request = self._queue.remove(request_id)

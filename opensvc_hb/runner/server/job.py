@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from typing import Callable, Optional
 
@@ -9,7 +10,8 @@ from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.errors import NOT_COPIED
-from opensvc_hb.linux.process.table import Processes
+from opensvc_hb.linux.process.priority import reset_nice_value
+from opensvc_hb.linux.process.table import Processes, with_descendants
 from opensvc_hb.runner.protocol.messages import Awaits, Finished, Request
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport
@@ -23,6 +25,9 @@ RECHECK_FIRST_S = 0.2
 RECHECK_BACKOFF = 1.5
 RECHECK_MAX_S = 2.0
 READY_PROBE_LIMIT_S = 60.0  # the time limit of one readiness probe
+# How long a query yields to other work, at least. The time limits of its tools and checks run meanwhile, so
+# on a busy node a long time would make a healthy resource look hung.
+YIELD_S = 1.0
 PERMIT_EXPIRED_TEXT = "not begun: its permission to start had expired while it waited"
 
 
@@ -42,6 +47,7 @@ class Job:
         self.order = request
         self.worker: Optional[Worker] = None
         self.session: Optional[Session] = None
+        self.yields_until = math.inf  # when the worker gets ordinary priority; inf if it does not yield
         self.start_check_due_at = 0.0
         self.report = WorkerReport()
         self.unreadable = ""
@@ -64,6 +70,16 @@ class Job:
     def hangs(self) -> bool:
         """Whether the worker has finished the order, but has a hung thread and may never exit."""
         return bool(self.report.complete and self.report.hangs)
+
+    @property
+    def due_at(self) -> float:
+        """When the dispatcher must look at this job again."""
+        return self.terminator.poll_at if self.terminator else min(self.deadline, self.yields_until)
+
+    def attach_worker(self, worker: Worker, session: Session, now: float) -> None:
+        self.worker = worker
+        self.session = session
+        self.yields_until = _end_of_yielding(now) if self.order.nice_value > 0 else math.inf
 
     def allow_for_slow_unit(self, waited_at: float) -> None:
         """Count the time limit of a start from when it last waited for a unit that was still starting."""
@@ -130,6 +146,7 @@ class Job:
         """Detach the job from its worker, keeping only the start's exit status and warning."""
         self.report = WorkerReport(exit_status=report.exit_status, warning=report.warning)
         self.worker = self.session = self.exit = None
+        self.yields_until = math.inf
         self.deadline = self.limit_at
 
 
@@ -168,6 +185,19 @@ def job_result(job: Job) -> Finished:
 def _is_abandoned(job: Job) -> bool:
     """Tell whether the check after a start never began, because the daemon was gone."""
     return job.order.verb is ActionVerb.EXAMINE and job.worker is None
+
+
+def _end_of_yielding(now: float) -> float:
+    return math.ceil(now + YIELD_S)  # with whole seconds, many jobs share one reading of the process table
+
+
+def stop_yielding(job: Job, now: float, processes: Processes) -> None:
+    """Give ordinary priority to a job's worker, and to the programs that have inherited its nice value."""
+    # This is repeated, because the worker may not have begun yet, or may be starting a program just now.
+    job.yields_until = _end_of_yielding(now)
+    if job.worker is not None:
+        for pid in with_descendants([job.worker.pid], processes):
+            reset_nice_value(pid, job.order.nice_value)
 
 
 def continue_termination(job: Job, now: float, processes: Processes, warn: Callable[[str], None]) -> bool:

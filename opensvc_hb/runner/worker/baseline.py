@@ -52,7 +52,7 @@ class Baseline:
         self._module_count = len(sys.modules)
 
     def begin_action(self, svcname: str, niceness: int) -> None:
-        if niceness != self._nice:
+        if niceness or self._nice:  # even for the same value, because the runner may have reset it
             with contextlib.suppress(OSError):  # the kernel rate-limits this for unprivileged users
                 self._nice = niceness
                 set_priority(niceness)

@@ -42,10 +42,6 @@ from opensvc_hb.runner.worker.leftovers import StrayProcessDetector
 from opensvc_hb.runner.worker.settings import OOM_SCORE_ADJ_FILE, WorkerSettings
 
 REQUESTS_PER_WORKER = 600  # a worker exits after this many requests, which releases what drivers leak
-# Nice values. Listing the services goes first, because a starting daemon waits for it. Checks and status
-# queries yield to actions (nice 0), and to the services that are coming up. A comparison does not yield: on a
-# busy node it would time out, and turn the verdict to unknown.
-_NICE_VALUES = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10}
 _IDLE_PROCESS_NAME = "idle worker"
 _READ_BYTES = 65536
 _PR_SET_NAME = 15  # from prctl(2)
@@ -115,8 +111,7 @@ def _handle_order(
 ) -> bool:
     _set_process_name(f"{request.verb.value}:{request.svcname}")
     write_line(1, separator_line(request))
-    is_awaited = request.verb is ActionVerb.STATUS and request.at_once  # a recovery may wait for this status
-    process_baseline.begin_action(request.svcname, 0 if is_awaited else _NICE_VALUES.get(request.verb, 0))
+    process_baseline.begin_action(request.svcname, request.nice_value)
 
     def send_report(report: WorkerReport) -> None:
         write_line(worker_fds.result, report.encode())

@@ -25,7 +25,7 @@ from opensvc_hb.runner.protocol.messages import Finished, Ready
 from opensvc_hb.runner.protocol.sessions import Session, session_members
 from opensvc_hb.runner.protocol.status_codec import decode_status
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport
-from opensvc_hb.runner.server.job import Job
+from opensvc_hb.runner.server.job import YIELD_S, Job
 from opensvc_hb.runner.server.listener import WorkerListener
 from opensvc_hb.runner.server.pool import IDLE_S, PREFETCH_S, Worker, WorkerPool
 from opensvc_hb.runner.server.queue import PREFETCH_LOOKAHEAD, START_CHECK_WITHIN_S, RequestQueue
@@ -240,8 +240,15 @@ def test_process_settings_are_restored_after_action(world, caplog):
     assert pids.logged("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
 
 
+def ask_status(runner, svcname):
+    answers = []
+    runner.status([svcname], answers.append)
+    wait_for(lambda: answers, "the status")
+    return decode_status(answers[0].text)
+
+
 @pytest.mark.slow
-def test_status_queries_run_at_background_priority(world, caplog):
+def test_status_queries_begin_at_background_priority(world, caplog):
     world.service(
         "svc1",
         "import os\n"
@@ -251,12 +258,56 @@ def test_status_queries_run_at_background_priority(world, caplog):
         "    return {'nice': [os.getpriority(os.PRIO_PROCESS, 0), group]}\n",
     )
     pids = Pids(world, caplog)
-    answers = []
-    pids.runner.status(["svc1"], answers.append)
-    wait_for(lambda: answers, "the status")
-    assert decode_status(answers[0].text)["nice"] == [10, "10"]
+
+    def quick_status():
+        """On a busy machine, a status may take so long that it no longer yields."""
+        began_at = boottime()
+        status = ask_status(pids.runner, "svc1")
+        return status if status["nice"] == [10, "10"] or boottime() - began_at < YIELD_S else None
+
+    assert wait_for(quick_status, "a status that still yields")["nice"] == [10, "10"]
     first = wait_for(lambda: pids.logged("svc1", "pid"), "its output, which follows its answer")
     wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
+
+
+WAITS_FOR_ORDINARY_PRIORITY = """
+import os, subprocess, time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+def nice_of(pid):
+    return os.getpriority(os.PRIO_PROCESS, pid)
+
+def probe():
+    tool = subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True)
+    modest_tool = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+    with tool, modest_tool:
+        os.setpriority(os.PRIO_PROCESS, modest_tool.pid, 19)
+        while nice_of(0) or nice_of(os.getpid()) or nice_of(tool.pid):
+            time.sleep(0.05)
+        group = Path("/proc/self/autogroup").read_text().split()[-1]
+        return {"group": group, "modest_tool": nice_of(modest_tool.pid)}
+
+def status():
+    with ThreadPoolExecutor() as threads:
+        return threads.submit(probe).result()
+
+def avail():
+    status()
+    return "up"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may raise a priority")
+def test_long_query_gets_ordinary_priority_with_its_threads_and_tools(world):
+    """Otherwise a tool that only waits for the processor exceeds its time limit, and its disk looks hung."""
+    world.service("svc1", WAITS_FOR_ORDINARY_PRIORITY)
+    runner = world.runner()
+    status = ask_status(runner, "svc1")
+    assert (status["group"], status["modest_tool"]) == ("0", 19)
+    world.ask(runner, "svc1")
+    assert world.finished().avail is Avail.UP, "the check after a start has stopped yielding too"
 
 
 @pytest.mark.slow
