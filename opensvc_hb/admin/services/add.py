@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Container, Mapping, Optional, Sequence
@@ -47,6 +48,7 @@ from opensvc_hb.admin.sync.first import FirstSync
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
 from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
 from opensvc_hb.node.installed_agent import choose_agent
 
@@ -91,8 +93,10 @@ def sync_to_peers(session: Session, service: str) -> None:
     svcmgr = own_program("svcmgr") if agent is None else (str(agent.command),)
     argv = (*svcmgr, "-s", service, "syncnodes", "--force")
     if Program(argv, truncates_output=True).run(NO_TIME_LIMIT).status:
-        problem = f"{service}: its files were not copied to the other nodes"
-        session.operator.report_error(f"{problem}; to see why: svcmgr -s {service} syncnodes --force")
+        advice = f"to see why: svcmgr -s {service} syncnodes --force"
+        if shutil.which("rsync") is None:
+            advice = f"each node needs rsync: {install_command('rsync')}"
+        session.operator.report_error(f"{service}: its files were not copied to the other nodes; {advice}")
 
 
 class AddCommand:

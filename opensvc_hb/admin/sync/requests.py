@@ -255,7 +255,7 @@ def _require_spare(root: Root, node: str, svcname: str, is_fetch: bool) -> None:
 
 def _require_rsync() -> None:
     if shutil.which("rsync") is None:
-        raise StepFailed(f"rsync is not installed: {install_command('rsync')}")
+        raise StepFailed(f"rsync is not installed, and each node needs it: {install_command('rsync')}")
 
 
 def _made_incoming_folder(root: Root, svcname: str) -> Path:

@@ -355,14 +355,21 @@ def test_add_proposes_only_networks_shared_by_all_nodes():
 
 
 @pytest.mark.slow
-def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, capsys):
+@pytest.mark.parametrize(
+    ("program", "advice"),
+    [
+        ("rsync", "to see why: svcmgr -s web syncnodes --force"),
+        ("ssh", "each node needs rsync: apt install rsync"),
+    ],
+)
+def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, capsys, program, advice):
+    (tmp_path / program).touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     add.sync_to_peers(
         Terminal(make_parser(["add"]).parse_args(["add", "web"])).session(Root(tmp_path), Nodes({})), "web"
     )
-    assert capsys.readouterr().err == (
-        "web: its files were not copied to the other nodes; to see why: svcmgr -s web syncnodes --force\n"
-    )
+    assert capsys.readouterr().err == f"web: its files were not copied to the other nodes; {advice}\n"
 
 
 def test_each_unit_gets_its_own_section_in_the_given_order():
