@@ -175,7 +175,7 @@ def services_lines(
         all_nodes.update(service["nodes"])
     nodes = sorted(all_nodes)  # so that the columns are in the same order on every node
     if not nodes:
-        return ["no service with [hb#N] type = OpenHA names this node; to add one: hbmgr add NAME"]
+        return ["this node has no service (with [hb#N] type = OpenHA); to add one: hbmgr add NAME"]
     width = max([len(name) for name in document["services"]] + [8])
     width_by_node = {node: max(len(node), 12) for node in nodes}
     header_line = "  ".join(f"{node:<{width_by_node[node]}}" for node in nodes)
