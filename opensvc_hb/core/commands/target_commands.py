@@ -47,6 +47,8 @@ TARGET_BY_VERB: Mapping[Verb, TargetState] = {
 
 # The reply waits at most this many times the start and stop limits, because nodes may retry for ever.
 START_ATTEMPTS_AWAITED = 2
+# A peer announces UNKNOWN while it stores a new state (`repeat_beat`). A refusal waits this long for it.
+PEER_STORE_WAIT_S = 5.0
 
 _Reply = tuple[ExitCode, str]
 
@@ -80,7 +82,12 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         return
     service = turn.config.services[name]
     wait_limit_s = START_ATTEMPTS_AWAITED * (service.start_limit_s + service.planned_stop_limit_s)
-    waiter = Waiter(event.command_id, event.verb, deadline=turn.now + wait_limit_s)
+    waiter = Waiter(
+        event.command_id,
+        event.verb,
+        deadline=turn.now + wait_limit_s,
+        patient_until=turn.now + PEER_STORE_WAIT_S,
+    )
     instance = (
         next_start.clear_start_waits(instance) if service.relations or service.required_checks else instance
     )
@@ -106,6 +113,8 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
             replies[waiter] = ExitCode.FAILED, f"its target is {instance.target.text} now"
             continue
         reply = _target_reply(turn, instance, instance.target.state)
+        if reply is not None and _is_early_refusal(turn, name, waiter, reply):
+            continue
         if reply is None and turn.now > waiter.deadline:
             hint = f"hbmgr events {name} shows why it fails"
             reply = ExitCode.TIMED_OUT, f"target {instance.target.state.value}, and still retried: {hint}"
@@ -117,6 +126,14 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         instance = turn.instances[name]
         open_waiters = tuple(waiter for waiter in instance.pending if waiter not in replies)
         turn.put(replace(instance, pending=open_waiters))
+
+
+def _is_early_refusal(turn: Turn, name: str, waiter: Waiter, reply: _Reply) -> bool:
+    """Tell whether a reply refuses although a peer may only be storing its new state."""
+    exit_code, _text = reply
+    if exit_code is not ExitCode.REFUSED or turn.now >= waiter.patient_until:
+        return False
+    return any(peer.state_of(name) is State.UNKNOWN for peer in turn.peers.values())
 
 
 def _target_reply(turn: Turn, instance: Instance, target: TargetState) -> Optional[_Reply]:

@@ -61,4 +61,5 @@ class Summary:
     # FROZEN_START instances whose target is on: they wait for this node's lease
     awaiting_unfreeze: tuple[str, ...] = ()
     awaiting_retry: tuple[str, ...] = ()  # instances whose failed start will be retried
+    with_waiters: tuple[str, ...] = ()  # instances for whose outcome an operator waits
     with_uninformed_peers: tuple[str, ...] = ()  # a peer may run these, unaware that this node has them too

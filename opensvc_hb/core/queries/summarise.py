@@ -196,6 +196,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
         "awaiting_unfreeze": instance.state is State.FROZEN_START and _is_target_on(instance),
         "awaiting_retry": instance.state is State.START_FAILED and instance.next_start.failure is not None,
+        "with_waiters": instance.pending,
         "with_uninformed_peers": instance.uninformed,
     }
     return {group: both_names if group in ("guarded", "watched") else name for group in is_in if is_in[group]}

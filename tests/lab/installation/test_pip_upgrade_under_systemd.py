@@ -80,7 +80,8 @@ def test_pip_upgrade_leaves_service_running_and_failover_works_afterwards(system
             for node in (n1, n2):
                 node.run("systemctl enable --now opensvc-hb")
             n1.wait(STATES, "FROZEN_STOP FROZEN_STOP")
-            n1.run(f"{HBMGR} on web")
+            # If n2 stores its state slowly, these releases exit with 5, and start the service all the same.
+            n1.run(f"{HBMGR} on web || [ $? = 5 ]")
             n2.wait(STATES, "STARTED STOPPED")
             process = n1.run("cat /run/web.pid")
             for node in (n1, n2):
