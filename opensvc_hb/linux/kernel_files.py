@@ -55,6 +55,6 @@ def open_files(pid: int) -> Iterator[tuple[str, str]]:
 
 
 def command_line(pid: int) -> list[str]:
-    """Return a process's command line, which may contain passwords; empty if it has ended."""
+    """Return a process's command line, which may contain passwords; empty after its end or in an exec."""
     args = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
     return [arg for arg in args if arg]

@@ -295,7 +295,7 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[P
     processes = list_processes()
     tagged = [proc for proc in processes.values() if proc.alive and reader.belongs_to(proc.pid, svcname, rid)]
     spared_pids = table.with_ancestors(os.getpid()) | node_helpers(processes) if tagged else frozenset()
-    tagged = [proc for proc in tagged if proc.pid not in spared_pids and not _is_our_program(proc.pid)]
+    tagged = [proc for proc in tagged if proc.pid not in spared_pids and not _is_ours_or_gone(proc.pid)]
     return tuple(sorted(tagged, key=lambda proc: proc.pid))
 
 
@@ -321,9 +321,12 @@ def is_unreaped(runtime_dir: str, svcname: str, rid: str) -> bool:
     return bool(zombie_pids & find_zombies())
 
 
-def _is_our_program(pid: int) -> bool:
+def _is_ours_or_gone(pid: int) -> bool:
     argv = command_line(pid)
-    return not argv or is_our_cmd(argv)  # no command line: the process has exited
+    if argv:
+        return is_our_cmd(argv)
+    # During an exec, a process has no command line either, but it has a program.
+    return _read_link(f"/proc/{pid}/exe") is None
 
 
 def running_resources(runtime_dir: str) -> dict[str, set[str]]:

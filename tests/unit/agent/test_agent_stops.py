@@ -11,6 +11,7 @@ from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.process_tags import started_by
 from tests.unit.agent_site import APP, BASE, Site
 from tests.unit.driver_loader import driver
 
@@ -233,6 +234,17 @@ def test_start_script_runs_even_if_its_status_wrongly_reported_up(site, adapter)
     assert adapter.held("svc").avail is not Avail.DOWN
     (site.top / "mounted").unlink()
     assert adapter.stop("svc", at_once=True) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can read the tag that lasts through an exec")
+def test_process_belongs_to_its_service_while_it_executes_another_program(site, adapter):
+    (site.top / "again").write_text("test -e up && exec sh again\n")
+    manager(site, start="touch up; setsid sh again >/dev/null 2>&1 &")
+    assert adapter.start("svc") == 0
+    counts = {len(started_by(str(site.root.run), "svc")) for _ in range(100)}
+    assert adapter.stop("svc", at_once=True) == 0
+    assert counts == {1}
 
 
 def test_status_check_answered_over_network_by_other_node_does_not_count_as_running_here(site, adapter):
