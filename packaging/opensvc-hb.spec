@@ -269,5 +269,5 @@ hbmgr compat install || echo "opensvc-hb-openha: mend that, then: hbmgr compat i
 [ $1 -gt 0 ] || hbmgr compat remove || :
 
 %changelog
-* Fri Jan 01 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.6.0-1
+* Sat Jan 02 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.6.0-1
 - Release 0.6.0. CHANGELOG.md lists the changes and the upgrade steps.
