@@ -1,6 +1,6 @@
-"""Nodes of today's simulated world that decide by the core of release 0.5.0.
+"""Nodes of today's simulated world that decide by the core of release 0.6.0, or of 0.5.0.
 
-That core has today's names, so records are translated by them. A field that the other side lacks is left
+Those cores have today's names, so records are translated by them. A field that the other side lacks is left
 out, as on the wire and in the files. `released_core` does the same for the first release.
 """
 
@@ -11,41 +11,55 @@ import dataclasses
 import enum
 import importlib
 from functools import cache
+from typing import NamedTuple
 
 from opensvc_hb.core.model import events, node_state
 from opensvc_hb.sim.cluster import inboxes
 
-COMMIT = "47421736"
-PACKAGE = "last_hb"
 TODAY = "opensvc_hb"
 
 
-@cache
-def _partner(kind):
-    """Return the class of the same name on the other side; None for a class of Python's."""
-    package, _, module = kind.__module__.partition(".")
-    other = {PACKAGE: TODAY, TODAY: PACKAGE}.get(package)
-    return other and getattr(importlib.import_module(f"{other}.{module}"), kind.__name__)
+class Release(NamedTuple):
+    commit: str
+    package: str  # where the fixture `released_cores` puts its core
+    heeds_promises: bool  # whether its slot says that it obeys each restart promise
+
+
+LAST = Release("52bba97a", "last_hb", heeds_promises=True)
+RELEASE_0_5 = Release("47421736", "hb_0_5", heeds_promises=False)
+RELEASES = (LAST, RELEASE_0_5)
 
 
 @cache
-def _common_fields(kind):
-    names = [{field.name for field in dataclasses.fields(each)} for each in (kind, _partner(kind))]
+def _partner(kind, package):
+    """Return the class of the same name in a package; None for a class of Python's."""
+    home, _, module = kind.__module__.partition(".")
+    if home not in (TODAY, *(release.package for release in RELEASES)):
+        return None
+    return getattr(importlib.import_module(f"{package}.{module}"), kind.__name__)
+
+
+@cache
+def _common_fields(kind, partner):
+    names = [{field.name for field in dataclasses.fields(each)} for each in (kind, partner)]
     return tuple(set.intersection(*names) - {"summary"})  # the summary is only a cache
 
 
-def _translate(thing):
+def _translate(thing, package):
     kind = type(thing)
-    partner = _partner(kind)
+    partner = _partner(kind, package)
     if not partner:
         if kind in (tuple, frozenset):
-            return kind(map(_translate, thing))
-        return {key: _translate(part) for key, part in thing.items()} if hasattr(thing, "items") else thing
+            return kind(_translate(part, package) for part in thing)
+        if hasattr(thing, "items"):
+            return {key: _translate(part, package) for key, part in thing.items()}
+        return thing
     if isinstance(thing, enum.Enum):
         return partner[thing.name]
     if isinstance(thing, tuple):
-        return partner(*map(_translate, thing))
-    return partner(**{name: _translate(getattr(thing, name)) for name in _common_fields(kind)})
+        return partner(*(_translate(part, package) for part in thing))
+    names = _common_fields(kind, partner)
+    return partner(**{name: _translate(getattr(thing, name), package) for name in names})
 
 
 class _ReleasedState:
@@ -55,8 +69,10 @@ class _ReleasedState:
         self.released = released
 
     def __getattr__(self, name):
-        is_known = name in _common_fields(node_state.NodeState)
-        value = _translate(getattr(self.released, name)) if is_known else getattr(node_state.NodeState, name)
+        if name in _common_fields(node_state.NodeState, type(self.released)):
+            value = _translate(getattr(self.released, name), TODAY)
+        else:
+            value = getattr(node_state.NodeState, name)
         self.__dict__[name] = value
         return value
 
@@ -73,17 +89,19 @@ def as_written_by(nodes, config, event):
 
 
 @contextlib.contextmanager
-def decides_on(nodes):
-    """Have these nodes decide by the released core, which `released_core.lay_out` has put in `PACKAGE`."""
-    released_steps = importlib.import_module(f"{PACKAGE}.core.step").steps
+def decides_on(nodes, release=LAST):
+    """Have these nodes decide by a released core; the test needs the fixture `released_cores`."""
+    package = release.package
+    released_steps = importlib.import_module(f"{package}.core.step").steps
     steps = inboxes.steps
+    old_writers = () if release.heeds_promises else nodes
 
     def steps_there(core, happened, now):
         if core.config.node not in nodes:
-            return steps(core, [as_written_by(nodes, core.config, event) for event in happened], now)
-        state = core.released if isinstance(core, _ReleasedState) else _translate(core)
-        state, effects = released_steps(state, _translate(tuple(happened)), now)
-        return _ReleasedState(state), _translate(effects)
+            return steps(core, [as_written_by(old_writers, core.config, event) for event in happened], now)
+        state = core.released if isinstance(core, _ReleasedState) else _translate(core, package)
+        state, effects = released_steps(state, _translate(tuple(happened), package), now)
+        return _ReleasedState(state), _translate(effects, TODAY)
 
     inboxes.steps = steps_there
     try:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-
 import pytest
 
 from opensvc_hb.core.lease import stall
@@ -12,15 +10,15 @@ from opensvc_hb.core.peers import fencing, restart_promises
 from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
-from opensvc_hb.sim.invariants.stalls import StallChecker
 from opensvc_hb.sim.scenarios.profiles import Profile
-from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
-from tests.conversation import parse_spec
-from tests.sim import last_core, released_core
+from tests.sim.last_core import LAST, RELEASE_0_5
 from tests.sim.mutants import Edit, Mutant, applied
+from tests.sim.schedules import is_taken_over, is_undisturbed, owners, play
 
-SCENE = "links=net:5,dio:5 restart_within_s=60 wait_for_peer_s=0"
 RELEASED_STEPS = 8_000
+SPARE_0_5 = {"released": ("deb2",), "release": RELEASE_0_5}
+SPARE_0_6 = {"released": ("deb2",), "release": LAST}
+EACH_RELEASE = pytest.mark.parametrize("release", [RELEASE_0_5, LAST], ids=["0.5.0", "0.6.0"])
 
 # The schedules. deb1 runs svc1 from second 2 on. A line that names SPARE is done for each other node.
 AWAY = """
@@ -93,61 +91,6 @@ TAKEN_OVER = {
 }
 
 
-@pytest.fixture(scope="module")
-def laid_out(source_of, tmp_path_factory):
-    released_core.lay_out(source_of(last_core.COMMIT), tmp_path_factory.mktemp("core"), last_core.PACKAGE)
-
-
-def require(holds, text, _invariant):
-    assert holds, text
-
-
-def play(spec, schedule, released=(), rest_s=0.0):
-    """Return the world after a schedule, and for each start the nodes on which the service was then up.
-
-    A stalled node is left out. If the service goes on there later, the test fails.
-    """
-    world, network = spec.world()
-    starts = []
-    stalls = StallChecker(world, require)  # it reads no state of a core
-
-    def on_occupied(node, service):
-        nodes = world.nodes_running(service)
-        is_excused = len(nodes) > 1 and stalls.allows_double_run(node, service, nodes)
-        starts.append([node] if is_excused else nodes)
-
-    world.on_occupied = on_occupied
-    world.on_step = lambda node, _effects, was_performed: was_performed and stalls.check(node)
-    script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
-    with last_core.decides_on(released) if released else contextlib.nullcontext():
-        for script_line in schedule:
-            world.timeline.run_until(script_line.at)
-            script.do(script_line.line)
-        world.run(rest_s)
-    return world, starts
-
-
-def owners(text, nodes=2, released=(), scene=""):
-    """Return the nodes on which svc1 was up at each start, and at the end."""
-    spec = parse_spec(f"{SCENE} nodes={nodes} {scene}".split())
-    begin = "0 boot deb1 \n 0 boot SPARE \n 2 unfreeze svc1 on deb1 \n 4 unfreeze svc1 on SPARE \n"
-    schedule = []
-    for at, line in (row.split(maxsplit=1) for row in (begin + text).splitlines() if row.strip()):
-        lines = dict.fromkeys(line.strip().replace("SPARE", spare) for spare in spec.node_names[1:])
-        schedule += [ScriptLine(float(at), each) for each in lines]
-    schedule.sort(key=lambda script_line: script_line.at)
-    world, starts = play(spec, schedule, released, rest_s=20)
-    return [*starts, world.nodes_running("svc1")]
-
-
-def is_undisturbed(history):
-    return history == [["deb1"]] * 3  # the start begins and ends; then the schedule ends
-
-
-def is_taken_over(history):
-    return history[-1] in (["deb2"], ["deb3"]) and all(len(nodes) == 1 for nodes in history)
-
-
 NODE_COUNTS = [2, pytest.param(3, marks=pytest.mark.nightly)]
 
 
@@ -192,27 +135,30 @@ def test_lease_is_needed_while_one_of_two_spares_can_claim():
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("case", WAIVED)
-def test_spare_of_the_last_release_obeys_the_waiver(laid_out, case):
-    assert is_undisturbed(owners(WAIVED[case], released=("deb2",)))
+@EACH_RELEASE
+def test_spare_of_the_last_release_obeys_the_waiver(released_cores, case, release):
+    assert is_undisturbed(owners(WAIVED[case], released=("deb2",), release=release))
 
 
 @pytest.mark.nightly
-def test_promise_needs_the_acknowledgement_of_the_last_release_which_may_overlook_it(laid_out):
+def test_promise_needs_the_acknowledgement_of_0_5_which_may_overlook_it(released_cores):
     text = PROMISED["the spare has an old promise, and reads the new one late"]
-    assert all(len(nodes) == 1 for nodes in owners(text, released=("deb2",)))
+    assert all(len(nodes) == 1 for nodes in owners(text, **SPARE_0_5))
     trusting = Edit(claimants.awaits_restart, "return peer.heeds_promises and", "return")
     with applied(Mutant("each release is trusted", "", Profile.CONFIRMED, (trusting,))):
-        assert ["deb1", "deb2"] in owners(text, released=("deb2",))
+        assert ["deb1", "deb2"] in owners(text, **SPARE_0_5)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
 @pytest.mark.parametrize("profile", [Profile.CONFIRMED, Profile.LEVELS, Profile.CRASHES])
-def test_last_and_current_release_never_run_a_service_twice(laid_out, profile, nodes):
+@EACH_RELEASE
+def test_last_and_current_release_never_run_a_service_twice(released_cores, profile, nodes, release):
     number = steps = 0
     while steps < RELEASED_STEPS:
         spec, schedule = trial.draw_trial(profile, 1, number, nodes=nodes)
-        world, starts = play(spec, schedule, (spec.node_names[number % nodes],), 5 * spec.longest_timeout_s)
+        released = (spec.node_names[number % nodes],)
+        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s, release)
         assert starts
         assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
         steps += world.steps_count
@@ -251,13 +197,13 @@ def test_lease_stands_in_for_no_device_unless_both_nodes_say_so(fallback):
 
 
 @pytest.mark.nightly
-def test_node_that_was_powered_off_does_not_trust_the_lease_of_the_last_release(laid_out):
+def test_node_that_was_powered_off_does_not_trust_the_lease_of_0_5(released_cores):
     """0.5.0 needs no lease after a power-off, even if it cannot write its waiver."""
     scene = f"{FENCED} fallback=deb1"
-    assert is_taken_over(owners(FENCED_AND_BACK, released=("deb2",), scene=scene))
+    assert is_taken_over(owners(FENCED_AND_BACK, scene=scene, **SPARE_0_5))
     trusting = Edit(fencing._may_fall_back, " and peer.slot.has_lease_level", "")
     with applied(Mutant("each lease is trusted", "", Profile.LEVELS, (trusting,))):
-        assert ["deb1", "deb2"] in owners(FENCED_AND_BACK, released=("deb2",), scene=scene)
+        assert ["deb1", "deb2"] in owners(FENCED_AND_BACK, scene=scene, **SPARE_0_5)
 
 
 @pytest.mark.slow
@@ -334,8 +280,9 @@ def test_daemon_that_crashes_in_a_loop_loses_its_service():
 
 
 @pytest.mark.nightly
-def test_crash_is_not_announced_to_the_last_release(laid_out):
-    assert is_taken_over(owners(CRASH, released=("deb2",), scene=SUPERVISED))
+def test_crash_is_announced_to_0_6_but_not_to_0_5(released_cores):
+    assert is_undisturbed(owners(CRASH, scene=SUPERVISED, **SPARE_0_6))
+    assert is_taken_over(owners(CRASH, scene=SUPERVISED, **SPARE_0_5))
 
 
 # -- a stall of the machine ----------------------------------------------------------------------
@@ -369,14 +316,18 @@ LOST_IN_A_STALL = {
     "the slot shows no claim": CLAIM_IS_NOT_IN_THE_SLOT,
     "the owner wakes isolated": f"10 stall deb1 \n {ISOLATED} \n 20 resume deb1",
 }
-RELEASED = [pytest.param((), id="today"), pytest.param(("deb2",), marks=pytest.mark.nightly, id="0.5.0")]
+RELEASED = [
+    pytest.param({}, id="today"),
+    pytest.param(SPARE_0_5, marks=pytest.mark.nightly, id="0.5.0"),
+    pytest.param(SPARE_0_6, marks=pytest.mark.nightly, id="0.6.0"),
+]
 
 
 @pytest.fixture(params=RELEASED)
 def released(request):
-    """The nodes that run the last release."""
+    """The arguments of `owners` that choose the release of the spare."""
     if request.param:
-        request.getfixturevalue("laid_out")
+        request.getfixturevalue("released_cores")
     return request.param
 
 
@@ -384,14 +335,14 @@ def released(request):
 @pytest.mark.parametrize("nodes", NODE_COUNTS)
 @pytest.mark.parametrize("case", OUTLASTED)
 def test_service_outlasts_a_stall_in_which_nobody_has_taken_over(case, nodes, released):
-    assert is_undisturbed(owners(OUTLASTED[case], nodes, released))
+    assert is_undisturbed(owners(OUTLASTED[case], nodes, **released))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", NODE_COUNTS)
 @pytest.mark.parametrize("case", LOST_IN_A_STALL)
 def test_service_ends_after_a_stall_in_which_a_peer_has_taken_over(case, nodes, released):
-    assert is_taken_over(owners(LOST_IN_A_STALL[case], nodes, released))
+    assert is_taken_over(owners(LOST_IN_A_STALL[case], nodes, **released))
 
 
 @pytest.mark.slow
@@ -399,7 +350,7 @@ def test_slot_that_shows_no_claim_is_no_proof_after_a_stall(released):
     trusting = Edit(stall._has_written_nothing, " and slot.unchanged_since <= expired_at", "")
     mutant = Mutant("each slot is trusted", "", Profile.STALLS, (trusting,))
     with applied(mutant), pytest.raises(AssertionError, match="deb1 lets svc1 go on"):
-        owners(CLAIM_IS_NOT_IN_THE_SLOT, released=released)
+        owners(CLAIM_IS_NOT_IN_THE_SLOT, **released)
 
 
 @pytest.mark.slow
@@ -431,11 +382,13 @@ def test_recheck_delays_no_reset_that_can_precede_the_takeover():
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
-def test_no_service_goes_on_that_the_last_release_has_taken_over_in_a_stall(laid_out, nodes):
+@EACH_RELEASE
+def test_no_service_goes_on_that_the_last_release_has_taken_over_in_a_stall(released_cores, nodes, release):
     number = steps = 0
     while steps < 2 * RELEASED_STEPS:
         spec, schedule = trial.draw_trial(Profile.STALLS, 1, number, nodes=nodes)
-        world, starts = play(spec, schedule, (spec.node_names[number % nodes],), 5 * spec.longest_timeout_s)
+        released = (spec.node_names[number % nodes],)
+        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s, release)
         assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
         steps += world.steps_count
         number += 1
