@@ -30,6 +30,7 @@ from opensvc_hb.admin.cluster.requests import (
 )
 from opensvc_hb.admin.cluster.routes import TryHeartbeat
 from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, PackService, UnpackService
+from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
 from opensvc_hb.admin.data.application import (
     JudgeNewText,
     JudgeService,
@@ -88,7 +89,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (DescribeNode, ReadDisk, ProbeDisk, JudgeFiles, WriteFiles, TakeFilesBack, AdmitNode),
     (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
-    (FindRoutes, TryHeartbeat),
+    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog),
     # the survey of a service
     (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
     (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools),

@@ -36,6 +36,13 @@ class Root:
     def __init__(self, top: Path, name: str = "") -> None:
         self.top = top
         self._pinned_dir_name = name
+        self.shares_machine = top != Path("/")  # True under OSVC_ROOT: the node must not reset the machine
+
+    def staged_in(self, folder: Path) -> Root:
+        """Return a tree for copies of this node's files, which are judged as this node's own would be."""
+        staged = Root(folder)
+        staged.shares_machine = self.shares_machine
+        return staged
 
     @property
     def _name(self) -> str:

@@ -7,9 +7,12 @@ from functools import partial
 from pathlib import Path
 from typing import Optional, Sequence
 
-from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE, DiskInfo, FoundWatchdog
+from opensvc_hb.admin.cluster.files import SOFTDOG, WATCHDOG_DEVICE, DiskInfo, FoundWatchdog
+from opensvc_hb.admin.cluster.softdog import needs_softdog
 from opensvc_hb.admin.host.disks import DISK_TIMEOUT_S, SLOT_EXTENT, disk_content
 from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.core.model.reset_kind import ResetKind
+from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.watchdog import needed_timeout_s, read_facts
 from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -23,14 +26,25 @@ def free_watchdog(root: Root) -> Optional[FoundWatchdog]:
     """Return the watchdog that the guardian could use; the device is not opened, because that arms it."""
     facts = read_facts(WATCHDOG_DEVICE)
     is_open = facts.accepted_s > 0
-    if root.top != Path("/") or not facts.exists or facts.nowayout or is_open:
+    if not _is_whole_machine(root) or facts.nowayout or is_open:
+        return None
+    if needs_softdog(root, facts):
+        return SOFTDOG
+    if not facts.exists:
         return None
     return FoundWatchdog(facts.identity or WATCHDOG_DEVICE, needed_timeout_s(facts.shortest_s))
 
 
+def _is_whole_machine(root: Root) -> bool:
+    """Tell whether the guardian may reset this machine; a container can see the devices of its host."""
+    resetter = Resetter(root.shares_machine, Machine())
+    resetter.configure(ResetKind.WATCHDOG, WATCHDOG_DEVICE)
+    return not resetter.refusal()
+
+
 def is_virtual_machine(root: Root) -> bool:
     """Tell whether this node is known to be a whole virtual machine, and not a container in one."""
-    if root.top != Path("/"):
+    if root.shares_machine:
         return False
     try:
         is_container, is_virtual = (

@@ -38,6 +38,9 @@ class FoundWatchdog(NamedTuple):
     needed_timeout_s: int  # the shortest heartbeat timeout that it is known to protect
 
 
+SOFTDOG = FoundWatchdog("softdog", 2)  # the watchdog of a node on which setup has to load that module
+
+
 class File(NamedTuple):
     """One file of the heartbeat's directory."""
 
@@ -86,6 +89,10 @@ class WantedCluster(NamedTuple):
     timeout_s: float = TIMEOUT_S
     uses_watchdog: bool = False
     witness: Optional[str] = None  # the machine, as ssh reaches it, on which `etcd` is to be set up
+
+    @property
+    def has_lease(self) -> bool:
+        return bool(self.disk) or self.etcd is not None
 
 
 def shared_nets(local_addresses: Sequence[Address], peer_addresses: Sequence[Address]) -> list[SharedNet]:

@@ -66,6 +66,7 @@ class SetupFacts:
     watchdog: Optional[FoundWatchdog] = None
     is_virtual: bool = False
     has_agent: bool = False
+    takes_watchdog: bool = False  # False up to release 0.6.0, whose `JudgeFiles` refuses each watchdog
 
     def file(self, name: str) -> File:
         return File(name, self.files[name], self.modes[name])
@@ -106,6 +107,7 @@ class DescribeNode(SetupRequest[SetupFacts]):
             watchdog=free_watchdog(root),
             is_virtual=is_virtual_machine(root),
             has_agent=choose_agent(root).active is not None,
+            takes_watchdog=True,
         )
 
     def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -192,7 +194,7 @@ class JudgeFiles(SetupRequest[Objections]):
     def answer(self, root: Root, node: str) -> Objections:
         files = {file.name: file for file in (*_hb_files(root), *_safe(self.files))}
         with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as temp_dir:
-            staging_root = Root(Path(temp_dir))
+            staging_root = root.staged_in(Path(temp_dir))
             for file in files.values():
                 path = staging_root.hb / file.name
                 path.parent.mkdir(parents=True, exist_ok=True)

@@ -47,7 +47,13 @@ from opensvc_hb.admin.cluster.wanted import (
     fence_names,
     split_interfaces,
 )
-from opensvc_hb.admin.cluster.watchdog import offer_watchdog, require_watchdog
+from opensvc_hb.admin.cluster.watchdog import (
+    describe_watchdogs,
+    offer_watchdog,
+    require_watchdog,
+    softdog_steps,
+    with_watchdog,
+)
 from opensvc_hb.admin.cluster.witness import etcd_urls, files_with_witness, plan_witness
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login, user_of
@@ -191,7 +197,9 @@ class Setup:
             cluster = cluster._replace(etcd=witness.etcd)
             new_files += witness.files
             steps += witness.steps
-        cluster = self._with_timeout(self._with_watchdog(cluster))
+        cluster = self._with_watchdog(self._with_timeout(cluster))
+        if cluster.uses_watchdog:
+            steps += softdog_steps((own, peer))
         cluster_key = own.files.get("key") or peer.files.get("key") or keyring.render(keyring.generate())
         new_files = [*new_files, File("key", cluster_key, SECRET_MODE), *cluster_files(cluster)]
         if cluster.disk:
@@ -231,10 +239,12 @@ class Setup:
         return steps
 
     def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
-        found = {node: self._facts[node].watchdog for node in (cluster.here, cluster.there)}
-        if self._options.watchdog:
-            return require_watchdog(cluster, found, self._options.timeout is not None)
-        return offer_watchdog(cluster, found, self._report, self._confirm)
+        nodes = (self._facts[cluster.here], self._facts[cluster.there])
+        if not self._options.watchdog:
+            return offer_watchdog(cluster, nodes, self._report, self._confirm)
+        require_watchdog(nodes, cluster.has_lease, self._options.timeout)
+        self._report(describe_watchdogs(nodes))
+        return with_watchdog(cluster, nodes)
 
     def _with_timeout(self, cluster: WantedCluster) -> WantedCluster:
         if self._options.timeout is not None:

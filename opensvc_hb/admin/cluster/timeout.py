@@ -13,7 +13,12 @@ from opensvc_hb.core.model.config import beat_interval_for
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 
 VIRTUAL_TIMEOUT_S = 10.0
+WITNESS_TIMEOUT_S = 15.0
 INSTALLED_AGENT_TIMEOUT_S = 20.0
+
+# When the network fails, the last confirmed heartbeat may be two intervals old. When the network is back, the
+# next heartbeat and its confirmation may take two more.
+_BEATS_AROUND_A_LOSS = 4
 
 _MANUAL = "docs/change-cluster.md"
 
@@ -31,19 +36,34 @@ def propose_timeout(
             f"An OpenSVC agent is installed on {' and '.join(agent_nodes)}. A service that only its own stop "
             f"can end needs --timeout {INSTALLED_AGENT_TIMEOUT_S:g}, or an isolated node is reset: {_MANUAL}"
         )
-    if not virtual_nodes or cluster.timeout_s >= VIRTUAL_TIMEOUT_S:
+    if cluster.etcd is not None and not cluster.disk:
+        proposed_s = WITNESS_TIMEOUT_S
+        condition = "If these servers are rented, or have one network"
+        finding = (
+            "Without a shared disk, a node stops its services if it loses the network. They survive a loss "
+            f"of {_network_loss_s(cluster.timeout_s):.1f} s with a timeout of {cluster.timeout_s:g} s, "
+            f"and of {_network_loss_s(proposed_s):.1f} s with {proposed_s:g} s."
+        )
+    elif virtual_nodes:
+        proposed_s = VIRTUAL_TIMEOUT_S
+        condition = "If these machines are paused while they run"
+        finding = (
+            f"A snapshot or a move pauses a virtual machine ({', '.join(virtual_nodes)}). The services "
+            f"survive a pause of {_pause_s(cluster.timeout_s):.1f} s with a timeout of "
+            f"{cluster.timeout_s:g} s, and of {_pause_s(proposed_s):.1f} s with {proposed_s:g} s."
+        )
+    else:
         return cluster
-    finding = (
-        f"A snapshot or a move pauses a virtual machine ({', '.join(virtual_nodes)}). The services survive a "
-        f"pause of {_pause_s(cluster.timeout_s):.1f} s with a timeout of {cluster.timeout_s:g} s, and of "
-        f"{_pause_s(VIRTUAL_TIMEOUT_S):.1f} s with {VIRTUAL_TIMEOUT_S:g} s."
-    )
     if confirm is None:
-        report(f"{finding} If these machines are paused while they run: --timeout {VIRTUAL_TIMEOUT_S:g}")
+        report(f"{finding} {condition}: --timeout {proposed_s:g}")
         return cluster
-    delay_s = VIRTUAL_TIMEOUT_S - cluster.timeout_s
-    question = f"{finding}\nUse {VIRTUAL_TIMEOUT_S:g} s, so that a takeover comes {delay_s:g} s later?"
-    return cluster._replace(timeout_s=VIRTUAL_TIMEOUT_S) if confirm(question) else cluster
+    delay_s = proposed_s - cluster.timeout_s
+    question = f"{finding}\nUse {proposed_s:g} s, so that a takeover comes {delay_s:g} s later?"
+    return cluster._replace(timeout_s=proposed_s) if confirm(question) else cluster
+
+
+def _network_loss_s(timeout_s: float) -> float:
+    return END_SHARE * timeout_s - _BEATS_AROUND_A_LOSS * beat_interval_for([timeout_s])
 
 
 def _pause_s(timeout_s: float) -> float:

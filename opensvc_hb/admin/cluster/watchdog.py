@@ -1,4 +1,4 @@
-"""Does a new cluster use its nodes' watchdogs, and with which timeout?
+"""Does a cluster use its nodes' watchdogs, and with which timeout?
 
 Without a watchdog, a node that hangs may still run a service when it wakes, after the other node has started
 it. A watchdog resets machines, so it is used only if the operator says so.
@@ -6,68 +6,96 @@ it. A watchdog resets machines, so it is used only if the operator says so.
 
 from __future__ import annotations
 
-from typing import Callable, Mapping, Optional
+from typing import Callable, Iterable, Optional, Sequence
 
-from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE, FoundWatchdog, WantedCluster
+from opensvc_hb.admin.cluster.files import SOFTDOG, WATCHDOG_DEVICE, WantedCluster
+from opensvc_hb.admin.cluster.requests import SetupFacts
+from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
+from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.errors import WrongInvocation
 
-Watchdogs = Mapping[str, Optional[FoundWatchdog]]  # by node; None if the node has none that is free
-
-_BENEFIT = "It resets a node that hangs, which could otherwise run a service twice."
-_REMEDY = (
-    "Turn one on in the firmware or the virtual machine's settings, or run: modprobe softdog. "
-    "Then see docs/change-cluster.md"
+_BENEFIT = "A watchdog resets a node that hangs, which could otherwise run a service twice."
+_SOFTDOG_LIMIT = "softdog is a timer of the kernel, so it does not help if the kernel itself stops."
+_VIRTUAL_LIMIT = (
+    "If a virtual machine is paused, a watchdog helps only if the machine's clock counts the pause."
 )
+_LATER = "hbmgr setup --watchdog"
 
 
-def require_watchdog(cluster: WantedCluster, found: Watchdogs, has_stated_timeout: bool) -> WantedCluster:
-    """Return the cluster for `--watchdog`; raises WrongInvocation if the devices cannot protect it."""
-    if not _has_lease(cluster):
+def require_watchdog(nodes: Sequence[SetupFacts], has_lease: bool, stated_timeout_s: Optional[float]) -> None:
+    """Raise WrongInvocation if the devices cannot protect the cluster, as `--watchdog` demands."""
+    if not has_lease:
         raise WrongInvocation(
             "setup: --watchdog needs --disk, --witness or --etcd, because it guards the lease"
         )
-    lacking = [node for node, watchdog in found.items() if watchdog is None]
-    if lacking:
-        raise WrongInvocation(
-            f"setup --watchdog: {WATCHDOG_DEVICE} on {' and '.join(lacking)} is missing, in use, or has "
-            "nowayout set: see wdctl there, and docs/change-cluster.md"
-        )
-    protected = _with_watchdog(cluster, found)
-    if has_stated_timeout and cluster.timeout_s < protected.timeout_s:
-        raise WrongInvocation(f"setup: this watchdog needs --timeout {protected.timeout_s:g} or more")
-    return protected
+    obstacle = _obstacle(nodes)
+    if obstacle is not None:
+        raise WrongInvocation(f"setup --watchdog: {obstacle}")
+    if stated_timeout_s is not None and stated_timeout_s < shortest_timeout_s(nodes):
+        raise WrongInvocation(f"setup: this watchdog needs --timeout {shortest_timeout_s(nodes)} or more")
 
 
 def offer_watchdog(
     cluster: WantedCluster,
-    found: Watchdogs,
+    nodes: Sequence[SetupFacts],
     report: Callable[[str], None],
     confirm: Optional[Callable[[str], bool]],
 ) -> WantedCluster:
     """Name the watchdogs, and use them if the operator confirms; `confirm` is None without a terminal."""
-    devices = {node: watchdog for node, watchdog in found.items() if watchdog is not None}
-    if not _has_lease(cluster):
+    if not cluster.has_lease:
         return cluster
-    if not devices:
-        report(f"No node has a free watchdog. {_BENEFIT}\n{_REMEDY}")
+    obstacle = _obstacle(nodes)
+    if obstacle is not None:
+        report(f"{_BENEFIT}\nNone is used, because {obstacle}\nTo add one later: {_LATER}")
         return cluster
-    names = ", ".join(f"{watchdog.identity} on {node}" for node, watchdog in devices.items())
-    if len(devices) < len(found):
-        report(f"Only one node has a free watchdog ({names}).\n{_REMEDY}")
-        return cluster
-    protected = _with_watchdog(cluster, found)
-    finding = f"Each node has a watchdog ({names}). {_BENEFIT}"
     if confirm is None:
-        report(f"{finding} It is not used without --watchdog; to add it later: docs/change-cluster.md")
+        report(f"{describe_watchdogs(nodes)}\nNone is used without --watchdog. To add it later: {_LATER}")
         return cluster
-    question = f"{finding}\nUse it, with a timeout of {protected.timeout_s:g} s?"
+    protected = with_watchdog(cluster, nodes)
+    question = f"{describe_watchdogs(nodes)}\nUse it, with a timeout of {protected.timeout_s:g} s?"
     return protected if confirm(question) else cluster
 
 
-def _has_lease(cluster: WantedCluster) -> bool:
-    return bool(cluster.disk) or cluster.etcd is not None
+def describe_watchdogs(nodes: Sequence[SetupFacts]) -> str:
+    """Say which devices the nodes would use, and what those cannot do."""
+    names = ", ".join(f"{facts.watchdog.identity} on {facts.node}" for facts in nodes if facts.watchdog)
+    lines = [_BENEFIT, f"Each node can use one ({names})."]
+    if any(facts.watchdog == SOFTDOG for facts in nodes):
+        lines.append(_SOFTDOG_LIMIT)
+    if any(facts.is_virtual for facts in nodes):
+        lines.append(_VIRTUAL_LIMIT)
+    return "\n".join(lines)
 
 
-def _with_watchdog(cluster: WantedCluster, found: Watchdogs) -> WantedCluster:
-    needs_s = [watchdog.needed_timeout_s for watchdog in found.values() if watchdog is not None]
-    return cluster._replace(uses_watchdog=True, timeout_s=max(cluster.timeout_s, *needs_s))
+def with_watchdog(cluster: WantedCluster, nodes: Sequence[SetupFacts]) -> WantedCluster:
+    return cluster._replace(uses_watchdog=True, timeout_s=max(cluster.timeout_s, shortest_timeout_s(nodes)))
+
+
+def shortest_timeout_s(nodes: Iterable[SetupFacts]) -> int:
+    """Return the shortest heartbeat timeout that each of these nodes' watchdogs protects."""
+    return max((facts.watchdog.needed_timeout_s for facts in nodes if facts.watchdog), default=0)
+
+
+def softdog_steps(nodes: Iterable[SetupFacts]) -> list[Step]:
+    return [
+        Step(
+            f"load softdog on {facts.node}, now and at each boot",
+            On(facts.node, LoadSoftdog()),
+            On(facts.node, ForgetSoftdog()),
+        )
+        for facts in nodes
+        if facts.watchdog == SOFTDOG
+    ]
+
+
+def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
+    older = [facts.node for facts in nodes if not facts.takes_watchdog]
+    if older:
+        return f"the release on {' and '.join(older)} cannot set a watchdog up: upgrade it first"
+    lacking = [facts.node for facts in nodes if facts.watchdog is None]
+    if lacking:
+        return (
+            f"{WATCHDOG_DEVICE} on {' and '.join(lacking)} is missing, in use, or has nowayout set, and "
+            "softdog cannot replace it: see wdctl there, and docs/change-cluster.md"
+        )
+    return None

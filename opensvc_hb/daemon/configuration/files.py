@@ -8,7 +8,6 @@ Runs in: commands, the main thread until the daemon runs, then the configuration
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Callable, Optional, TypeVar
 
 from opensvc_hb.core.model.config import LeasePolicy, Link, Protocol
@@ -63,7 +62,7 @@ def read_cluster_files(
     nodes = try_read(lambda: read_nodes(root.hb / "nodes"))
     links = try_read(lambda: read_monitor(monitor, nodes)) if nodes is not None else None
     keyring = try_read(lambda: keys.read(root.hb / "key"))
-    settings = try_read(lambda: read_settings(root.hb, root.top != Path("/"), may_be_late is not None))
+    settings = try_read(lambda: read_settings(root.hb, root.shares_machine, may_be_late is not None))
     protocol = settings.protocol if settings is not None else Protocol.NATIVE
     notes = (*settings.nonfatal_errors, *settings.advice) if settings is not None else ()
     if links is not None:

@@ -55,7 +55,7 @@ class Story:
         assert f"admin@{self.n2.address}" in screen
         screen = self.n1.type(self.setup)
         assert "hear each other on every link" in screen
-        assert "No node has a free watchdog" in screen
+        assert "hbmgr setup --watchdog" in screen  # a container has none
         secrets = (PASSWORD, self.n1.run("cat /etc/opensvc/hb/witness.password").strip())
         logs = "".join(node.status("journalctl") for node in (self.n1, self.n2, self.witness))
         assert not any(secret in screen + logs for secret in secrets)

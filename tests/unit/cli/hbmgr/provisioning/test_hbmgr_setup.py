@@ -11,9 +11,17 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb import __version__
-from opensvc_hb.admin.cluster.files import DiskInfo, FoundWatchdog, WantedCluster, shared_disks, shared_nets
+from opensvc_hb.admin.cluster.files import (
+    SOFTDOG,
+    DiskInfo,
+    Etcd,
+    FoundWatchdog,
+    WantedCluster,
+    shared_disks,
+    shared_nets,
+)
 from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files, parse_rows
-from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles
+from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
 from opensvc_hb.admin.cluster.setup import Setup
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
@@ -652,9 +660,15 @@ def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp
 INTEL = FoundWatchdog("iTCO_wdt", 6)
 
 
+def nodes_with(watchdog, **facts):
+    facts = {"runs": False, "watchdog": watchdog, "takes_watchdog": True, **facts}
+    return [SetupFacts(node, "/etc/opensvc/hb", (), (), {}, {}, **facts) for node in LOOPBACK]
+
+
 def test_watchdog_option_writes_the_device_and_a_timeout_that_fits(pair, disk):
     pair.watchdogs = {"n1": INTEL, "n2": FoundWatchdog("Software Watchdog", 2)}
-    pair.asks_nobody = True  # a node with a root directory of its own refuses the setting
+    for root in pair.roots.values():
+        root.shares_machine = False
     for _ in range(2):
         code, output = pair.set_up("--disk", str(disk), "--watchdog")
         assert code is ExitCode.DONE, output
@@ -666,14 +680,48 @@ def test_watchdog_option_writes_the_device_and_a_timeout_that_fits(pair, disk):
 def test_missing_watchdog_is_named_with_its_remedy():
     lines = []
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
-    assert offer_watchdog(cluster, {"n1": None, "n2": None}, lines.append, pytest.fail) == cluster
-    assert "modprobe softdog" in lines[0]
+    assert offer_watchdog(cluster, nodes_with(None), lines.append, pytest.fail) == cluster
+    assert "hbmgr setup --watchdog" in lines[0]
+
+
+def test_watchdog_is_not_offered_to_a_release_that_would_refuse_it():
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
+    assert offer_watchdog(cluster, nodes_with(INTEL, takes_watchdog=False), print, pytest.fail) == cluster
+
+
+def test_node_that_shares_its_machine_refuses_a_watchdog(pair, disk):
+    pair.watchdogs = {"n1": INTEL, "n2": INTEL}
+    with pytest.raises(Refused, match="not with OSVC_ROOT"):
+        pair.set_up("--disk", str(disk), "--watchdog")
+
+
+def test_softdog_is_loaded_only_on_the_node_without_a_device(pair, disk):
+    pair.watchdogs = {"n1": INTEL, "n2": SOFTDOG}
+    for root in pair.roots.values():
+        root.shares_machine = False
+    pair.set_up("--disk", str(disk), "--watchdog", "--dry-run")
+    loading = [step for step in pair.terminal.result["plan"] if "softdog" in step]
+    assert loading == ["load softdog on n2, now and at each boot"]
+
+
+@pytest.mark.parametrize("is_virtual", [True, False])
+def test_offer_names_the_limit_of_a_watchdog_in_a_virtual_machine(is_virtual):
+    asked = []
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
+    offer_watchdog(cluster, nodes_with(SOFTDOG, is_virtual=is_virtual), pytest.fail, asked.append)
+    assert ("clock counts the pause" in asked[0]) is is_virtual
+
+
+@pytest.mark.parametrize("virtual_nodes", [[], ["n1", "n2"]])
+def test_cluster_with_a_witness_is_proposed_a_timeout_for_rented_servers(virtual_nodes):
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", etcd=Etcd("https://n3:2379", "/web/"))
+    assert propose_timeout(cluster, virtual_nodes, [], pytest.fail, bool).timeout_s == 15
 
 
 def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
     pair.watchdogs = {"n1": INTEL, "n2": INTEL}
     _, output = pair.set_up("--disk", str(disk))
-    assert "Each node has a watchdog (iTCO_wdt on n1, iTCO_wdt on n2)" in output
+    assert "(iTCO_wdt on n1, iTCO_wdt on n2)" in output
     assert not read_cluster_files(pair.roots["n1"], "n1").settings.watchdog
     with pytest.raises(Refused, match="differ from --watchdog"):
         pair.set_up("--disk", str(disk), "--watchdog")
@@ -699,7 +747,7 @@ def test_offer_of_a_watchdog_shows_its_timeout_and_follows_the_answer(answer, ti
         return answer
 
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
-    chosen = offer_watchdog(cluster, {"n1": INTEL, "n2": INTEL}, pytest.fail, confirm)
+    chosen = offer_watchdog(cluster, nodes_with(INTEL), pytest.fail, confirm)
     assert asked[0].endswith("Use it, with a timeout of 6 s?")
     assert (chosen.uses_watchdog, chosen.timeout_s) == (answer, timeout_s)
 

@@ -1,0 +1,87 @@
+"""How does a node without a watchdog device get the kernel's softdog, now and at each boot?
+
+A unit of ours calls modprobe. A file in modules-load.d would not do, because systemd skips a module that a
+blacklist names, and Ubuntu's blacklist names each watchdog.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.programs import run_ok, stdout_of
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.guardian.watchdog import Facts, read_facts
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+
+UNIT = "opensvc-hb-softdog.service"
+
+_UNIT_FOLDER = "etc/systemd/system"
+_IDENTITY = "Software Watchdog"
+_LOAD_ARGUMENTS = ("softdog", "nowayout=0")
+_UNIT_TEXT = """# Written by hbmgr setup. Unlike modules-load.d, modprobe also loads a blacklisted module.
+[Unit]
+Description=Software watchdog for opensvc-hb
+Before=opensvc-hb.service
+ConditionPathExists=!{device}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart={command}
+
+[Install]
+WantedBy=opensvc-hb.service
+"""
+
+
+def needs_softdog(root: Root, device: Facts) -> bool:
+    """Tell whether `LoadSoftdog` would give this node a watchdog that it lacks now, or after a boot."""
+    if not is_run_by_systemd(root.top):
+        return False
+    if not device.exists:
+        plan = stdout_of(_modprobe(), "--dry-run", "--verbose", "softdog")
+        return any(line.startswith("insmod") and "/softdog.ko" in line for line in plan.splitlines())
+    is_softdog = device.identity == _IDENTITY if device.identity else Path("/sys/module/softdog").exists()
+    return is_softdog and not (root.top / _UNIT_FOLDER / "opensvc-hb.service.wants" / UNIT).exists()
+
+
+def _modprobe() -> str:
+    return shutil.which("modprobe") or "/sbin/modprobe"
+
+
+@dataclass(frozen=True)
+class LoadSoftdog(Request[None]):
+    """Load softdog, and have each boot load it before the daemon starts. That does not arm it."""
+
+    verb = "load softdog"
+    needs_same_release = False
+
+    def answer(self, root: Root, node: str) -> None:
+        command = (_modprobe(), *_LOAD_ARGUMENTS)
+        run_ok(*command)
+        if not read_facts(WATCHDOG_DEVICE).exists:
+            raise Refused(f"softdog is loaded, but there is no {WATCHDOG_DEVICE}: see dmesg")
+        text = _UNIT_TEXT.format(device=WATCHDOG_DEVICE, command=" ".join(command))
+        replace_file(root.top / _UNIT_FOLDER / UNIT, text.encode(), 0o644)
+        run_ok("systemctl", "enable", UNIT)
+        run_ok("sync", "--file-system", str(root.top / _UNIT_FOLDER))  # the link must survive a power cut
+
+
+@dataclass(frozen=True)
+class ForgetSoftdog(Request[None]):
+    """Have no boot load softdog any more. The loaded module stays, and does nothing until it is opened."""
+
+    verb = "forget softdog"
+    needs_same_release = False
+
+    def answer(self, root: Root, node: str) -> None:
+        path = root.top / _UNIT_FOLDER / UNIT
+        if path.exists():
+            run_ok("systemctl", "disable", UNIT)
+            path.unlink()
