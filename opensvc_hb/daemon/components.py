@@ -229,7 +229,9 @@ class Components:
             history=fence_log,
             run_errand=self.errands.run,
         )
-        self._reservations = ReservationWatch(self._inbox.put, action_env)
+        self._reservations = ReservationWatch(
+            self._inbox.put, action_env, probe_next=self._status_cache.probe_next
+        )
         self._clients = ClientExchange(self.board, str(self._root.run), Kernel())
         self.guardian = self._inherited_state.make_guardian(loaded)  # the event loop's client
         self._links = self._make_links(loaded.config, loaded.files)

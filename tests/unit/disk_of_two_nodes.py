@@ -54,6 +54,7 @@ class SharedDisk:
         self.registrations = Registrations()
         self.paths = tuple(paths)
         self.knows_our_type = True
+        self.refused_options: set[str] = set()
         self.tags: list[str] = []
         self.attention: set[Nexus] = set()
         """Whom the disk has something to tell first."""
@@ -289,10 +290,13 @@ class Node:
         given = dict(re.findall(r"--(?:param|prout)-(rk|sark|type)=(\S+)", " ".join(words)))
         mine, other = int(given.get("rk", "0"), 16), int(given.get("sark", "0"), 16)
         kind = int(given.get("type", "0"))
+        if self.disk.refused_options.intersection(words):
+            return Answer.ILLEGAL_REQUEST
+        keep = "--param-aptpl" in words
         if "--register-ignore" in words:
-            return kept.register(nexus, 0, other, ignore=True)
+            return kept.register(nexus, 0, other, ignore=True, keep=keep)
         if "--register" in words:
-            return kept.register(nexus, mine, other)
+            return kept.register(nexus, mine, other, keep=keep)
         if "--reserve" in words:
             return kept.reserve(nexus, mine, kind)
         if "--release" in words:

@@ -37,6 +37,7 @@ class Registrations:
         self.owner: Optional[Hashable] = None
         self.type = WRITE_EXCLUSIVE_REGISTRANTS
         self.generation = 1
+        self.is_kept = False  # APTPL, as the last registration asked
 
     @property
     def keys(self) -> list[int]:
@@ -52,17 +53,25 @@ class Registrations:
         """Lose it all, as a target does that is started anew."""
         self.__init__()  # type: ignore[misc]
 
+    def reboot(self) -> None:
+        if not self.is_kept:
+            self.forget()
+        self.generation = 1
+
     def lets_write(self, nexus: Hashable) -> bool:
         """Tell whether a write by this nexus is accepted."""
         if self.owner is None or nexus == self.owner:
             return True
         return nexus in self.by_nexus and self.type > 4
 
-    def register(self, nexus: Hashable, key: int, new: int, ignore: bool = False) -> Answer:
+    def register(
+        self, nexus: Hashable, key: int, new: int, ignore: bool = False, keep: bool = False
+    ) -> Answer:
         """REGISTER, or REGISTER AND IGNORE EXISTING KEY."""
         if not ignore and self.by_nexus.get(nexus, 0) != key:
             return Answer.CONFLICT
         self.generation += 1
+        self.is_kept = keep
         if new:
             self.by_nexus[nexus] = new
         else:

@@ -83,9 +83,7 @@ class ReservationPoller:
         own_steps_max = OWN_GEN_STEPS_MAX * len(disk.paths)
         if last_generation is not None and disk_state.generation > last_generation + own_steps_max:
             return Poll(True, f"{disk.device} was another node's meanwhile")
-        return Poll(
-            False, f"{disk.device} has no reservation of this node any more: stop and start the service"
-        )
+        return Poll(False, f"{disk.device} has no reservation of this node any more")
 
 
 def _worst_poll(polls: Iterable[Poll]) -> Poll:

@@ -8,6 +8,9 @@ What is registered is an initiator port at a target port. An iSCSI login after a
 one: the disk then shows this node's key, and most refuse its writes. So each path is asked to register under
 the key that it has already: that changes nothing, and a port without one is refused.
 
+Each registration asks the array to keep all of them through a power loss (APTPL). The last request counts for
+the whole disk, so even the registration that changes nothing must ask.
+
 Commands are `sg_persist`, and `mpathpersist`, which speaks to all paths. Source: SPC-4; their manual pages.
 """
 
@@ -32,6 +35,8 @@ EXIT_CONFLICT = 24  # the exit status for a reservation conflict: this port is n
 MAX_TRIES = 5
 OUR_TYPE_OPTION = "--prout-type=5"
 OUR_TYPE_TEXT = "write exclusive, registrants only"
+KEEP_OPTION = "--param-aptpl"
+_REGISTER_ACTIONS = frozenset(["--register", "--register-ignore"])
 _KEY_PREFIX = b"oh"
 
 
@@ -96,6 +101,12 @@ class DiskView:
     def is_exclusive(self, prkey: int) -> bool:
         """Tell whether this node can write on every path, and no other node can."""
         return self.is_held_by(prkey) and self.is_registered and not self.other_keys(prkey)
+
+    def has_lapsed(self, prkey: int) -> bool:
+        """Tell whether the disk lacks this node's reservation or a registration, and is nobody else's."""
+        if not self.live_paths or self.other_keys(prkey):
+            return False
+        return self.holder is None or (self.is_held_by(prkey) and not self.is_registered)
 
     def other_keys(self, key: int) -> tuple[int, ...]:
         """Return every other key that is registered or holds the disk, the holder first."""
@@ -162,19 +173,36 @@ class Reservations:
         new one would let stale writes through.
         """
         if must_register:
-            self._register_key(disk)
+            self.register(disk)
         try:
             if view.holder is None:
-                self._persist_out(disk, "--reserve", f"--param-rk={key_text(self.key)}", OUR_TYPE_OPTION)
+                self.reserve(disk)
             elif view.holder == self.key and not (view.is_registered and view.is_held_by(self.key)):
                 self._preempt_former_ports(disk)
             for other_key in view.other_keys(self.key):
                 self.context.warning(f"{disk.device} is taken from {self.owner(other_key)}")
-                self._preempt(disk, other_key, self.abort)
-            self._require_exclusive(self.view(disk))
+                self.preempt(disk, other_key, self.abort)
+            self.require_exclusive(self.view(disk))
         except ActionError:
             self.try_release(disk)
             raise
+
+    def restore(self, disk: ScsiDisk, view: DiskView) -> None:
+        """Reserve a disk that is in use here, and nobody else's. No other node's key is preempted."""
+        try:
+            self.register(disk)
+            if view.holder is None:
+                self.reserve(disk)
+            elif not disk.is_multipath:  # the other paths would refuse writes for a moment
+                self._preempt_former_ports(disk)
+            self.require_exclusive(self.view(disk))
+        except ActionError:
+            if self.view(disk).other_keys(self.key):  # our registration would let stale writes through
+                self.try_release(disk)
+            raise
+
+    def reserve(self, disk: ScsiDisk) -> None:
+        self._persist_out(disk, "--reserve", f"--param-rk={key_text(self.key)}", OUR_TYPE_OPTION)
 
     def release(self, disk: ScsiDisk, view_before: DiskView) -> None:
         """Release the reservation, and unregister this node's current ports."""
@@ -194,7 +222,7 @@ class Reservations:
     def clear_former_ports(self, disk: ScsiDisk) -> None:
         """Remove the registrations of this node's former ports; the disk must not be in use here."""
         self.context.info(f"{disk.device}: removing what a former connection of this node left")
-        self._register_key(disk)
+        self.register(disk)
         try:
             self._preempt_former_ports(disk)
         except ActionError:
@@ -202,16 +230,16 @@ class Reservations:
             raise
         self.release(disk, self.view(disk))
 
-    def _register_key(self, disk: ScsiDisk) -> None:
+    def register(self, disk: ScsiDisk) -> None:
         self._persist_out(disk, "--register-ignore", f"--param-sark={key_text(self.key)}")
 
     def _preempt_former_ports(self, disk: ScsiDisk) -> None:
         """Preempt our own key to drop former ports; with multipath, register the other paths again."""
-        self._preempt(disk, self.key, with_abort=False)
+        self.preempt(disk, self.key, with_abort=False)
         if disk.is_multipath:
-            self._register_key(disk)
+            self.register(disk)
 
-    def _require_exclusive(self, disk_view: DiskView) -> None:
+    def require_exclusive(self, disk_view: DiskView) -> None:
         if disk_view.is_exclusive(self.key):
             return
         other_owners = ", ".join(self.owner(other_key) for other_key in disk_view.other_keys(self.key))
@@ -223,7 +251,7 @@ class Reservations:
             f"{'; '.join(reasons) or 'it shows no reservation of this node'}"
         )
 
-    def _preempt(self, disk: ScsiDisk, other_key: int, with_abort: bool) -> None:
+    def preempt(self, disk: ScsiDisk, other_key: int, with_abort: bool) -> None:
         action = "--preempt-abort" if with_abort else "--preempt"
         key_options = f"--param-rk={key_text(self.key)}", f"--param-sark={key_text(other_key)}"
         self._persist_out(disk, action, *key_options, OUR_TYPE_OPTION)
@@ -238,7 +266,8 @@ class Reservations:
         """Run a PERSISTENT RESERVE OUT command; repeat it after a Unit Attention."""
         tool_argv = ["mpathpersist"] if disk.is_multipath else ["sg_persist", "--no-inquiry"]
         argv = [*tool_argv, "--out", action, *parameters, disk.device]
-        result = self._run_retry(argv, is_logged=True)
+        run_command = self._run_registration if action in _REGISTER_ACTIONS else self._run_retry
+        result = run_command(argv, is_logged=True)
         if result.status != 0:
             hint = "; try no_preempt_abort = true" if action == "--preempt-abort" else ""
             raise ActionError(f"{' '.join(argv)} failed: {_failure_reason(result)}{hint}")
@@ -271,10 +300,18 @@ class Reservations:
         key_hex = key_text(self.key)
         argv = ["sg_persist", "--no-inquiry", "--readonly", "--out", "--register"]
         argv += [f"--param-rk={key_hex}", f"--param-sark={key_hex}", path_view.path]
-        result = self._run_retry(argv)
+        result = self._run_registration(argv)
         if result.status not in (0, EXIT_CONFLICT):
             raise ActionError(f"{path_view.path} does not answer: {_failure_reason(result)}")
         return replace(path_view, is_registered=result.status == 0)
+
+    def _run_registration(self, argv: list[str], is_logged: bool = False) -> CommandResult:
+        """Run a registration with APTPL, and without it if the array refuses that."""
+        *words, device = argv
+        result = self._run_retry([*words, KEEP_OPTION, device], is_logged)
+        if result.status in (0, EXIT_CONFLICT, UNIT_ATTENTION):
+            return result
+        return self._run_retry(argv, is_logged)
 
     def _run_retry(self, argv: list[str], is_logged: bool = False) -> CommandResult:
         run_command = functools.partial(run_logged, self.context) if is_logged else self.context.run

@@ -3,6 +3,9 @@
 It starts before the resource that it protects, and stops after it. While it is up, no other node can write to
 these disks. If a node's reservation was preempted, the node does not take it back while anything above the
 disk is in use here: late writes would destroy what the other node has written since.
+
+If the array has forgotten a reservation, or no longer knows this node's connection, the reservation has
+lapsed. It is restored in place, but only while the daemon knows that no other node has taken over.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 import shutil
 import time
 from pathlib import Path
-from typing import Callable, ClassVar, Iterator, Optional, Sequence
+from typing import Any, Callable, ClassVar, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -66,6 +69,7 @@ class DiskScsireserv(Resource):
     find_again_s: ClassVar[float] = 10.0
 
     found_none: bool = False  # True if the start found no disk; the reservation is then tried again later
+    has_lapsed: bool = False  # True if the last status found a lapse while the service runs here
     _found_disks: Optional[FoundDisks] = None
     read_disk = staticmethod(read_reservation)
     is_in_use = staticmethod(is_claimed)
@@ -74,7 +78,7 @@ class DiskScsireserv(Resource):
     def label(self) -> str:
         """The names of the disks if they are known, otherwise of the protected resource."""
         if self._found_disks is None:
-            return f"disks of {self._guarded_resource.rid}"
+            return f"disks of {self.guarded_resource.rid}"
         return ", ".join(disk.device for disk in self._found_disks.disks) or NO_DISK_LABEL
 
     @property
@@ -84,6 +88,7 @@ class DiskScsireserv(Resource):
         return key_of_node(self.context.node) if stated_key is None else stated_key
 
     def status(self) -> Status:
+        self.has_lapsed = False
         if not self._has_tool(SG_PERSIST):
             return self.report(Status.NA, NO_TOOL.text)
         try:
@@ -142,6 +147,25 @@ class DiskScsireserv(Resource):
                 reservations.try_release(disk)
             raise
         self.activated = bool(reserved_disks)
+
+    def restore(self) -> list[str]:
+        """Reserve the lapsed disks of a service that runs here; return a line for each of them."""
+        reservations = self._reservations()
+        lines = []
+        for disk in self._find_disks().disks:
+            view = reservations.view(disk)
+            if not view.has_lapsed(self.key):
+                continue
+            # Asked last, because a disk may take longer to answer than a lease lasts.
+            if not self._ask_permit().get("may_reserve"):
+                raise ActionError(f"{disk.device} is not reserved: another node may have taken over")
+            reservations.restore(disk, view)
+            lacked = "no reservation" if view.holder is None else "no registration of this node's connection"
+            lines.append(f"{disk.device} had {lacked}")
+        return lines
+
+    def _ask_permit(self) -> Mapping[str, Any]:
+        return self.context.ask_daemon({"request": "reservation", "service": self.context.svcname})
 
     def stop(self) -> None:
         """Release all disks, except those that another node has taken or that are unreachable.
@@ -221,7 +245,7 @@ class DiskScsireserv(Resource):
                     device_names += (disk.name, *disk.paths)
                 sysfs_paths = {name: self._sysfs_path(name) for name in device_names}
             if not disks:
-                return Poll(False, f"no disk of {self._guarded_resource.rid} is found")
+                return Poll(False, f"no disk of {self.guarded_resource.rid} is found")
             return poll_disks(disks)
 
         return poll_once
@@ -247,13 +271,13 @@ class DiskScsireserv(Resource):
         return findings_of(Severity.ERROR, dict.fromkeys(key_problem(each, self.key) for each in settings))
 
     @property
-    def _guarded_resource(self) -> Resource:
+    def guarded_resource(self) -> Resource:
         protected_resource = self.options["protects"]
         assert isinstance(protected_resource, Resource), "the agent makes this resource for another one"
         return protected_resource
 
     def _find_disks(self) -> FoundDisks:
-        self._found_disks = disks_below(self._guarded_resource.reservable_disks(), self.sys_path)
+        self._found_disks = disks_below(self.guarded_resource.reservable_disks(), self.sys_path)
         return self._found_disks
 
     def _reservations(self) -> Reservations:
@@ -274,6 +298,11 @@ class DiskScsireserv(Resource):
             path_names = ", ".join(path.path for path in disk_view.live_paths)
             paths_text = f" on {path_names}" if disk.is_multipath else ""
             self.say(f"{disk.device} is reserved by {reservations.owner(disk_view.holder)}{paths_text}")
+        if disk_view.has_lapsed(self.key) and self._ask_permit().get("runs_here"):
+            self.has_lapsed = True
+            # Not down: the monitor would move a service that works.
+            problem = f"{disk.device} is not reserved for each connection of this node"
+            return self.report(Status.WARN, f"{problem}; if that lasts: hbmgr protect {self.context.svcname}")
         if disk_view.holder != self.key:
             return Status.DOWN
         if not disk_view.is_held_by(self.key):
@@ -281,10 +310,10 @@ class DiskScsireserv(Resource):
             return Status.DOWN
         if not disk_view.has_registration:
             warning = f"{disk.device} may refuse this node's writes"
-            return self.report(Status.DOWN, f"{warning}: it is reserved for {OLD_PORT_TEXT}: {RESTART_TIP}")
+            return self.report(Status.DOWN, f"{warning}: it is reserved for {OLD_PORT_TEXT}")
         for path in disk_view.unregistered_paths:
             warning = f"{path.path} may refuse this node's writes"
-            self.say(f"{warning}: it is not registered on this path: {RESTART_TIP}")
+            self.say(f"{warning}: it is not registered on this path")
         foreign_keys = disk_view.other_keys(self.key)
         for other_key in foreign_keys:
             self.say(f"{disk.device}: {reservations.owner(other_key)} is registered, too, and can write")

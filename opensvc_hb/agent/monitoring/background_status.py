@@ -17,6 +17,7 @@ from opensvc_hb.agent.monitoring.hung_resources import (
     mark_stopped_programs,
     mark_unhealthy_containers,
 )
+from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
     is_svc_busy,
@@ -48,6 +49,8 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     if runs_here:
         protect(service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
+    if runs_here and restore_reservations(loader, service, service_status):
+        service_status = evaluate(loader, service, run_probes=run_in_threads)
     is_locked = is_locked or is_svc_busy(root, svcname)
     document = {
         **status_document(service_status, started_at),

@@ -208,6 +208,14 @@ class DisksTaken(Event):
 
 
 @dataclass(frozen=True)
+class DisksReserved(Event):
+    """The disks of a service that runs here were reserved in place."""
+
+    service: str
+    reason: str  # one line that names each disk, and what it lacked
+
+
+@dataclass(frozen=True)
 class DisksReleased(Event):
     """No other node has reserved the disks any more of a service that was blocked here for that reason.
 

@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.lease import renewal
-from opensvc_hb.core.model.events import DisksReleased, DisksTaken
+from opensvc_hb.core.model.events import DisksReleased, DisksReserved, DisksTaken
 from opensvc_hb.core.model.instance import Freeze, Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
@@ -45,16 +45,33 @@ def on_disks_taken(turn: Turn, event: DisksTaken) -> None:
         return
     if instance.state in HAS_DISKS and instance.disk_loss.freeze is None:
         turn.journal(event.service, "alarm", event.detail, f"told by the {BY_WATCH}")
-        by_other_host = _is_foreign_host(replace(turn.state, peers=turn.peers), instance, turn.now)
+        by_other_host = _has_no_rival_started(replace(turn.state, peers=turn.peers), instance, turn.now)
         turn.put(disk_loss.note_taken(instance, Freeze(BY_WATCH, event.detail, ""), by_other_host, turn.now))
 
 
-def _is_foreign_host(state: NodeState, instance: Instance, now: float) -> bool:
-    """Tell whether a host outside the cluster has taken the disks."""
+def _has_no_rival_started(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether it is proven that no other node of the cluster has started the service."""
     other_owners = rivals(state, instance)
     has_valid_lease = renewal.uses_lease(state) and renewal.is_lease_valid(state, now)
     no_peer_runs = not any(peer.state_of(instance.service) in RUNNING for peer in other_owners)
     return no_peer_runs and (has_valid_lease or all(_took_nothing_over(peer, now) for peer in other_owners))
+
+
+def runs_here(instance: Instance) -> bool:
+    return instance.verified and instance.state in (State.STARTED, State.FROZEN_START)
+
+
+def may_reserve_in_place(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether no other node can have used the disks of a service since its start here."""
+    if not runs_here(instance) or instance.health.force_started:
+        return False
+    if lease_loss(state, instance, now) is not LeaseLoss.NONE:
+        return False
+    return _has_no_rival_started(state, instance, now)
+
+
+def on_disks_reserved(turn: Turn, event: DisksReserved) -> None:
+    turn.journal(event.service, "resources", "its disks were reserved again, in place", event.reason)
 
 
 def on_disks_released(turn: Turn, event: DisksReleased) -> None:

@@ -24,6 +24,7 @@ from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
+from opensvc_hb.core.storage.reservations import may_reserve_in_place, runs_here
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names
@@ -256,6 +257,12 @@ class RequestHandler:
         refusal = f"{printable(resource, NAME_MAX)}: no service here has a disk of this name ([disk#N] res)"
         raise _Refused(ExitCode.NOT_RUNNING, refusal)
 
+    def _query_reservation(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+        """Answer `{"request": "reservation", "service": S}`: may its disks be reserved in place now?"""
+        instance = _instance_named(state, request)
+        may_reserve = may_reserve_in_place(state, instance, self._sources.clock())
+        return {"ok": True, "runs_here": runs_here(instance), "may_reserve": may_reserve}
+
     # -- commands that change something --------------------------------------------------
 
     def _command(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
@@ -360,6 +367,12 @@ class RequestHandler:
         self._sources.probe_next(state.config.services[_instance_named(state, request).service].svcname)
         reply({"ok": True})
 
+    def _on_reserved(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "reserved", "service": S, "reason": TEXT}`, which only writes the history."""
+        name = _instance_named(self._state(), request).service
+        self._inbox.put(ev.DisksReserved(name, printable(str(request.get("reason") or ""))))
+        reply({"ok": True})
+
     def _confirm_dead(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         event = ev.PeerConfirmedDead(
             next(self._ids),
@@ -449,6 +462,7 @@ _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, 
     "instance": RequestHandler._query_instance,
     "statuses": RequestHandler._query_statuses,
     "replica": RequestHandler._query_replica,
+    "reservation": RequestHandler._query_reservation,
     "ran": RequestHandler._query_last_run,
 }
 
@@ -456,6 +470,7 @@ _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCred
     "command": RequestHandler._command,
     "monitor": RequestHandler._handle_monitor,
     "changed": RequestHandler._changed,
+    "reserved": RequestHandler._on_reserved,
     "confirm-dead": RequestHandler._confirm_dead,
     "leave": RequestHandler._handle_leave,
     "standby": RequestHandler._handle_standby,

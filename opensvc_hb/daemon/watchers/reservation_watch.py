@@ -76,7 +76,9 @@ class ReservationWatch(Child):
         environment: Mapping[str, str],  # the watcher process's environment
         argv: Sequence[str] = WATCHER_ARGV,  # the watcher's command; tests replace it
         retry_s: float = RESTART_AFTER_S,  # the delay before a watcher that exited is restarted
+        probe_next: Callable[[str], None] = lambda _svcname: None,  # requests a status of a service
     ) -> None:
+        self._probe_next = probe_next
         self._put_event = put_event
         self._last_inputs: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
         self._service_names: list[str] = []
@@ -150,5 +152,7 @@ class ReservationWatch(Child):
             return
         if detail:
             log.warning("%s: %s", name, detail)
+        if result_json["how"] == "started":  # the status restores a reservation that has lapsed
+            self._probe_next(str(result_json["svcname"]))
         other_problems = {other_name: why for other_name, why in self._errors.items() if other_name != name}
         self._errors = {**other_problems, name: detail} if detail else other_problems

@@ -24,7 +24,7 @@ def test_multipath_reservation_is_changed_on_all_paths_and_queried_on_each(multi
     start(node)
     key = f"0x{node.key:x}"
     assert [line for line in node.ran if line.startswith("mpathpersist")] == [
-        f"mpathpersist --out --register-ignore --param-sark={key} /dev/mapper/mpatha",
+        f"mpathpersist --out --register-ignore --param-sark={key} --param-aptpl /dev/mapper/mpatha",
         f"mpathpersist --out --reserve --param-rk={key} --prout-type=5 /dev/mapper/mpatha",
     ]
     assert node.writes_on_all_paths
@@ -61,8 +61,7 @@ def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_pa
     reservation = node.resources()[0]
     assert (reservation.status(), reservation.held()) == (Status.DOWN, ())
     assert reservation.messages[-1].endswith(
-        "may refuse this node's writes: it is reserved for a former connection of this node "
-        "(initiator port): stop and start the service"
+        "may refuse this node's writes: it is reserved for a former connection of this node (initiator port)"
     )
     start(node)
     assert node.writes_on_all_paths
@@ -105,8 +104,7 @@ def test_path_returning_through_new_initiator_port_gives_warning(multipath):
     reservation = node.resources()[0]
     assert reservation.status() is Status.WARN
     assert reservation.messages[-1] == (
-        "/dev/sdb may refuse this node's writes: it is not registered on this path: "
-        "stop and start the service"
+        "/dev/sdb may refuse this node's writes: it is not registered on this path"
     )
     node.in_use = True
     with pytest.raises(ActionError, match="in use on this node"):

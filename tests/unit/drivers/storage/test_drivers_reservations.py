@@ -195,10 +195,10 @@ def test_start_reserves_and_stop_releases_disk(disk):
     stop(node)
     key = f"0x{node.key:x}"
     assert [line for line in node.ran if "--out" in line and "--readonly" not in line] == [
-        f"sg_persist --no-inquiry --out --register-ignore --param-sark={key} /dev/sda",
+        f"sg_persist --no-inquiry --out --register-ignore --param-sark={key} --param-aptpl /dev/sda",
         f"sg_persist --no-inquiry --out --reserve --param-rk={key} --prout-type=5 /dev/sda",
         f"sg_persist --no-inquiry --out --release --param-rk={key} --prout-type=5 /dev/sda",
-        f"sg_persist --no-inquiry --out --register --param-rk={key} --param-sark=0 /dev/sda",
+        f"sg_persist --no-inquiry --out --register --param-rk={key} --param-sark=0 --param-aptpl /dev/sda",
     ]
 
 

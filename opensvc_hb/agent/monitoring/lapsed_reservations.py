@@ -1,0 +1,40 @@
+"""Reserves the disks of a running service again, after the array has forgotten them or this node's login.
+
+A reservation that the file has gained since the start is left to `hbmgr protect`: a node whose file lacks the
+line could not take the disk over.
+
+Runs in: a worker of the daemon's runner, after a status.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.status.aggregate import ServiceStatus
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.errors import HbError
+
+
+def restore_reservations(loader: Loader, service: Service, status: ServiceStatus) -> bool:
+    """Restore what this status has found lapsed; tell whether the status is outdated now."""
+    reservations: list[Any] = [member.resource for member in service.reservations]
+    # A person may have stopped a disk together with its reservation.
+    down_rids = {resource.rid for resource in status.resources if resource.status is Status.DOWN}
+    lapsed = [each for each in reservations if each.has_lapsed and each.guarded_resource.rid not in down_rids]
+    if not lapsed:
+        return False
+    started_rids = {member.rid for member in (loader.started_version(service.name) or service).reservations}
+    lines: list[str] = []
+    try:
+        for reservation in lapsed:
+            if reservation.rid in started_rids:
+                with service_lock(loader.root, service.name, 0.0, "prstart"):  # a stop must leave no key
+                    lines += reservation.restore()
+    except HbError as error:  # the next status tries again
+        loader.log(service.name).warning(str(error))
+    if lines:
+        loader.ask_daemon({"request": "reserved", "service": service.name, "reason": "; ".join(lines)})
+    return bool(lines)

@@ -1,0 +1,131 @@
+"""An array reboots, or forgets a login, while a service runs on its disk."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.node.paths import Root
+from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
+
+
+class Owner(Node):
+    """The node that runs the service. It stands in for its loader and its daemon too."""
+
+    def __init__(self, disk):
+        super().__init__(disk, "deb1")
+        self.root = Root(disk.folder)
+        self.may_reserve = True
+        self.history = []
+        self.started_service = None
+        start(self)
+        self.in_use = True
+        self.context_changes["ask_daemon"] = self.ask_daemon
+
+    def ask_daemon(self, request):
+        if request["request"] == "reserved":
+            self.history.append(request["reason"])
+        return {"ok": True, "runs_here": True, "may_reserve": self.may_reserve}
+
+    def monitor(self):
+        """Run a status as the daemon does; return what the resource monitor sees of the reservation."""
+        reservation, group = self.resources()
+        statuses = [SimpleNamespace(rid=each.rid, status=each.status()) for each in (reservation, group)]
+        member = SimpleNamespace(rid=reservation.rid, resource=reservation)
+        loader = SimpleNamespace(
+            root=self.root,
+            ask_daemon=self.ask_daemon,
+            started_version=lambda _name: self.started_service,
+            log=lambda _name: reservation.context,
+        )
+        service = SimpleNamespace(name="web", reservations=[member])
+        restore_reservations(loader, service, SimpleNamespace(resources=statuses))
+        return reservation.status()
+
+
+@pytest.fixture(params=[("sda",), ("sda", "sdb")], ids=["one path", "two paths"])
+def disk(request, tmp_path):
+    return SharedDisk(tmp_path, request.param)
+
+
+def test_reservation_outlives_reboot_of_array_also_after_a_status(disk):
+    owner = Owner(disk)
+    assert owner.monitor() is Status.UP
+    disk.registrations.reboot()
+    assert disk.holder == owner.key
+
+
+def test_array_that_refuses_to_keep_reservations_is_reserved_again_after_its_reboot(disk):
+    disk.refused_options = {"--param-aptpl"}
+    owner = Owner(disk)
+    disk.registrations.reboot()
+    assert disk.holder is None
+    assert [owner.monitor(), owner.monitor()] == [Status.UP, Status.UP]
+    assert not Node(disk, "deb2").may_write
+    assert len(owner.history) == 1
+
+
+def test_new_login_is_registered_in_place_and_a_stop_leaves_no_key(disk):
+    owner = Owner(disk)
+    owner.log_in_anew()
+    assert owner.monitor() is Status.UP
+    assert owner.writes_on_all_paths
+    owner.in_use = False
+    stop(owner)
+    assert disk.keys == []
+
+
+def test_healthy_path_accepts_writes_while_another_is_registered_again(tmp_path):
+    owner = Owner(SharedDisk(tmp_path, ("sda", "sdb")))
+    owner.log_in_anew("sda")
+    accepted = set()
+    owner.gate = lambda _words: accepted.add(owner.disk.registrations.lets_write(owner.nexuses[1]))
+    assert owner.monitor() is Status.UP
+    assert accepted == {True}
+
+
+def test_node_without_valid_lease_does_not_reserve_again(disk):
+    owner = Owner(disk)
+    disk.registrations.forget()
+    owner.may_reserve = False
+    assert (owner.monitor(), disk.keys, owner.history) == (Status.WARN, [], [])
+
+
+def test_node_whose_clock_missed_the_pause_does_not_take_the_disk_back(disk):
+    owner = Owner(disk)
+    start(Node(disk, "deb2"), cluster=True)
+    assert (owner.monitor(), owner.may_write) == (Status.DOWN, False)
+
+
+def test_takeover_just_before_the_registration_keeps_the_disk(disk):
+    owner = Owner(disk)
+    spare = Node(disk, "deb2")
+    disk.registrations.forget()
+    owner.gate = lambda words: "--register-ignore" in words and start(spare, cluster=True)
+    assert (owner.monitor(), owner.may_write, disk.holder) == (Status.DOWN, False, spare.key)
+
+
+def test_disk_that_a_person_has_stopped_is_not_reserved_again(disk):
+    owner = Owner(disk)
+    owner.in_use = False
+    stop(owner)
+    owner.monitor()
+    assert disk.keys == []
+
+
+def test_nothing_is_reserved_during_another_action(disk):
+    owner = Owner(disk)
+    disk.registrations.forget()
+    with service_lock(owner.root, "web", 0.0, "stop"):
+        assert (owner.monitor(), disk.keys) == (Status.WARN, [])
+
+
+def test_line_that_was_added_after_the_start_neither_reserves_nor_moves(disk):
+    owner = Owner(disk)
+    disk.registrations.forget()
+    owner.started_service = SimpleNamespace(reservations=[])
+    assert (owner.monitor(), disk.keys) == (Status.WARN, [])
