@@ -65,6 +65,7 @@ from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.gateway_check import PingGateway
 from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
+from opensvc_hb.admin.services.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.offer import MakeOffer
 from opensvc_hb.admin.sync.requests import (
@@ -100,7 +101,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (TurnOff, SwitchAway, RequireMounts, ForgetPlans),
     # its replicated disk
     (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
-    (WriteResource, ReadProgress),
+    (WriteResource, ReadProgress, ReleaseResource, RetimeResource),
     # sync
     (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
     (Remember, Recheck, SendLater),

@@ -10,6 +10,7 @@ from typing import Iterator, Optional
 
 from opensvc_hb.admin.host.disks import identity_of
 from opensvc_hb.admin.host.services import service_files
+from opensvc_hb.admin.kinds.replicated import resources_of
 from opensvc_hb.admin.kinds.table import of_disk_kinds
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.keywords import scoped
@@ -40,6 +41,7 @@ class Parts:
     mounted_on: Optional[str] = None  # the node that has its disks for maintenance
     triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
     disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
+    replicas: tuple[str, ...] = ()  # its DRBD resources that no other service names
 
 
 @dataclass(frozen=True)
@@ -75,6 +77,7 @@ class FindParts(Request[Parts]):
             mounted_on=mount_flag.mounting_node(root, name) or None,
             triggers=triggers,
             disk_sharers=_disk_sharers(root, node, name),
+            replicas=_own_replicas(root, node, name),
         )
 
 
@@ -113,3 +116,17 @@ def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
 
     devices = devices_of(name)
     return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))
+
+
+def _own_replicas(root: Root, node: str, name: str) -> tuple[str, ...]:
+    def replicas_of(svcname: str) -> set[str]:
+        with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
+            file = read(service_file(root, svcname), known=KEYS)
+            return set(resources_of(ResolvedConfig(file, svcname, node)))
+        return set()
+
+    resources = replicas_of(name)
+    for other in list_services(root):
+        if resources and other != name:
+            resources -= replicas_of(other)
+    return tuple(sorted(resources))

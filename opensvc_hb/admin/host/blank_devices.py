@@ -47,6 +47,12 @@ class Backing:
     group: Optional[str] = None  # the volume group in which a volume is still to be made
     lasting_id: str = ""
 
+    @property
+    def hardware_id(self) -> Optional[str]:
+        """The ID that shows a shared disk. LVM's IDs do not: machines from one template have equal ones."""
+        is_volume = self.group is not None or self.lasting_id.startswith("LVM-")
+        return self.lasting_id if self.lasting_id and not is_volume else None
+
 
 def why_not_blank(path: str, claimed: Collection[str]) -> Optional[str]:
     """Return why a device may not be overwritten; None if it is blank. Some file names each of `claimed`."""

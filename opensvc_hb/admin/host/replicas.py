@@ -2,8 +2,8 @@
 
 Only `MakeReplica` writes to a device that is not ours yet, and it proves first that the device is blank.
 Before that write it leaves a claim. The claim says that the replica holds nothing but an unfinished copy, and
-it ends when the node gets the service's file. Without a claim, no request here erases a replica or forces it
-to be primary.
+it ends when the node gets the service's file. Without a claim, no request here erases a replica or declares
+it up to date.
 """
 
 from __future__ import annotations
@@ -69,6 +69,7 @@ class Replica:
     ends: Mapping[str, ReplicaEnd]  # by node; the node with the data is first
     handler: str  # the path of hbmgr
     has_auto_promote: bool = False  # True for DRBD 9
+    timeout_s: float = 5.0  # the cluster's timeout, from which DRBD's times are derived
 
     @property
     def device(self) -> str:
@@ -86,11 +87,6 @@ class Claim:
     resource: str
     backing: Backing
     text: str = field(repr=False)  # the resource's file; its secret is new in each run of the command
-
-
-def resource_name(service: str) -> str:
-    """The name is also an instance of a unit, in which systemd would read a dash as a slash."""
-    return re.sub(r"\W", "_", service, flags=re.ASCII)
 
 
 def resource_path(root: Root, resource: str) -> Path:
@@ -122,6 +118,12 @@ def _claim_of(root: Root, service: str) -> Optional[Claim]:
         if not service_files(root, service) and (not path.exists() or path.read_text() == claim.text):
             return claim
     return None
+
+
+def is_being_made(root: Root, resource: str) -> bool:
+    """Tell whether `hbmgr add` has begun this resource, and no service can have used it yet."""
+    claims = (_claim_of(root, path.stem) for path in plans_folder(root).glob("*.replica"))
+    return any(claim is not None and claim.resource == resource for claim in claims)
 
 
 def _write_claim(root: Root, service: str, claim: Claim) -> None:
@@ -210,7 +212,7 @@ def _obstacle() -> Optional[str]:
     if shutil.which("drbdadm", path=SYSTEM_PATH) is None:
         return f"DRBD's tools are missing: {install_command('drbd-utils')}"
     if not _MODULE.exists() and not stdout_of("modinfo", "--field", "filename", "drbd"):
-        remedy = "install a kernel that has it; on Ubuntu try linux-modules-extra-$(uname -r)"
+        remedy = "install a kernel that has it; on Ubuntu try linux-image-generic"
         return f"the kernel lacks the module drbd: {remedy}"
     if not stdout_of("systemctl", "cat", "drbd@.target"):
         return "DRBD's tools lack the unit drbd@.target: install a newer drbd-utils"
@@ -276,7 +278,8 @@ class MakeReplica(Request[None]):
         if backing.group is None:
             _require_blank(backing.path, _claimed_devices(root, node, _configuration(), resource))
         elif _has_volume(backing):
-            raise StepFailed(f"{backing.path} exists already: if it is blank, name it with --replicate")
+            remedy = "if the nodes share its group, use --disk; if it is blank, name it with --replicate"
+            raise StepFailed(f"{backing.path} exists already: {remedy}")
         if not self.is_replacement:
             _write_claim(root, self.service, self.claim)
         if backing.group is not None:
@@ -354,7 +357,10 @@ class RenewClaim(Request[None]):
 
 @dataclass(frozen=True)
 class BeginFirstCopy(Request[None]):
-    """Declare this node's new replica the valid one; that overwrites the other one."""
+    """Declare two new replicas equal, and make this one primary.
+
+    A new file system reads only what it has written, so the blank room is not copied.
+    """
 
     verb = "replica begin"
 
@@ -378,7 +384,8 @@ class BeginFirstCopy(Request[None]):
             raise StepFailed(
                 f"a replica of {claim.resource} is not new, so none is overwritten: see drbdadm status"
             )
-        run_ok("drbdadm", "primary", "--force", claim.resource)
+        run_ok("drbdadm", "new-current-uuid", "--clear-bitmap", f"{claim.resource}/0")
+        SetRole(self.service, claim.resource, "primary").answer(root, node)
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,7 @@ from opensvc_hb.admin.host.replicas import (
     Replica,
     SetRole,
 )
+from opensvc_hb.admin.host.resource_file import HEADING, times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
 from opensvc_hb.admin.plan import InOrder, On, Step
 from opensvc_hb.admin.service_text import section_text
@@ -29,7 +30,7 @@ SECTION = "disk#1"
 
 
 class ReplicatedDisk(StorageKind):
-    """The DRBD resource below a file system. Only the node with the data is ever forced to be primary."""
+    """The DRBD resource below a file system."""
 
     def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
         if disk.replica is None:
@@ -57,7 +58,7 @@ class ReplicatedDisk(StorageKind):
         # If the other node went first, DRBD would hold the writes of this primary.
         steps.append(
             Step(
-                f"begin the first copy from {own_node} to {other_node} ({place})",
+                f"begin to replicate from {own_node} to {other_node} ({place})",
                 begin,
                 _role(disk, replica, "secondary"),
             )
@@ -105,17 +106,24 @@ def making_text(node: str, backing: Backing) -> str:
 
 def resource_text(replica: Replica, secret: str) -> str:
     """Return DRBD's file. The secret lets no other host connect; it encrypts nothing."""
+    fencing = "        fencing resource-and-stonith;"
+    is_version_9 = replica.has_auto_promote
     lines = [
-        "# Written by hbmgr add, the same on both nodes: docs/replicated-disk.md",
-        f"resource {replica.resource} {{",
+        f"{HEADING}, the same on both nodes: docs/replicated-disk.md",
+        f'resource "{replica.resource}" {{',
         f"    device {replica.device};",
         "    meta-disk internal;",
-        *(["    options { auto-promote no; }"] if replica.has_auto_promote else []),
+        *(["    options { auto-promote no; }"] if is_version_9 else []),
         "    net {",
-        "        protocol C; ping-int 1; timeout 9; verify-alg crc32c;",
+        *([fencing] if is_version_9 else []),
+        "        protocol C; verify-alg crc32c; max-buffers 8000;",
+        f"        {times_text(replica.timeout_s)}",
         f'        cram-hmac-alg sha256; shared-secret "{secret}";',
         "    }",
-        "    disk { fencing resource-and-stonith; c-min-rate 10M; }",
+        "    disk {",
+        *([] if is_version_9 else [fencing]),
+        "        c-min-rate 10M; c-max-rate 1G; c-fill-target 1M;",
+        "    }",
         "    handlers {",
         f'        fence-peer "{replica.handler} replica fence-peer";',
         f'        split-brain "{replica.handler} replica split-brain";',
@@ -124,7 +132,7 @@ def resource_text(replica: Replica, secret: str) -> str:
     for end in replica.ends.values():
         address = f"ipv6 [{end.address}]" if ":" in end.address else end.address
         lines.append(
-            f'    on {end.host_name} {{ disk "{end.backing.path}"; address {address}:{replica.port}; }}'
+            f'    on "{end.host_name}" {{ disk "{end.backing.path}"; address {address}:{replica.port}; }}'
         )
     return "\n".join([*lines, "}", ""])
 

@@ -203,6 +203,9 @@ class ServiceDraft:
         self._require_programs()
         self.check_disk(wanted.mkfs)
         self._find_gateways()
+        if self.replica is not None:
+            used = [by_node[self._session.node] for by_node in self._interfaces().values()]
+            self.replica = self._replica_chooser.away_from_clients(self.replica, self.node_facts, used)
 
     @property
     def _has_own_sections(self) -> bool:
@@ -225,7 +228,7 @@ class ServiceDraft:
 
     def _take_required_directories(self) -> None:
         if not self.disk:
-            raise Refused(f"add --{self.kind.option} needs a disk that all nodes see: name it with --disk")
+            raise Refused(f"add --{self.kind.option} needs a disk: name it with --disk or --replicate")
         required = self._data_report().required
         self.directories = [path for path in self.directories if not is_below(path, required)] + [*required]
         self.give_disk_its_directory()

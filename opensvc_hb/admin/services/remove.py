@@ -15,6 +15,7 @@ from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
 from opensvc_hb.admin.services.docker_back import WayBack, way_back
+from opensvc_hb.admin.services.replica_settings import release_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
@@ -150,6 +151,7 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
             text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
             request = RequireMounts(name, parts.units, tuple(path for _, path in parts.mounts))
             steps.append(Step(text, On(node, request)))
+    steps += release_steps(name, {node: parts.replicas for node, parts in by_node.items()})
     for node in reversed(list(by_node)):
         removal = InOrder([On(node, ForgetPlans(name)), On(node, RemoveFile(name, keep=True))])
         steps.append(Step(f"remove its file on {node}", removal))

@@ -6,17 +6,19 @@ import ipaddress
 import itertools
 import re
 from dataclasses import replace
-from typing import Mapping, Optional, Sequence
+from typing import Collection, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.blank_devices import MIB, SMALLEST_BYTES, Backing
-from opensvc_hb.admin.host.replicas import Replica, ReplicaEnd, ReplicaFacts, SurveyReplicas, resource_name
+from opensvc_hb.admin.host.replicas import Replica, ReplicaEnd, ReplicaFacts, SurveyReplicas
+from opensvc_hb.admin.host.resource_file import resource_name
 from opensvc_hb.admin.kinds.disk import usable_bytes
 from opensvc_hb.admin.services.node_facts import NodeFacts
 from opensvc_hb.admin.services.wanted import WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.linux.network.gateways import gateways_on
 from opensvc_hb.parsing.printable import size_text
 
 FIRST_PORT = 7789
@@ -127,6 +129,14 @@ class ReplicaChooser:
         """Return the disk for --replicate; raises Refused."""
         return self._decide(node_facts, self._survey(node_facts), needs_bytes)
 
+    def away_from_clients(
+        self, replica: Replica, node_facts: Mapping[str, NodeFacts], client_interfaces: Collection[str]
+    ) -> Replica:
+        """Return the disk on the best network, now that this node's interfaces for the clients are known."""
+        addresses = dict(zip(node_facts, self._best_network(node_facts, client_interfaces)))
+        ends = {node: replace(end, address=addresses[node]) for node, end in replica.ends.items()}
+        return replace(replica, ends=ends)
+
     def unfinished_nodes(self) -> tuple[str, ...]:
         """Return the nodes with a replica of an interrupted run; refuse another resource of that name."""
         request = SurveyReplicas(self._wanted.name, self._resource, lists_room=False)
@@ -164,6 +174,8 @@ class ReplicaChooser:
             errors.append(
                 "DRBD calls hbmgr by one path on both nodes: install the product in the same way on both"
             )
+        if not errors and len({found.has_auto_promote for found in facts.values()}) > 1:
+            errors.append("one node has DRBD 9, and the other one 8.4: install the same version on both")
         if errors:
             raise Refused("\n".join(errors))
 
@@ -177,24 +189,33 @@ class ReplicaChooser:
             room = choose_room(
                 self._session, node, found.offers, self._named, _least_bytes(needs_bytes), wanted_bytes
             )
-            if room.lasting_id and room.lasting_id in (end.backing.lasting_id for end in ends.values()):
+            # Other shared room is no longer blank when the second node is about to write to it.
+            if room.hardware_id and room.hardware_id in (end.backing.hardware_id for end in ends.values()):
                 raise Refused(
                     f"both nodes have {room.path} with one ID, so it may be shared: name it with --disk"
                 )
             ends[node] = ReplicaEnd(room, found.host_name, addresses[node])
             wanted_bytes = room.size_bytes
         own, other = facts.values()
+        if own.has_auto_promote:
+            self._session.report("warning: opensvc_hb has never run with DRBD 9, only with 8.4: docs/drbd.md")
         return Replica(
             self._resource,
             minor=_first_free(0, {*own.used_minors, *other.used_minors}),
             port=_first_free(FIRST_PORT, {*own.used_ports, *other.used_ports}),
             ends=ends,
             handler=own.handler,
-            has_auto_promote=own.has_auto_promote and other.has_auto_promote,
+            has_auto_promote=own.has_auto_promote,
+            timeout_s=max(link.timeout_s for link in self._cluster().links),
         )
 
-    def _addresses(self, node_facts: Mapping[str, NodeFacts]) -> dict[str, str]:
-        """Return each node's address in one network of the heartbeats, a private one if there is any."""
+    def _best_network(
+        self, node_facts: Mapping[str, NodeFacts], client_interfaces: Collection[str] = ()
+    ) -> tuple[str, str]:
+        """Return each node's address in one network of the heartbeats, a private one if there is any.
+
+        If DRBD shares the clients' cable, its failure outdates the replica to which the service should move.
+        """
         own_node, other_node = node_facts
         links = self._cluster().links
 
@@ -211,7 +232,17 @@ class ReplicaChooser:
         pairs = list(zip(listening(own_node, other_node), listening(other_node, own_node)))
         if not pairs:
             raise Refused(f"{own_node} and {other_node} have no network of heartbeats, which DRBD would use")
-        pair = min(pairs, key=_is_public)
+        interfaces = {entry.address: entry.interface for entry in node_facts[own_node].addresses}
+
+        def drawbacks(pair: tuple[str, str]) -> tuple[bool, bool, bool]:
+            interface = interfaces[pair[0]]
+            return _is_public(pair), interface in client_interfaces, bool(gateways_on(interface))
+
+        return min(pairs, key=drawbacks)
+
+    def _addresses(self, node_facts: Mapping[str, NodeFacts]) -> dict[str, str]:
+        """Return each node's address for DRBD; a public one needs the operator's consent."""
+        pair = self._best_network(node_facts)
         if _is_public(pair) and not self._wanted.unencrypted:
             problem = f"DRBD's traffic is not encrypted, and {' and '.join(pair)} are public addresses"
             operator = self._session.operator

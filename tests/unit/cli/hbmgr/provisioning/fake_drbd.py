@@ -39,6 +39,7 @@ class FakeDrbd:
         patch.setattr(replicas, "run_ok", self.run_ok)
         patch.setattr(programs, "run_ok", self.run_ok)
         patch.setattr(replicas, "stdout_of", lambda *argv: self.run(argv).stdout)
+        patch.setattr(programs, "stdout_of", replicas.stdout_of)
         patch.setattr(replicas, "_obstacle", lambda: self.here.obstacle)
         patch.setattr(replicas, "_MODULE", roots["n1"].top)
         patch.setattr(replicas, "_needs_bytes", lambda *_: GIB)
@@ -69,7 +70,9 @@ class FakeDrbd:
         ]
 
     def free_groups(self, volume, _moving):
-        return [Backing(f"/dev/{name}/{volume}", free, name) for name, free in self.here.groups.items()]
+        return [
+            Backing(f"/dev/{name}/{volume}", free, name, "cloned") for name, free in self.here.groups.items()
+        ]
 
     def erase(self, path):
         assert self.here.devices[path] in (BLANK, METADATA), f"{self.node}: {path} is erased"
@@ -88,7 +91,7 @@ class FakeDrbd:
 
     def _backing(self):
         text = (self.roots[self.node].top / "etc/drbd.d/web.res").read_text()
-        return re.search(rf'on {self.node} {{ disk "(.+?)"', text)[1]
+        return re.search(rf'on "{self.node}" {{ disk "(.+?)"', text)[1]
 
     def _answer(self, line, argv):
         here = self.here
@@ -99,9 +102,11 @@ class FakeDrbd:
             here.devices[self._backing()] = METADATA
         elif line.startswith("drbdadm adjust"):
             here.disk = here.disk if here.disk not in (None, "Diskless") else "Inconsistent"
+        elif line.startswith("drbdadm new-current-uuid --clear-bitmap"):
+            assert here.disk == self.peer.disk == "Inconsistent"
+            self.finish_copy(0)
         elif line.startswith("drbdadm primary"):
-            assert here.disk == "UpToDate" or ("--force" in argv and self.peer.disk == "Inconsistent")
-            here.disk = "UpToDate"
+            assert here.disk == "UpToDate"
             here.role = "Primary"
         elif line.startswith("drbdadm secondary"):
             here.role = "Secondary"

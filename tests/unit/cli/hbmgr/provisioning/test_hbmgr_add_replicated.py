@@ -88,25 +88,18 @@ def test_data_move_to_a_replicated_disk_whose_settings_the_driver_accepts(cluste
     output = replicate(cluster)
     assert (files_in(cluster.disk), files_in(cluster.data), cluster.is_started) == (ROWS, {}, True)
     assert "[disk#1]\ntype = drbd\nres = web\n\n[fs#1]\ntype = ext4\ndev = /dev/drbd0\n" in output
-    assert [line for line in cluster.drbd.ran if "--force" in line] == ["n1: drbdadm primary --force web"]
+    assert [line for line in cluster.drbd.ran if "--force" in line] == []
     assert cluster.drbd.machines["n1"].role == "Secondary"
-    assert output.endswith("  50 % are copied\nBoth nodes have all data")
     text, other = resource_files(cluster)
     assert text == other
-    assert 'on n2 { disk "/dev/sdb"; address 10.0.0.2:7789; }' in text
+    assert 'on "n2" { disk "/dev/sdb"; address 10.0.0.2:7789; }' in text
     as_dumped = text.replace("; ", ";\n").replace("{ ", "{\n")
     assert list(module("disk._drbd_settings").config_problems("web", as_dumped, tuple(NODES))) == []
     assert text.split('shared-secret "')[1][:32] not in output
     assert "nothing to do" in replicate(cluster)
 
 
-def test_end_of_the_first_copy_is_reported_even_if_nobody_had_to_wait(cluster):
-    def copy_at_once():
-        cluster.drbd.finish_copy(0)
-        empty_the_disk()
-
-    empty_the_disk = cluster.drbd.on_mkfs
-    cluster.drbd.on_mkfs = copy_at_once
+def test_blank_room_of_a_new_disk_is_not_copied(cluster):
     output = replicate(cluster)
     assert output.endswith("Both nodes have all data")
     assert "are copied" not in output
@@ -226,7 +219,8 @@ def test_replaced_node_gets_its_copy_without_any_force(cluster, state):
         cluster.add()
     with pytest.raises(Refused, match="holds ext4"):
         cluster.add("--replicate", "/dev/sdb")
-    assert cluster.add("--replicate", "n2=/dev/sdc")[1].endswith("Both nodes have all data")
+    output = cluster.add("--replicate", "n2=/dev/sdc")[1]
+    assert output.endswith("  50 % are copied\nBoth nodes have all data")
     assert n2.devices == {"/dev/sdb": "ext4", "/dev/sdc": METADATA}
     assert not [line for line in cluster.drbd.ran if "primary" in line or "mkfs" in line]
     text, other = resource_files(cluster)

@@ -1,0 +1,127 @@
+"""The name, the times and the network of a replicated disk, and its life after `hbmgr add`."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host import blank_devices, replicas
+from opensvc_hb.admin.host.resource_file import HEADING, resource_name, times_text, with_times
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.plan import StepsFailed
+from opensvc_hb.admin.services import remove, replica_choice
+from opensvc_hb.admin.services.replica_settings import retiming_steps
+from tests.unit.cli.hbmgr.provisioning.fake_drbd import BLANK, GIB, METADATA
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_replicated import (
+    NETWORK,
+    PRIVATE,
+    WITNESS,
+    contents,
+    made_cluster,
+    replicate,
+    resource_files,
+    write_monitor,
+)
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    return made_cluster(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("service", ["proxy", "all", "net", "common", "2048", "5G", "snapshots"])
+def test_resource_gets_no_name_that_has_a_meaning_for_drbd_or_lvm(service):
+    assert resource_name(service) == f"hb_{service}"
+    assert resource_name(f"my-{service}") == f"my_{service}"
+
+
+@pytest.mark.parametrize(("timeout_s", "tenths", "count"), [(1, 5, 7), (15, 45, 17), (3600, 300, 200)])
+def test_times_follow_the_timeout_within_the_limits_of_drbd(timeout_s, tenths, count):
+    assert f"ping-timeout {tenths}; ko-count {count};" in times_text(timeout_s)
+
+
+def test_only_times_that_add_has_written_are_replaced():
+    released = f"{HEADING}\nprotocol C; ping-int 1; timeout 9; verify-alg crc32c;"
+    assert times_text(15) in with_times(released, 15)
+    for text in (f"{released} ping-timeout 20;", released.removeprefix(HEADING)):
+        assert with_times(text, 15) == text
+
+
+def test_times_are_those_of_the_cluster_and_follow_its_change(cluster):
+    write_monitor(cluster, (PRIVATE + WITNESS).replace(" 5\n", " 15\n"))
+    replicate(cluster)
+    nodes = Nodes({name: cluster.ask(name) for name in NODES}, cluster.ask)
+    session = SimpleNamespace(root=cluster.roots["n1"], nodes=nodes)
+    assert retiming_steps(session, 15) == []
+    for step in retiming_steps(session, 60):
+        step.do(session)
+    assert [times_text(60) in text for text in resource_files(cluster)] == [True, True]
+    assert cluster.drbd.ran[-2:] == ["n2: drbdadm adjust web", "n1: drbdadm adjust web"]
+
+
+@pytest.mark.parametrize(
+    ("address", "chosen"), [("10.0.0.9", "10.1.0.2"), ("10.1.0.9", "10.0.0.2"), (None, "10.1.0.2")]
+)
+def test_replication_avoids_the_network_of_the_clients(cluster, monkeypatch, address, chosen):
+    direct = ("10.1.0.1", "10.1.0.2")
+    for node, own in zip(list(NODES), direct):
+        monkeypatch.setitem(NODES, node, [*NODES[node], ("eth9", own, 24, False)])
+    monkeypatch.setattr(replica_choice, "gateways_on", lambda name: ["10.0.0.254"] * (name == "eth0"))
+    write_monitor(cluster, PRIVATE + NETWORK.format(*direct) + WITNESS)
+    options = ("--ip", address) if address else ()
+    assert f"({chosen}, TCP" in replicate(cluster, "--replicate", "/dev/sdb", "--dry-run", *options)
+
+
+def test_groups_of_cloned_machines_are_used_and_a_shared_group_is_left_as_it_was(cluster):
+    n1, n2 = cluster.drbd.machines.values()
+    n1.groups = n2.groups = {"vg0": 50 * GIB}
+    n2.devices = n1.devices
+    with pytest.raises(StepsFailed, match="share its group"):
+        replicate(cluster, "--replicate", "vg0:1G")
+    assert n1.devices == {"/dev/sdb": BLANK}
+    n2.devices = dict(n1.devices)
+    replicate(cluster, "--replicate", "vg0:1G")
+    assert [devices["/dev/vg0/web"] for devices in contents(cluster)] == [METADATA] * 2
+
+
+def test_disk_with_one_hardware_id_on_both_nodes_is_refused(cluster, monkeypatch):
+    monkeypatch.setattr(
+        blank_devices, "backing_of", lambda path: blank_devices.Backing(path, GIB, None, "36")
+    )
+    with pytest.raises(Refused, match="may be shared"):
+        replicate(cluster)
+
+
+def test_drbd_9_gets_its_own_syntax_and_a_warning(cluster):
+    (replicas._MODULE / "version").write_text("9.2.12\n")
+    assert "never run with DRBD 9" in replicate(cluster)
+    text = resource_files(cluster)[0]
+    assert text.index("net {") < text.rindex("fencing") < text.index("disk {")
+
+
+def test_resource_counts_as_being_made_only_until_its_service_exists(cluster):
+    root = cluster.roots["n1"]
+    seen = []
+    cluster.drbd.on_mkfs = lambda: seen.extend(replicas.is_being_made(root, name) for name in ("web", "db"))
+    replicate(cluster)
+    assert seen == [True, False]
+    assert not replicas.is_being_made(root, "web")
+
+
+def test_removed_service_leaves_a_disk_that_asks_no_handler(cluster, monkeypatch):
+    replicate(cluster)
+    status = {"services": {"web": {"service": "web"}}}
+    monkeypatch.setattr("opensvc_hb.admin.data.parts.query_status", lambda _root: status)
+    monkeypatch.setattr(remove, "give_order", lambda *_: "")
+    monkeypatch.setattr(remove, "nodes_running", lambda *_: [])
+    cluster.drbd.ran.clear()
+    cluster.type("remove")
+    text, other = resource_files(cluster)
+    assert text == other
+    assert "fencing dont-care;" in text
+    assert "hbmgr replica" not in text
+    assert {"n1: drbdadm adjust web", "n2: drbdadm adjust web"} <= set(cluster.drbd.ran)
+    assert contents(cluster) == [{"/dev/sdb": METADATA}] * 2
