@@ -1,6 +1,6 @@
 """Announces the restart of a daemon that has crashed, by the notice that the daemon has left.
 
-`core/model/crash_notice.py` decides. A child writes the notice, because the disk may hang.
+`core/model/crash_notice.py` decides. A child writes the notice, because the disk or etcd may hang.
 
 Runs in: the guardian process.
 """
@@ -16,6 +16,7 @@ from typing import Callable, NamedTuple, Optional
 from opensvc_hb.core.model import crash_notice
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.errors import plain_text
+from opensvc_hb.guardian.etcd_write import put_and_verify
 from opensvc_hb.guardian.queries import ChildQuery
 from opensvc_hb.guardian.wire import CrashNotice
 from opensvc_hb.linux.storage.prepared_write import write_and_verify
@@ -35,10 +36,15 @@ class Crash(NamedTuple):
 
 def write_notice(crash: Crash) -> str:
     """Write the notice once the daemon and its writes have ended; return the error, if any. May hang."""
+    notice = crash.notice
+    limit_s = crash.deadline - crash.at
     try:
         _await_exit(crash.pid, EXIT_WAIT_S)
-        _await_exit(crash.notice.writer_pid, crash.deadline - crash.at)
-        write_and_verify(crash.notice.write)
+        if notice.write is not None:
+            _await_exit(notice.writer_pid, limit_s)
+            write_and_verify(notice.write)
+        if notice.put is not None:
+            put_and_verify(notice.put, limit_s)
     except OSError as error:
         return plain_text(error)
     return ""
@@ -102,7 +108,7 @@ class CrashAnnouncer:
         if error or extended == order:
             reason = error or "the write has not extended the lease"
             self._report(
-                f"the daemon has crashed; no restart is announced on {crash.notice.write.device}: {reason}"
+                f"the daemon has crashed; no restart is announced on {crash.notice.device}: {reason}"
             )
             return None
         self._report(f"the daemon has crashed; the services run on, and the peers wait {within_s:g} s for it")

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Mapping, Optional, Union
 
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -67,9 +68,20 @@ class Renewed:
 class CrashNotice:
     """The daemon's restart promise, sealed for this node's slot (`core/model/crash_notice.py`)."""
 
-    write: PreparedWrite
     within_s: float  # the time that it promises
-    writer_pid: int  # the daemon's disk process, whose last write must not arrive after the notice
+    write: Optional[PreparedWrite] = None  # for a slot on a disk
+    writer_pid: int = 0  # the daemon's disk process, whose last write must not arrive after the notice
+    put: Optional[PreparedPut] = None  # for a slot in etcd
+
+    def __post_init__(self) -> None:
+        if (self.write is None) == (self.put is None):
+            raise ValueError("a notice needs either write or put")
+
+    @property
+    def device(self) -> str:
+        slot = self.write or self.put
+        assert slot is not None, "a notice has one of them"
+        return slot.device
 
 
 @dataclass(frozen=True)

@@ -11,12 +11,16 @@ from __future__ import annotations
 import enum
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from typing import Optional
+from typing import Optional, Union
 
 from opensvc_hb.core.model.config import Link
+from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES
 from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BLOCKS, SLOT_DATA_BYTES
+from opensvc_hb.linux.storage.prepared_write import PreparedWrite
+
+PreparedSlot = Union[PreparedWrite, PreparedPut]
 
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
@@ -145,6 +149,11 @@ class SlotCarrier(LinkEnd):
     @abstractmethod
     def write(self, slot_content: bytes) -> None:
         """Write the slot, and return only when other nodes can read the new content; raises OSError."""
+
+    def prepare_write(self, slot_content: bytes, mark: slice) -> Optional[PreparedSlot]:
+        """Return a write of the slot for the guardian; None if there is none. Runs in: any thread."""
+        # `mark` is the part of the content that the slot must have already.
+        return None
 
     def check_writable(self) -> None:
         """Raise OSError if a write would be refused, as far as that can be checked without writing."""

@@ -16,7 +16,7 @@ from typing import Callable, Collection, Iterable, Mapping, Optional, Sequence, 
 from opensvc_hb.core.model.config import Config, Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
+from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, PreparedSlot, SlotCarrier
 from opensvc_hb.links.disk.carrier import DiskCarrier
 from opensvc_hb.links.disk.dio import DioCarrier
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
@@ -28,11 +28,12 @@ from opensvc_hb.links.threads.base import Clock, LinkCounters, PutEvent
 from opensvc_hb.links.threads.datagram_listener import DatagramListener
 from opensvc_hb.links.threads.duplicate_listener import own_listener
 from opensvc_hb.links.threads.factory import (
+    WRITER_MARK,
     LinkContext,
     carrier_format,
     make_listener,
     make_sender,
-    prepare_write,
+    seal_slot,
 )
 from opensvc_hb.links.threads.listener import Listener, SlotListener
 from opensvc_hb.links.threads.sender import DatagramSender, OutgoingBeat, Sender
@@ -42,7 +43,6 @@ from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.disk_file import DiskFile
-from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 
 __all__ = ["CARRIERS", "CarrierFactory", "LinkCounters", "Links"]
 
@@ -107,6 +107,7 @@ class Links:
         self._service_order = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
         self._lease_link = config.lease_links.get(config.node)
+        self._sealed: Optional[tuple[Beat, bytes]] = None  # the last beat of `prepare_write`, with its slot
         self._uses_openha = config.protocol is not Protocol.NATIVE
         self._context = LinkContext(
             node=config.node,
@@ -170,12 +171,13 @@ class Links:
         for sender in self._senders:
             sender.enqueue(outgoing_beat)
 
-    def prepare_write(self, beat: Beat) -> Optional[PreparedWrite]:
-        """Return a beat as a write to the slot of our lease; None if that slot is not on a disk."""
+    def prepare_write(self, beat: Beat) -> Optional[PreparedSlot]:
+        """Return a beat as a write to the slot of our lease; None if no other process may write there."""
         for sender in self._senders:
-            is_lease_slot = isinstance(sender, SlotSender) and sender.link == self._lease_link
-            if is_lease_slot and isinstance(sender, SlotSender) and isinstance(sender.slot, DioCarrier):
-                return prepare_write(beat, sender.slot, self._context)
+            if isinstance(sender, SlotSender) and sender.link == self._lease_link:
+                if self._sealed is None or self._sealed[0] != beat:
+                    self._sealed = (beat, seal_slot(beat, sender.slot, self._context))
+                return sender.slot.prepare_write(self._sealed[1], WRITER_MARK)
         return None
 
     def send_name_query(self, beat: Beat) -> None:

@@ -75,7 +75,7 @@ def crash_promise_s(state: NodeState) -> float:
     """Return the time that the guardian may promise if this daemon crashes; 0 if a peer would not wait."""
     if is_stopping(state.phase) or state.lease.is_expired or not has_leased_services(state):
         return 0.0
-    if state.last_write is None or not state.config.lease_links[state.config.node].type.is_disk:
-        return 0.0  # the guardian writes only to a disk on which this daemon has written, and never to etcd
+    if state.last_write is None:
+        return 0.0  # the guardian writes only to a slot that this daemon has written
     is_awaited = all(peer.heeds_promises or obeys_waiver(state, peer) for peer in state.peers.values())
     return state.config.policies.restart_within_s if is_awaited else 0.0

@@ -10,26 +10,32 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.model.messages import Beat, notice_after
 from opensvc_hb.guardian.wire import CrashNotice
+from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.links.manager import Links
 
 
 @dataclass(eq=False)
 class CrashNotices:
-    """Seals a notice only if it differs from the last one."""
+    """Hands a notice over only if it differs from the last one."""
 
     hand_over: Callable[[Optional[CrashNotice]], None]  # gives the guardian a notice, or takes it back
     disk_process_pid: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self._last: Optional[tuple[Beat, Links, int]] = None
+        self._last: Optional[CrashNotice] = None
 
     def before_beat(self, beat: Beat, links: Links) -> None:
         """Call this before a beat is sent, so that the notice never undoes what a beat has said."""
-        notice = notice_after(beat)
-        writer_pid = self.disk_process_pid()
-        current = None if notice is None else (notice, links, writer_pid)
-        if current == self._last:
-            return
-        self._last = current
-        write = None if notice is None else links.prepare_write(notice)
-        self.hand_over(None if write is None else CrashNotice(write, beat.crash_promise_s, writer_pid))
+        notice = self._notice(beat, links)
+        if notice != self._last:  # for etcd it always differs, because it names the last write
+            self._last = notice
+            self.hand_over(notice)
+
+    def _notice(self, beat: Beat, links: Links) -> Optional[CrashNotice]:
+        promise = notice_after(beat)
+        write = None if promise is None else links.prepare_write(promise)
+        if write is None:
+            return None
+        if isinstance(write, PreparedPut):
+            return CrashNotice(beat.crash_promise_s, put=write)
+        return CrashNotice(beat.crash_promise_s, write, self.disk_process_pid())

@@ -12,30 +12,20 @@ Runs in: the thread of one link.
 from __future__ import annotations
 
 import base64
-import contextlib
 import errno
-from typing import Any, Iterator, Optional, Sequence
+from typing import Any, Optional, Sequence
 
 from opensvc_hb.core.model.config import Link
-from opensvc_hb.errors import plain_text
 from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
-from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError
+from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError, expect_etcd_reply
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.links.etcd.identity import EtcdIdentity
+from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.links.wire.slot_format import SlotProblem, decode_slot
 
 # The time limit of a request is this fraction of the link's timeout, but at most `REQUEST_MAX_S`.
 REQUEST_SHARE = 0.3
 REQUEST_MAX_S = 3.0
-
-
-@contextlib.contextmanager
-def _expect_etcd_reply() -> Iterator[None]:
-    """Raise OSError if the answer lacks fields that every etcd returns."""
-    try:
-        yield
-    except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
-        raise OSError(errno.EPROTO, f"what it answers is not of an etcd: {plain_text(error)}") from error
 
 
 class EtcdCarrier(SlotCarrier):
@@ -69,6 +59,8 @@ class EtcdCarrier(SlotCarrier):
         # The key's revision as last seen: 0 if the key does not exist, None before the first read.
         self._revision: Optional[int] = None
         self._slot_content = bytes(self.slot_bytes)
+        # The ID of the etcd and the revision of the last write that has renewed the lease; None before it.
+        self._last_write: Optional[tuple[str, int]] = None
 
     def open(self, role: LinkRole) -> None:
         """Create the client; a sender sets a note if its first write will replace foreign data."""
@@ -85,7 +77,7 @@ class EtcdCarrier(SlotCarrier):
             if stored_slot in (SlotProblem.FOREIGN_CONTENT, SlotProblem.OTHER_CLUSTER):
                 self.note = f"replaced a slot: {stored_slot.value}"
 
-    @_expect_etcd_reply()
+    @expect_etcd_reply()
     def read(self) -> bytes:
         """Return the slot by a quorum read; zeros if the key does not exist."""
         read_op = _range_request(self.link.address)
@@ -101,13 +93,12 @@ class EtcdCarrier(SlotCarrier):
             return bytes(self.slot_bytes)
         return self._slot_content
 
-    @_expect_etcd_reply()
+    @expect_etcd_reply()
     def write(self, slot_content: bytes) -> None:
         """Write the slot if it is unchanged since our last read; return when a quorum has stored it."""
         if self._revision is None:
             self.read()
-        encoded_slot = base64.b64encode(slot_content.rstrip(b"\0")).decode()
-        put_op = {"request_put": {"key": self._key, "value": encoded_slot}}
+        put_op = {"request_put": {"key": self._key, "value": _encode_slot(slot_content)}}
         read_op = _range_request(self.link.address)
         peer_reads = self._peer_read_ops if self._identity.awaits_peer_writes else []
         request = {"compare": [self._if_unchanged()], "success": [put_op, *peer_reads], "failure": [read_op]}
@@ -127,6 +118,19 @@ class EtcdCarrier(SlotCarrier):
         if self._identity.awaits_peer_writes:  # the write succeeded, but must not renew the lease
             text = "another etcd answers there than before, and the other node does not write to it"
             raise OSError(errno.EAGAIN, f"{self.link.device}: {text}")
+        assert self._revision is not None, "just written"
+        self._last_write = (str(reply["header"].get("cluster_id", "")), self._revision)
+
+    def prepare_write(self, slot_content: bytes, mark: slice) -> Optional[PreparedPut]:
+        """Return a write of the slot for another process, if this etcd is trusted. Runs in: any thread."""
+        last_write = self._last_write
+        if last_write is None or self._identity.awaits_peer_writes:
+            return None
+        cluster_id, revision = last_write
+        value = _encode_slot(slot_content)
+        return PreparedPut(
+            self.link.device, self._access, self._key, value, cluster_id, revision, mark.start, mark.stop
+        )
 
     def check_writable(self) -> None:
         """Test write access with a transaction that never applies; raises OSError if etcd refuses."""
@@ -180,6 +184,10 @@ class EtcdCarrier(SlotCarrier):
 def encode_key(name: str) -> dict[str, str]:
     """Return how a request names a key."""
     return {"key": base64.b64encode(name.encode()).decode()}
+
+
+def _encode_slot(slot_content: bytes) -> str:
+    return base64.b64encode(slot_content.rstrip(b"\0")).decode()
 
 
 def _range_request(key: str) -> dict[str, Any]:

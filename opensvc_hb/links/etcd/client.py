@@ -7,7 +7,7 @@ All URLs must be members of one etcd, because two etcds would each grant a vote.
 members as there are URLs, or, while a member is replaced, more than half of the URLs must lead to it. A URL
 that leads elsewhere is skipped. A new or older etcd in place of the known one is an error: see `identity`.
 
-Runs in: the thread of one link, or of a command.
+Runs in: the thread of one link, a command, or a child of the guardian.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ import socket
 import ssl
 import time
 from dataclasses import dataclass, field
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 from urllib.parse import urlsplit
 
+from opensvc_hb.errors import plain_text
 from opensvc_hb.links.etcd.credentials import Access, AccessError
 from opensvc_hb.links.etcd.identity import EtcdIdentity
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
@@ -75,6 +76,15 @@ class WrongClusterError(EtcdRefusedError):
     def __init__(self, url: str, reason: str) -> None:
         super().__init__(f"{url}: {reason}")
         self.reason = reason
+
+
+@contextlib.contextmanager
+def expect_etcd_reply() -> Iterator[None]:
+    """Raise OSError if the answer lacks fields that every etcd returns."""
+    try:
+        yield
+    except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
+        raise OSError(errno.EPROTO, f"what it answers is not of an etcd: {plain_text(error)}") from error
 
 
 @dataclass(eq=False)

@@ -14,7 +14,6 @@ from typing import Mapping, NamedTuple, Optional, Sequence, Union
 from opensvc_hb.core.model.config import Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
-from opensvc_hb.links.disk.dio import DioCarrier
 from opensvc_hb.links.openha import packet
 from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, OpenHaSealer, OpenHaWriter, ServiceOrder
 from opensvc_hb.links.openha.host import Host
@@ -32,7 +31,9 @@ from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.lease_block import WRITER_BYTES, LeaseSeal
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, LEASE_BLOCK_INDEX, encode_slot
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
-from opensvc_hb.linux.storage.prepared_write import PreparedWrite
+
+_LEASE_START = LEASE_BLOCK_INDEX * BLOCK_BYTES
+WRITER_MARK = slice(_LEASE_START, _LEASE_START + WRITER_BYTES)  # the same in each slot that one daemon writes
 
 
 class LinkContext(NamedTuple):
@@ -85,14 +86,12 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkC
     return SlotSender(carrier, sealer, _make_lease_seal(link, context), put_event, clock, make_slot_prefix)
 
 
-def prepare_write(beat: Beat, carrier: DioCarrier, context: LinkContext) -> PreparedWrite:
-    """Seal a beat without its table, for a slot that still has a write of the same daemon."""
+def seal_slot(beat: Beat, carrier: SlotCarrier, context: LinkContext) -> bytes:
+    """Return the content of a slot that has this beat, without its table."""
     sealer = Sealer(context.keyring, context.node, carrier.link.id)
     datagram = sealer.seal(beat, with_table=False, limit_bytes=carrier.max_bytes, most=1)[0]
     lease_block = _make_lease_seal(carrier.link, context).encode(lease_block_of(beat, 1), datagram)
-    lease_start = LEASE_BLOCK_INDEX * BLOCK_BYTES
-    slot_content = encode_slot(datagram, carrier.cluster_tag, lease_block)
-    return carrier.prepare_write(slot_content, slice(lease_start, lease_start + WRITER_BYTES))
+    return encode_slot(datagram, carrier.cluster_tag, lease_block)
 
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:

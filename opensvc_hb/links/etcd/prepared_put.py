@@ -1,0 +1,22 @@
+"""A write to etcd that the daemon prepares, and the guardian carries out without understanding it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from opensvc_hb.links.etcd.credentials import Access
+
+
+@dataclass(frozen=True)
+class PreparedPut:
+    """A value for one key."""
+
+    device: str  # etcd's URLs, as in the monitor file
+    access: Access
+    key: str  # in base 64, like `value`
+    value: str
+    cluster_id: str  # the etcd that has taken the daemon's last write
+    revision: int  # the revision of that write
+    # The part of the decoded value that the key must have already.
+    mark_start: int
+    mark_end: int
