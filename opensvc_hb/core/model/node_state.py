@@ -328,6 +328,15 @@ class Peer:
         return replace(peer, ack=PeerAck(), acked_links={}, acked_at=None, trusted_until=0.0)
 
 
+@dataclass(frozen=True)
+class ReplicaWait:
+    """What a node with replicas knows while its lease is expired. Only `replica_wait` fills it."""
+
+    peers: Mapping[str, Peer]  # the peers as they were at the expiry; empty if this daemon has not seen that
+    ends_at: Optional[float] = None  # the end of the wait for all services; None while the peers are silent
+    ended: frozenset[str] = frozenset()  # the services for which the guardian may not wait any more
+
+
 class Phase(enum.Enum):
     """The phases of a daemon, from its start to its exit."""
 
@@ -419,6 +428,7 @@ class NodeState:
     dup_check: Optional[DuplicateCheck] = None  # the running duplicate name check, which suspends heartbeats
     lease: Lease = Lease()  # this node's lease
     lease_since: Optional[float] = None  # the time since which our lease was held without a break
+    replica_wait: Optional[ReplicaWait] = None  # set while the lease is expired, if there are replicas
     takeover: Optional[Takeover] = None  # the last takeover that the previous owner did not notice
     longer_t_sequence: int = 0  # our first heartbeat that announces a raised timeout; 0 if none was raised
     shorter_timeout_s: float = 0.0  # the shortest timeout that we announced before `longer_t_sequence`
