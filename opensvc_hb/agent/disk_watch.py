@@ -10,7 +10,7 @@ The process ends when its standard input is closed.
 
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
 to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of
-`ReplicaReported`.
+`ReplicaReported`. The replicas of the services that the input lists as `held` are not reconnected.
 
 The kernel logs each write that a disk refuses for a reservation: that is a reason to look at once.
 
@@ -26,13 +26,13 @@ import os
 import sys
 import threading
 import time
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError, plain_text
-from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
 
@@ -48,11 +48,13 @@ MODE_REPLICA = "copy"
 MODE_STALE = "old"
 
 
-def disk_checks(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
+def disk_checks(
+    loader: Loader, svcname: str, mode: str, is_held: Callable[[], bool] = bool
+) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
         replicas = [member.resource for member in loader.service(svcname).replicas]
-        return [replica_check(replicas, mode == MODE_STALE)]
+        return [ReplicaCheck(replicas, mode == MODE_STALE, is_held)]
     reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != MODE_AWAY:
         return [resource.watch(mode == "started") for resource in reservations]
@@ -64,38 +66,6 @@ def disk_checks(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
         return is_released, ""
 
     return [check_released]
-
-
-def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
-    """Return a check of replicated disks that remembers when all replicas were last connected."""
-    connected_at: Optional[float] = None
-
-    def check_replicas() -> tuple[bool, str]:
-        nonlocal connected_at
-        for disk in disks:
-            disk.take_up()
-        started_at = boottime()
-        states = [disk.look() for disk in disks]
-        lagging_disks = [disk for disk, state in zip(disks, states) if state is not None and state.is_behind]
-        if outdate and lagging_disks:
-            for disk in lagging_disks:
-                disk.give_up()
-            states = [disk.look() for disk in disks]
-        if all(state is not None and state.is_connected for state in states):
-            connected_at = started_at
-        problems = [disk.absent if state is None else state.lacks() for disk, state in zip(disks, states)]
-        present = [state for state in states if state is not None]
-        link_is_cut = any(state.is_cut for state in present)
-        message = {
-            "lacks": next(filter(None, problems), ""),
-            "is_cut": link_is_cut,
-            "is_behind": any(state.is_behind for state in present),
-            "is_split": any(state.is_split for state in present),
-            "connected_at": connected_at if link_is_cut else None,
-        }
-        return False, json.dumps(message)
-
-    return check_replicas
 
 
 def _urgency(result: tuple[bool, str]) -> tuple[bool, bool]:
@@ -229,11 +199,18 @@ def main() -> None:
         with write_lock:
             os.write(output_fd, line.encode())
 
-    watchers = WatcherSet(lambda svcname, mode: disk_checks(loader.renewed(), svcname, mode), write_line)
+    request: Mapping[str, Any] = {}
+
+    def checks_of(svcname: str, mode: str) -> list[DiskCheck]:
+        # A hold is no mode: a new check would not know when the replicas were last connected.
+        return disk_checks(loader.renewed(), svcname, mode, lambda: svcname in request.get("held", ()))
+
+    watchers = WatcherSet(checks_of, write_line)
     threading.Thread(target=follow_kernel_log, args=(watchers.check_now,), daemon=True).start()
     threading.Thread(target=_report_hangs_forever, args=(watchers,), daemon=True).start()
     for line in sys.stdin:
-        watchers.update(json.loads(line))
+        request = json.loads(line)
+        watchers.update(request)
     os._exit(0)  # do not wait for threads: one may hang in the kernel
 
 

@@ -16,6 +16,7 @@ _DEFAULTS: Mapping[str, str] = {
     "protocol": "C",
     "fencing": "dont-care",
     "fence-peer": "",
+    "split-brain": "",
     "after-sb-0pri": "disconnect",
     "after-sb-1pri": "disconnect",
     "after-sb-2pri": "disconnect",
@@ -82,6 +83,11 @@ def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iter
     unknown_hosts = [host for host in hosts if host.lower() not in nodes]
     if unknown_hosts:
         yield f"{path}: {' and '.join(unknown_hosts)} is no node of the service ({', '.join(nodes)})", False
+    if name == "all":
+        yield f"{path}: drbdadm takes the name all for every resource: rename the resource", False
+    if FENCE_HANDLER not in conf["split-brain"]:
+        remedy = 'handlers { split-brain "/usr/bin/hbmgr replica split-brain"; }'
+        yield f"{path}: a split brain would be reported only as a lost connection: {remedy}", False
     if conf["auto-promote"] == "yes":
         problem_text = "opening the device is enough to get it (auto-promote)"
         yield f"{path}: {problem_text}: options {{ auto-promote no; }}", False

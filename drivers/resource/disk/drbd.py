@@ -28,7 +28,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
-from opensvc_hb.linux.storage.drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
+from opensvc_hb.linux.storage.drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse, split_brain_flag
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
@@ -92,7 +92,10 @@ class DiskDrbd(Resource):
     def look(self) -> Optional[DrbdStatus]:
         """Return the resource's state in the kernel; raises ActionError if DRBD is missing or hangs."""
         argv = ["drbdsetup", "events2", "--now", "--statistics", self.name]
-        return parse(self.context.run(argv, QUERY_TIMEOUT_S).stdout)
+        drbd_status = parse(self.context.run(argv, QUERY_TIMEOUT_S).stdout)
+        if drbd_status is None or drbd_status.is_connected:
+            return drbd_status
+        return drbd_status._replace(is_split=split_brain_flag(self.context.runtime, self.name).exists())
 
     def status(self) -> Status:
         try:
@@ -106,6 +109,8 @@ class DiskDrbd(Resource):
             problem_text = "not replicated: the other node is not connected"
             if drbd_status.is_primary and drbd_status.is_cut:
                 problem_text += ", and writes wait until it is known to be gone"
+        if not problem_text and any(volume.peer_state != UP_TO_DATE for volume in drbd_status.volumes):
+            problem_text = "not replicated: the other node has no good copy"
         if problem_text:
             self.say(problem_text)
         if not drbd_status.is_primary:
@@ -118,8 +123,18 @@ class DiskDrbd(Resource):
     def held(self) -> tuple[str, ...]:
         """Return the disk's name while it is primary; this works even while writes are suspended."""
         primary_devices = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
-        may_be_primary = primary_devices is None or self.name in primary_devices
+        may_be_primary = self._may_be_primary() if primary_devices is None else self.name in primary_devices
         return (f"replicated disk {self.name}",) if may_be_primary else ()
+
+    def _may_be_primary(self) -> bool:
+        """Ask DRBD, because the kernel's files do not tell the role."""
+        try:
+            result = self.context.run(["drbdsetup", "events2", "--now", "all"], QUERY_TIMEOUT_S)
+        except ActionError:
+            return True
+        lines = [line for line in result.stdout.splitlines() if f"name:{self.name}" in line.split()]
+        drbd_status = parse("\n".join(lines))
+        return result.status != 0 or (drbd_status is not None and drbd_status.role != "Secondary")
 
     def files_to_push(self) -> tuple[str, ...]:
         return (f"/etc/drbd.d/{self.name}.res",)

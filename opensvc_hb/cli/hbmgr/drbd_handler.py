@@ -18,6 +18,7 @@ Source: drbd.conf(5), handlers: DRBD_RESOURCE names the resource.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import sys
 import time
@@ -27,6 +28,7 @@ from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.storage.drbd import split_brain_flag
 from opensvc_hb.node.daemon_queries import query, query_daemon
 from opensvc_hb.node.paths import Root
 
@@ -42,14 +44,27 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     if not drbd_resource and options.handler == "split-brain":
         recovery_commands = query(root, {"request": "replica"})["ways_out"]
         recovery_text = "\n".join(recovery_commands)
-        print(recovery_text or "no disk of a service here has two copies that are apart for good")
+        print(recovery_text or "no disk of a service here has a split brain")
         return ExitCode.DONE
     if not drbd_resource:
         raise WrongInvocation("replica: DRBD calls this, with the name of its resource in DRBD_RESOURCE")
     if options.handler == "split-brain":
+        with contextlib.suppress(OSError):  # without the flag we reconnect, and DRBD calls this again
+            root.run.mkdir(parents=True, exist_ok=True)
+            split_brain_flag(str(root.run), drbd_resource).touch()
         answer = query_daemon(root, {"request": "split-brain", "resource": drbd_resource})
         return ExitCode.DONE if answer.get("ok") else ExitCode.FAILED
-    return ExitCode(fence_peer(drbd_resource, lambda message: query_daemon(root, message)))
+    status = fence_peer(drbd_resource, lambda message: query_daemon(root, message))
+    return ExitCode(_status_without_verdict(root, drbd_resource) if status == ExitCode.FAILED else status)
+
+
+def _status_without_verdict(root: Root, resource: str) -> int:
+    """While `hbmgr add` fills a new disk, no node has a service that could start from the other replica."""
+    # Writes wait while the handler starts, so these are not imported for an ordinary call.
+    from opensvc_hb.admin.host.replicas import is_being_made
+    from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, MayWrite
+
+    return DRBD_EXIT_STATUS[MayWrite.GONE if is_being_made(root, resource) else MayWrite.NOT_WANTED]
 
 
 def fence_peer(

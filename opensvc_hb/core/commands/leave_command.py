@@ -16,6 +16,7 @@ from opensvc_hb.core.queries.groups import widest_group
 from opensvc_hb.core.queries.ranking import choose_node, why_pinned
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.services import checks, related_moves
+from opensvc_hb.core.storage import good_copy
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -82,6 +83,11 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
     awaits_peer = any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values())
     if names and (awaits_peer or not checks.refresh_results(turn, names, order.given_at)):
         return
+    for name, instance in turn.instances.items():
+        why_needed = good_copy.why_needed(turn.current(), instance)
+        if why_needed is not None:
+            _stay(turn, order, ExitCode.REFUSED, f"{name}: {why_needed}; see hbmgr status")
+            return
     for name in names:
         reason = _why_refused(turn.current(), name)
         if reason:

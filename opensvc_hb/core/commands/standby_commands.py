@@ -19,6 +19,7 @@ from opensvc_hb.core.queries.takeover_candidates import refusal, why_no_candidat
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.core.services import checks
 from opensvc_hb.core.services.placement import wanted_move
+from opensvc_hb.core.storage import good_copy
 from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
@@ -164,6 +165,9 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
     name = instance.service
     if instance.action is not None and (instance.state in RUNNING or not instance.verified):
         return None
+    why_needed = good_copy.why_needed(state, instance)
+    if why_needed is not None:
+        return why_needed
     if instance.state in RUNNING:
         move = wanted_move(state, instance, turn.now)
         if move is None:

@@ -29,6 +29,7 @@ from opensvc_hb.core.model.link_events import (
     TableFound,
 )
 from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.standby import StandbyOrder
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, Verb
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
@@ -236,11 +237,13 @@ class ReplicaReported(Event):
     is_cut: bool = False
     # the replica is consistent and idle, but does not receive the other node's writes
     is_behind: bool = False
-    # split brain: both replicas may have changed, and stay apart until an operator chooses one
+    # DRBD has found a split brain: both replicas have changed, and stay apart until an operator chooses one
     is_split: bool = False
-    # the clock time just before the last probe that found both replicas connected; None if no probe did
+    # a clock time at or after which both replicas were connected; None if no probe found them so
     connected_at: Optional[float] = None
     wall: str = ""  # the wall-clock time of the report as text, only for display
+    condition: ReplicaCondition = ReplicaCondition.REPLICATED
+    is_ahead: bool = False  # a replica is up to date and disconnected, and DRBD records the other one as old
 
 
 @dataclass(frozen=True)

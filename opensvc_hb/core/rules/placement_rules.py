@@ -17,6 +17,9 @@ PLACEMENT_RULES = {
     "A7": "the service's file differs on the earlier node: there is no failback",
     "A8": "a start has failed on the earlier node: no other service returns there until that is repaired",
     "A9": "this node goes into standby: its services move once the other nodes have checked again",
+    "A10": "the disk below its replica has failed here: the service moves to the node with the good copy",
+    "A11": "the disk below its replica has failed here, but the service cannot move: it uses the other "
+    "node's disk",
     "R7": "the service that it follows is up on another node: it moves there when that node can take it",
     "R8": "a service that it must avoid is up here: it moves as soon as another node can take it",
     "R10": "a running child, or a frozen or busy member of its group, keeps it from stopping or moving",

@@ -22,11 +22,13 @@ from opensvc_hb.core.queries.takeover_candidates import refusal, start_failed_on
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.core.services import checks, failback, related_moves, resource_monitor
 from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.storage import good_copy
 from opensvc_hb.core.turn import Turn, decision_inputs
 
 # The functions that may propose a move, in order of precedence; a standby overrides them all.
 # All are called whenever a running service is evaluated, and have no side effects.
 _MOVE_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
+    good_copy.plan_move,
     related_moves.plan_move,
     checks.plan,
     related_moves.plan_for_follower,

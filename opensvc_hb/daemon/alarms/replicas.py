@@ -6,20 +6,26 @@ beginning with those that save the data of the discarded replica; none is ever r
 
 from __future__ import annotations
 
-from typing import Iterator
+from typing import Iterator, Optional
 
 from opensvc_hb.core.model.instance import Instance, Replica
-from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.messages import COPY_IS_OLD
+from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, NodeState
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.storage.good_copy import dependent_peer
 from opensvc_hb.core.storage.replica import MayWrite, mirror_peers, write_permit
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import confirm_dead
-from opensvc_hb.node.finding.record import ERROR, Finding, command
+from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 
 DISCONNECT_GRACE_S = 5.0  # a replica that is disconnected for less time raises no alarm
+_WITHOUT_DISK = (ReplicaCondition.DISK_FAILED, ReplicaCondition.NO_DATA)
+_WHOLE_BUT_UNFIT = (ReplicaCondition.UNPROVEN, ReplicaCondition.OUTDATED)
+_KERNEL_LOG = command("journalctl", "-k", "-g", "drbd")
 _RECOVERY_STEPS = """\
 {name}: {kept} {why}. What only {lost} has is lost in the last step: save it first.
-If nobody forced anything, they were only disconnected: "drbdadm adjust {resource}" on both is all.
     {lost}# drbdadm down {resource} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {resource}) /mnt
     {lost}# umount /mnt; drbdadm adjust {resource}
     {lost}# drbdadm disconnect {resource}; drbdadm connect --discard-my-data {resource}
@@ -39,12 +45,49 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
                 here=state.config.node,
                 peer=peer,
             )
+        elif replica.problem:
+            case_of = _running_case if instance.state in RUNNING else _stopped_case
+            kind, fix = case_of(state, instance, replica.report.condition)
+            yield Finding.of(kind, ERROR, fix, service=name, peer=peer, reason=replica.problem)
         elif instance.state not in RUNNING:
-            if replica.problem:
-                yield Finding.of("replica-unusable", ERROR, service=name, reason=replica.problem)
+            node = dependent_peer(state, instance)
+            if node is not None and state.peers[node].table[name].file_digest == COPY_IS_OLD:
+                fix = command("hbmgr", "switch", name)
+                yield Finding.of("replica-only-copy", ERROR, fix, service=name, subject=node)
         elif _blocks_writes(inputs, name, replica):
             fix = confirm_dead(*(mirror.node for mirror in mirror_peers(state, instance)))
             yield Finding.of("replica-writes-wait", ERROR, fix, service=name, peer=peer)
+
+
+def _running_case(
+    _state: NodeState, instance: Instance, condition: ReplicaCondition
+) -> tuple[str, Optional[Fix]]:
+    """Return the kind of the alarm and its fix, for a service that runs here without a good replica."""
+    if condition in (ReplicaCondition.DISK_FAILED, ReplicaCondition.CATCHING_UP):
+        return "replica-unusable/runs", command("hbmgr", "switch", instance.service)
+    return "replica-unusable/no-data", _KERNEL_LOG
+
+
+def _stopped_case(
+    state: NodeState, instance: Instance, condition: ReplicaCondition
+) -> tuple[str, Optional[Fix]]:
+    """Return the kind of the alarm and its fix, for a service that could not start from this replica."""
+    service = state.config.services[instance.service]
+    if condition in _WITHOUT_DISK:
+        return "replica-unusable/disk", command("hbmgr", "add", service.svcname)
+    if condition not in (*_WHOLE_BUT_UNFIT, ReplicaCondition.INCOMPLETE):
+        return "replica-unusable", None
+    if any(peer.liveness not in OVERDUE_OR_LEFT for peer in mirror_peers(state, instance)):
+        if instance.target is not None and instance.target.state is TargetState.HELD:
+            return "replica-unusable/held", command("hbmgr", "on", instance.service)
+        return "replica-unusable/apart", _KERNEL_LOG
+    if condition is ReplicaCondition.INCOMPLETE:
+        return "replica-unusable/incomplete", None
+    # Not even the last owner starts by itself: docs/drbd.md has what its record and the witness cannot show.
+    force = command("drbdadm", "primary", "--force", *service.replicates)
+    fix = force.then(command("drbdadm", "secondary", *service.replicates))
+    was_last_owner = condition is ReplicaCondition.UNPROVEN and 0 < instance.epoch == instance.highest_epoch
+    return "replica-unusable/last-owner" if was_last_owner else "replica-unusable/alone", fix
 
 
 def recovery_commands(state: NodeState) -> list[str]:

@@ -20,7 +20,9 @@ from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import HAS_DISKS, State
+from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.reservations import lost_disks
 from opensvc_hb.daemon.workers.child import Child
 
@@ -36,16 +38,19 @@ class WatchedDisks:
 
     every_s: float = 0.0
     services: tuple[tuple[str, str, int, str], ...] = ()
+    held: tuple[str, ...] = ()  # the svcnames whose replicas are left to a person
 
     @property
     def line(self) -> bytes:
         services = [[svcname, epoch, watch_mode] for _, svcname, epoch, watch_mode in self.services]
-        return json.dumps({"every_s": self.every_s, "services": services}).encode() + b"\n"
+        request = {"every_s": self.every_s, "services": services, "held": self.held}
+        return json.dumps(request).encode() + b"\n"
 
 
 def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDisks:
     """Return the disks to watch: replicated disks, and reservations that this node holds or has lost."""
     watch_list = []
+    held = []
     for name in service_names:
         instance = state.instances.get(name)
         if instance is None:
@@ -54,12 +59,16 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
         if service.replicates:
             must_outdate = instance.replica is not None and instance.replica.must_outdate
             watch_list.append((name, service.svcname, service.file_at, "old" if must_outdate else "copy"))
+            if instance.target is not None and instance.target.state is TargetState.HELD:
+                held.append(service.svcname)
         if not service.reserves or not instance.verified or instance.health.force_started:
             continue
         if instance.state in HAS_DISKS or lost_disks(instance):
             watch_mode = _MODE_BY_STATE.get(instance.state, "started")
             watch_list.append((name, service.svcname, instance.epoch, watch_mode))
-    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list)) if watch_list else WatchedDisks()
+    if not watch_list:
+        return WatchedDisks()
+    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list), tuple(held))
 
 
 _REPLICA_MODES = ("copy", "old")
@@ -144,7 +153,10 @@ class ReservationWatch(Child):
         epoch = int(str(result_json["epoch"]))
         if result_json["how"] in _REPLICA_MODES and detail.startswith("{"):
             wall_time = time.strftime("%Y-%m-%d %H:%M")
-            self._put_event(ReplicaReported(name, wall=wall_time, **json.loads(detail)))
+            fields = json.loads(detail)
+            if "condition" in fields:  # after a downgrade, the watcher may be older than this daemon
+                fields["condition"] = ReplicaCondition(fields["condition"])
+            self._put_event(ReplicaReported(name, wall=wall_time, **fields))
             return  # an unreadable replica keeps its last known state: DRBD is queried before each use
         if result_json["is_news"]:
             is_release = result_json["how"] == "away"

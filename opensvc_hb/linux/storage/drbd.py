@@ -6,6 +6,8 @@ true of its other commands, or of /proc/drbd.
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
 from typing import Mapping, NamedTuple, Optional
 
 QUERY_TIMEOUT_S = 10.0
@@ -13,7 +15,7 @@ UP_TO_DATE = "UpToDate"
 OUTDATED = "Outdated"
 DISKLESS = "Diskless"
 DISK_UNKNOWN = "DUnknown"
-STANDALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
+STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
 _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
@@ -45,6 +47,7 @@ class DrbdStatus(NamedTuple):
     role: str
     connection: str
     volumes: tuple[Volume, ...]
+    is_split: bool = False  # whether DRBD has reported a split brain; its state does not show that
 
     @property
     def is_primary(self) -> bool:
@@ -70,14 +73,19 @@ class DrbdStatus(NamedTuple):
         return self._is_valid_offline and not self.is_primary
 
     @property
+    def is_ahead(self) -> bool:
+        """Whether the local copy is up to date and disconnected, and the peer's is recorded as outdated."""
+        return self._is_valid_offline and all(volume.peer_state == OUTDATED for volume in self.volumes)
+
+    @property
     def _is_valid_offline(self) -> bool:
         is_up_to_date = bool(self.volumes) and all(volume.disk == UP_TO_DATE for volume in self.volumes)
         return is_up_to_date and not self.is_connected
 
     @property
-    def is_split(self) -> bool:
-        """Whether the connection is StandAlone, so that only an operator can reconnect it."""
-        return self.connection == STANDALONE
+    def is_standalone(self) -> bool:
+        """Whether DRBD does not try to connect."""
+        return self.connection in (STANDALONE, "")
 
     @property
     def resync_text(self) -> str:
@@ -99,8 +107,24 @@ class DrbdStatus(NamedTuple):
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
-            return "it is cut off from the other node's copy for good (StandAlone): both may have changed"
+            return "both copies have changed (split brain)"
         return ""
+
+
+def split_brain_flag(runtime: str, resource: str) -> Path:
+    """Return the file that keeps DRBD's verdict until the replicas connect. After a boot DRBD repeats it."""
+    return Path(runtime) / f"{resource}.split-brain"
+
+
+def unnoticed_loss_s(settings: str) -> float:
+    """Return for how long DRBD may call a dead connection Connected; `settings` is from `drbdsetup show`.
+
+    DRBD repeats each of its two waits if anything has arrived during it: drbd_receiver.c, drbd_ack_receiver.
+    """
+    stated = dict(re.findall(r"\b(ping-int|ping-timeout)\s+(\d+)", settings))
+    interval_s = int(stated.get("ping-int", 10))
+    timeout_s = int(stated.get("ping-timeout", 5)) / 10
+    return timeout_s + max(2 * interval_s, timeout_s)
 
 
 def _fraction(part_text: str, total_text: str) -> Optional[float]:

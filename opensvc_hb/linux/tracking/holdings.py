@@ -147,8 +147,11 @@ def _is_host(holding: Holding) -> bool:
 def drbd_primaries(sys_path: str, dev_path: str) -> Names:
     """Return the DRBD resources that are primary here; None if that cannot be determined.
 
-    A device is read-only unless its resource is primary, and this flag can be read even if the disk hangs.
+    With DRBD 8.4, a device is read-only unless its resource is primary. This flag can be read even if the
+    disk hangs.
     """
+    if text_of(f"{sys_path}/module/drbd/version").startswith("9"):
+        return _drbd_9_primaries(Path(sys_path) / "kernel/debug/drbd/resources")
     try:
         devices = [entry for entry in (Path(sys_path) / "block").iterdir() if entry.name.startswith("drbd")]
     except OSError:
@@ -162,6 +165,21 @@ def drbd_primaries(sys_path: str, dev_path: str) -> Names:
         links = [f"{name}/{volume}" for volume in names_in(str(resource_dir / name))] or [name]
         names.update((os.path.basename(os.path.realpath(resource_dir / link)), name) for link in links)  # noqa: PTH119
     return frozenset(names[device] for device in primary_devices) if primary_devices <= names.keys() else None
+
+
+def _drbd_9_primaries(resources_dir: Path) -> Names:
+    """DRBD 9 never sets the flag, and has the role only in debugfs: drbd_debugfs.c."""
+    primaries = set()
+    try:
+        for resource in resources_dir.iterdir():
+            states = [path.read_text() for path in resource.glob("connections/*/*/proc_drbd")]
+            if not states:
+                return None
+            if not all(" ro:Secondary/" in state for state in states):
+                primaries.add(resource.name)
+    except OSError:
+        return None
+    return frozenset(primaries)
 
 
 def describe(holdings: Iterable[object]) -> str:

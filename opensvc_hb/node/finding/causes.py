@@ -71,6 +71,7 @@ _DOWN_CAUSE_IDS = (
     "frozen-by-monitor",
     "frozen-everywhere",
     "reservation-lost",
+    "replica-unusable",
     "service-rule",
     "cannot-start",
 )

@@ -169,6 +169,32 @@ _GUARDS = {
         "steps that save the data of both and reconnect them:"
     ),
     "replica-unusable": "it could not start here: {reason}",
+    "replica-unusable/alone": (
+        "it does not start here, because {peer} may have newer data: boot {peer}. Only if {peer} is off, and "
+        "all that {peer} wrote alone may be LOST, run here:"
+    ),
+    "replica-unusable/last-owner": (
+        "it ran here last, but waits for {peer}, which may have taken over unseen. If so, this step LOSES "
+        "those writes. Only if {peer} is off, run here:"
+    ),
+    "replica-unusable/incomplete": "it cannot start here: {reason}; only {peer} has all data: boot {peer}",
+    "replica-unusable/apart": (
+        "it could not start here: {reason}; DRBD keeps trying to reach {peer}; if that lasts, see why:"
+    ),
+    "replica-unusable/held": (
+        "it could not start here: {reason}; DRBD is not reconnected during a hold; to end the hold:"
+    ),
+    "replica-unusable/disk": "it could not start here: {reason}; replace the disk, then:",
+    "replica-unusable/runs": (
+        "it works on the disk of {peer}, and fails without that node: {reason}; to move it there:"
+    ),
+    "replica-unusable/no-data": (
+        "it cannot read or write: {reason}, and no good copy is connected; bring {peer} back, and see:"
+    ),
+    "replica-only-copy": (
+        "it runs on {subject}, but its only good copy is here, so a reboot here would make it fail; to move "
+        "it to that copy:"
+    ),
     "replica-writes-wait": (
         "its writes wait: the copy on {peer} is not connected, and that node is not known to be off; repair "
         "the networks: hbmgr links; only if you know that {peer} is powered off:"

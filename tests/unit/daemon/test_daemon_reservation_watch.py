@@ -8,6 +8,7 @@ import queue
 import sys
 import threading
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from opensvc_hb.agent.disk_watch import WatcherSet, follow_kernel_log
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
 from opensvc_hb.core.model.instance import Freeze, Replica
 from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.reservations import BY_WATCH
 from opensvc_hb.daemon.advice.failure_forecast import forecast
 from opensvc_hb.daemon.advice.settings import safety_notes
@@ -113,6 +115,15 @@ def test_replicated_disks_are_watched_even_when_service_is_stopped_locally():
     given_up = Replica(ReplicaReported("svc0", is_cut=True), must_outdate=True)
     assert disks_to_watch(replicating(State.STOPPED), ["svc0"]).services == (("svc0", "svc0", 7, "copy"),)
     assert disks_to_watch(replicating(State.STARTED, given_up), ["svc0"]).services[0][3] == "old"
+
+
+def test_hold_is_passed_to_the_watcher_without_a_new_watch():
+    free = replicating(State.STOPPED)
+    order = SimpleNamespace(state=TargetState.HELD)
+    held = replace(free, instances={"svc0": replace(free.instances["svc0"], target=order)})
+    before, after = (json.loads(disks_to_watch(state, ["svc0"]).line) for state in (free, held))
+    assert before["held"] == []
+    assert after == {**before, "held": ["svc0"]}
 
 
 def test_replica_state_is_reported_to_decision_logic(keys):

@@ -81,7 +81,7 @@ def test_split_brain_recovery_advice_keeps_replica_of_active_node():
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
     here, there = node(reported=split), node(State.STOPPED, State.STARTED, reported=split)
     (text,) = Daemon(here).ask({"request": "replica"})["ways_out"]
-    summary, _only_apart, save, *_more, give_up, connect = text.splitlines()
+    summary, save, *_more, give_up, connect = text.splitlines()
     assert "deb1 has the service" in summary
     assert save.startswith("    deb2# drbdadm down data && mount -t ext4 -o ro,")
     assert "deb2#" in give_up

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from opensvc_hb.agent.disk_watch import replica_check
+from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 from opensvc_hb.linux.storage.drbd import parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
@@ -13,6 +13,7 @@ from tests.unit.driver_loader import Recorder, checked, context, converted, driv
 LOOK = "drbdsetup events2 --now --statistics web"
 ADJUST, PRIMARY, SECONDARY = "drbdadm adjust web", "drbdadm primary web", "drbdadm secondary web"
 DONE = (0, "", "")
+SHOW = ("drbdsetup show web", DONE)
 
 
 def says(
@@ -86,7 +87,8 @@ def disk(tmp_path):
             "not whole yet (0 % are copied)",
         ),
         (says(disk="Inconsistent", replication="PausedSyncT"), Status.DOWN, "drbdadm resume-sync web"),
-        (says(connection="StandAlone", peer="DUnknown"), Status.DOWN, "both may have changed"),
+        (says(connection="StandAlone", peer="DUnknown"), Status.DOWN, "not connected"),
+        (says("Primary", peer="Diskless"), Status.WARN, "the other node has no good copy"),
         (ABSENT, Status.DOWN, "drbdadm adjust web"),
         (ActionError("drbdsetup: not found"), Status.WARN, "not found"),
     ],
@@ -138,27 +140,52 @@ def test_stop_demotes_to_secondary_and_keeps_connection(disk):
         disk.stop()
 
 
-def test_primary_without_device_node_counts_as_active(disk, tmp_path):
-    """Udev may not have made its links: then it counts as held."""
+@pytest.mark.parametrize(
+    ("answer", "is_held"),
+    [
+        (says("Primary"), True),
+        (says(), False),
+        (DONE, False),
+        ((20, "", ""), True),
+        (ActionError("hangs"), True),
+    ],
+)
+def test_role_is_asked_of_drbd_if_udev_has_made_no_links(disk, tmp_path, answer, is_held):
     disk.be(True)
     (tmp_path / "dev/drbd/by-res/web/0").unlink()
-    assert disk.held() == ("replicated disk web",)
+    disk.recorder.transcript = [("drbdsetup events2 --now all", answer)]
+    assert disk.held() == ("replicated disk web",) * is_held
+
+
+def test_writable_device_of_drbd_9_is_held_only_in_the_role_primary(disk, tmp_path):
+    disk.be(True)
+    (tmp_path / "sys/module/drbd").mkdir(parents=True)
+    (tmp_path / "sys/module/drbd/version").write_text("9.2.12\n")
+    disk.recorder.transcript = [("drbdsetup events2 --now all", says())]
+    assert not disk.held()
+    volume = tmp_path / "sys/kernel/debug/drbd/resources/web/connections/n2/0"
+    volume.mkdir(parents=True)
+    (volume / "proc_drbd").write_text(" 0: cs:Established ro:Secondary/Primary ds:UpToDate/UpToDate\n")
+    assert not disk.held()
+    (volume / "proc_drbd").write_text(" 0: cs:Established ro:Primary/Secondary ds:UpToDate/UpToDate\n")
+    assert disk.held()
 
 
 def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
-    look = replica_check([disk], outdate=False)
-    disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
+    look = ReplicaCheck([disk], outdate=False)
+    disk.recorder.transcript = [(LOOK, says()), SHOW, (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
     whole, again, lost, absent = [look() for _ in range(4)]
     assert whole == again, "it is reported once"
     report = json.loads(lost[1])
     assert report.pop("connected_at") > 0
-    assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_split": False}
+    assert report.pop("condition") == "disconnected"
+    assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_ahead": False, "is_split": False}
     assert "drbdadm adjust" in json.loads(absent[1])["lacks"]
 
 
 def test_replica_is_marked_outdated_only_when_disconnected(disk):
-    look = replica_check([disk], outdate=True)
-    disk.recorder.transcript = [(LOOK, says())]
+    look = ReplicaCheck([disk], outdate=True)
+    disk.recorder.transcript = [(LOOK, says()), SHOW]
     assert json.loads(look()[1])["lacks"] == ""
     disk.recorder.transcript = [
         (LOOK, says(**LOST)),
@@ -171,15 +198,18 @@ def test_replica_is_marked_outdated_only_when_disconnected(disk):
         "is_behind": False,
         "is_split": False,
         "connected_at": None,
+        "is_ahead": False,
+        "condition": "outdated",
     }
 
 
 def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
     forced = {**LOST, "peer": "Outdated"}
     assert parse(says(**forced)[1]).is_behind
+    assert parse(says("Primary", **forced)[1]).is_ahead
     assert not parse(says("Primary", **forced)[1]).is_behind
     assert not parse(says(**{**forced, "connection": "Connected"})[1]).is_connected
-    look = replica_check([disk], outdate=True)
+    look = ReplicaCheck([disk], outdate=True)
     disk.recorder.transcript = [
         (LOOK, says(**forced)),
         ("drbdadm outdate web", DONE),
@@ -192,10 +222,10 @@ def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_p
     (tmp_path / "run/opensvc/web.drbd").unlink()
     begin = ("systemctl start drbd@web.target", DONE)
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, ABSENT), (LOOK, ABSENT)]
-    look = replica_check([disk], outdate=False)
+    look = ReplicaCheck([disk], outdate=False)
     assert [("drbdadm adjust web" in json.loads(look()[1])["lacks"]) for _ in range(2)] == [True, True]
     disk._retry_at = 0.0
-    disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, says())]
+    disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, says()), SHOW]
     assert json.loads(look()[1])["lacks"] == ""
     disk._retry_at = 0.0
     disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, ABSENT)]
@@ -213,7 +243,7 @@ def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
 
     disk.context = disk.context._replace(run=run_without_systemd)
     disk.recorder.transcript = [(LOOK, ABSENT), (LOOK, ABSENT)]
-    assert "drbdadm adjust web" in json.loads(replica_check([disk], outdate=False)()[1])["lacks"]
+    assert "drbdadm adjust web" in json.loads(ReplicaCheck([disk], outdate=False)()[1])["lacks"]
 
 
 def test_unknown_drbd_state_does_not_count_as_up_to_date():
@@ -243,6 +273,7 @@ resource web {
     }
     handlers {
         fence-peer       "/usr/bin/hbmgr replica fence-peer";
+        split-brain      "/usr/bin/hbmgr replica split-brain";
     }
 }
 """

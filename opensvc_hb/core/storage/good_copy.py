@@ -1,0 +1,57 @@
+"""If only one node has a good replica, the service moves there, and that node does not go. Pure."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.config import MonitorAction
+from opensvc_hb.core.model.instance import Instance, Move
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
+from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.queries.groups import running_group
+from opensvc_hb.core.queries.ranking import choose_node
+
+MOVE_AFTER_S = 3.0  # `drbdadm adjust` may detach a disk for a moment
+
+
+def _condition(state: NodeState, instance: Instance) -> Optional[ReplicaCondition]:
+    if instance.replica is None or instance.service not in state.config.replicated:
+        return None
+    return instance.replica.report.condition
+
+
+def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:
+    """Return the move of a service that works on the other node's disk, or why the service stays."""
+    if _condition(state, instance) is not ReplicaCondition.DISK_FAILED:
+        return None
+    text = f"the disk below its replica has failed on {state.config.node}"
+    if state.config.services[instance.service].monitoring.action is MonitorAction.NONE:
+        return Move("A11", f"{text}: it stays, because monitor_action is none", is_alarm=True)
+    group = running_group(state, instance.service, state.config.node)
+    choice = choose_node(state, group, is_recovery=True)
+    if not choice.node:
+        return Move("A11", f"{text}, but it stays: {choice.why_not}", is_alarm=True)
+    return Move("A10", text, choice.node, MOVE_AFTER_S, is_counted=False, group=group)
+
+
+def dependent_peer(state: NodeState, instance: Instance) -> Optional[str]:
+    """Return the peer that runs a service on this node's disk, because its own replica is not good."""
+    if _condition(state, instance) is not ReplicaCondition.ONLY_COPY:
+        return None
+    for peer in state.peers.values():
+        is_heard = peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING)
+        if is_heard and peer.state_of(instance.service) in RUNNING:
+            return peer.node
+    return None
+
+
+def why_needed(state: NodeState, instance: Instance) -> Optional[str]:
+    """Return why a running service would have no data without this node; None if it would."""
+    if _condition(state, instance) is not ReplicaCondition.ONLY_COPY:
+        return None
+    if instance.state in RUNNING and choose_node(state, (instance.service,), force=True).node:
+        return None  # the peer has reported the end of a copy before our own watcher has
+    if instance.state not in RUNNING and dependent_peer(state, instance) is None:
+        return None
+    return f"{state.config.node} has the only good copy of its data"
