@@ -263,13 +263,19 @@ class Turn:
         may_send = self.state.phase not in UNDECIDED_PHASES or (due and self.state.phase is Phase.VERIFYING)
         if self.state.dup_check is not None:
             if due:
-                effects.append(fx.SendNameQuery(make_name_query(self.config)))
+                effects.append(fx.SendNameQuery(make_name_query(self.config, self._hears_nobody())))
                 self.state = replace(self.state, next_beat_at=self.now + self._beat_interval_s())
         elif self.must_send and may_send:
             effects.append(self._send_beat())
         elif due:
             self.state = replace(self.state, next_beat_at=self.now + self._beat_delay_s())
         return self.state, effects
+
+    def _hears_nobody(self) -> bool:
+        return not any(
+            peer.liveness is Liveness.RESTARTING or any(link.up for link in peer.links.values())
+            for peer in self.peers.values()
+        )
 
     def _effect_sort_key(self, effect: fx.Effect) -> float:
         """Return a key that sorts starts after all other effects, and by their priority."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.core.peers import duplicate_node
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim import schedules
@@ -48,3 +49,38 @@ def test_crash_moves_the_service_if_the_notice_does_not_reach_the_witness():
     assert is_taken_over(owners(text))
     with broken(Edit(crash_notices._announce, "if error or order", "if order")):
         assert runs_twice(owners(text))
+
+
+# -- nodes that boot while the witness is away ---------------------------------------------------
+
+NAMES_CHECKED = "has_twins=True wait_for_peer_s=90"
+SPARE_IS_BACK = "10 kill SPARE \n 11 disk all fails \n 20 boot SPARE \n 20 disk all fails"
+ALL_ARE_BACK = "10 kill deb1 \n 10 kill SPARE \n 12 boot deb1 \n 14 boot SPARE \n 14 disk all fails"
+# deb2 hears the original, but is kept in its own check: deb1 waits for the restart that deb2 has promised.
+CLONE_MEETS_A_BOOTING_SPARE = """
+    10  daemon-stop deb2
+    11  kill deb2
+    12  boot deb2
+    12  copy-on deb1
+    12  disk deb1' fails
+    60  cut all deb2>deb1
+    """
+
+
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("text", [SPARE_IS_BACK, ALL_ARE_BACK], ids=["the spare", "all"])
+def test_nodes_that_hear_each_other_serve_without_the_witness(text, nodes):
+    assert owners(text, nodes, scene=NAMES_CHECKED) == [["deb1"]] * 5  # two starts
+
+
+@pytest.mark.nightly
+def test_node_of_0_6_listens_for_a_spare_that_boots(released_cores):
+    assert owners(SPARE_IS_BACK, released=("deb1",), scene=NAMES_CHECKED) == [["deb1"]] * 5
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("released", [(), ("deb2",)], ids=["today", "0.6.0"])
+def test_clone_without_the_witness_stays_silent_while_a_peer_hears_the_original(released_cores, released):
+    assert is_undisturbed(owners(CLONE_MEETS_A_BOOTING_SPARE, released=released, scene=NAMES_CHECKED))
+    with broken(Edit(duplicate_node.on_duplicate, "event.hears_nobody", "True")):
+        assert runs_twice(owners(CLONE_MEETS_A_BOOTING_SPARE, released=released, scene=NAMES_CHECKED))

@@ -27,11 +27,13 @@ class DuplicateCheck:
     heard_by: frozenset[str] = frozenset()
     # peers whose running daemon has heard a node with our name, but not within the last timeout
     missed_by: frozenset[str] = frozenset()
+    # by peer, the times of its first and its newest report in a row that it hears no node of our name
+    unheard_by: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     highest: int = 0  # the highest incarnation number for our node name, from a peer or our disk slot
     promised_at: float = 0.0  # end of the restart grace period that a daemon with our name announced
 
 
-def make_name_query(config: Config) -> Beat:
+def make_name_query(config: Config, hears_nobody: bool = False) -> Beat:
     """Return the message with which a listening node asks whether another machine has its name."""
     # The query must not count as a heartbeat. Its incarnation and sequence are 0, so older releases, which do
     # not know queries, ignore it as outdated.
@@ -44,4 +46,5 @@ def make_name_query(config: Config) -> Beat:
         config_digest=config.digest,
         longest_timeout_s=config.longest_timeout_s,
         is_name_query=True,
+        hears_nobody=hears_nobody,
     )

@@ -180,6 +180,7 @@ class DuplicateNodeDetected(Event):
 
     link_id: str
     restarting_for_s: float = 0.0  # the restart grace period that the other machine announced; 0 for none
+    hears_nobody: bool = False  # `Beat.hears_nobody` of a name query
 
 
 def baseline_events(link_id: str, beat: Beat) -> Iterator[Event]:

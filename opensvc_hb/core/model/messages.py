@@ -155,6 +155,7 @@ class Beat:
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
     is_name_query: bool = False
+    hears_nobody: bool = False  # in a name query: the sender hears no node, and awaits no restart
     sees_duplicate: bool = False  # the sender hears two machines that use the name of one peer
     node_degraded: bool = False  # a start of any service may fail on the sender's node
     # whether the sender may run services that the table omits: the agent has not probed them yet, or an

@@ -9,6 +9,9 @@ speaks there, nothing starts here (rows T1 and T2) until that one has been silen
 saw that its lease was not renewed, or if services run here already. A daemon that restarts makes no check,
 because its services need beats. It only resumes a check that the previous daemon has not finished.
 
+A node cannot listen to its own unicast lines. If it cannot read its slot either, a peer listens in its place:
+the check ends when that peer has reported for T that it hears no node of our name.
+
 Remaining duplicates are found by numbers: a peer, or our own slot, knows a higher incarnation than we ever
 had. The first time our store was lost, and we begin above it. If the peer had acknowledged us before, it is
 another machine: of the two, the one with the lower number that runs nothing falls silent and checks.
@@ -122,6 +125,19 @@ def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
             is_in_grace = not peer.heard and turn.now < since + GRACE_TIMEOUTS * turn.config.longest_timeout_s
             silent_from = turn.now if is_in_grace else peer.silent_from
             turn.put_peer(replace(peer, name_queries=NameQueries(since, turn.now), silent_from=silent_from))
+            _note_unheard(turn, peer.node, event.hears_nobody)
+
+
+def _note_unheard(turn: Turn, node: str, is_unheard: bool) -> None:
+    """Record whether a peer's beat or name query says that it hears no node of our name."""
+    check = turn.state.dup_check
+    if check is None:
+        return
+    unheard_by = dict(check.unheard_by)
+    first_at, _ = unheard_by.pop(node, (turn.now, turn.now))
+    if is_unheard:
+        unheard_by[node] = (first_at, turn.now)
+    turn.state = replace(turn.state, dup_check=replace(check, unheard_by=unheard_by))
 
 
 def check_after_name_query(turn: Turn, peer: Peer) -> Peer:
@@ -161,6 +177,7 @@ def note_peer_report(turn: Turn, peer: Peer, ack: Ack) -> None:
         highest=max(dup_check.highest, ack.incarnation),
     )
     turn.state = replace(turn.state, dup_check=dup_check)
+    _note_unheard(turn, node, not peer_hears_us)
     if peer_hears_us and last_beat_id is not None and beat_id > last_beat_id:
         _record_duplicate(turn, f"{node} hears it")
 
@@ -193,7 +210,8 @@ def check_ends_at(state: NodeState) -> float:
     if check.evidence_at is not None:
         return max(check.evidence_at + _silence_needed_s(state.config, check, heard), check.promised_at)
     listen_times = [since for since in check.listening.values() if since is not None]
-    if check.listening and not listen_times:
+    has_peer_listened = any(last - first >= timeout_s for first, last in check.unheard_by.values())
+    if check.listening and not listen_times and not has_peer_listened:
         # No link can be listened on. A node whose links never come up must not wait for ever.
         return check.since + max(timeout_s, state.config.policies.wait_for_peer_s)
     since = min(listen_times, default=check.since)

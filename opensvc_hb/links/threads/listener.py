@@ -171,7 +171,7 @@ class Listener(LinkThread):
             if isinstance(result, Rejected):
                 self._count_rejection(result)
                 if result.reason is RejectReason.NAME_QUERY:
-                    self._put(ev.DuplicateNodeDetected(self.link.id))
+                    self._put(ev.DuplicateNodeDetected(self.link.id, hears_nobody=result.hears_nobody))
                 if result.reason in _KEY_ERRORS and not arrival.is_baseline:
                     self._report_rejection(result.text, native_part(arrival.datagram))
                 elif result.reason is RejectReason.OPENHA and not arrival.is_baseline:

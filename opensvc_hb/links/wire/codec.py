@@ -109,6 +109,7 @@ class Rejected:
 
     reason: RejectReason
     text: str
+    hears_nobody: bool = False  # `Beat.hears_nobody` of a name query
 
 
 _AUTH_REJECTION = Rejected(RejectReason.NOT_AUTHENTIC, "does not open with the cluster's key")
@@ -325,7 +326,9 @@ class Opener:
     def _accept_beat(self, beat: Beat, session: bytes, piece_data: bytes) -> OpenResult:
         """Apply the replay rules, then add the piece of a table that follows the head."""
         if beat.is_name_query:
-            return Rejected(RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens")
+            return Rejected(
+                RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens", beat.hears_nobody
+            )
         beat_id = (beat.incarnation, beat.sequence)
         if beat.incarnation < self._min_inc:
             cause = f"incarnation {beat.incarnation}, while {self._min_inc} was accepted before this daemon"

@@ -45,6 +45,8 @@ _LEASE_BITS_PSEUDO_NODE = "  "
 # Another impossible name. Its pseudo acknowledgement carries `Beat.key_fingerprints` (zero-padded) as
 # incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its first link.
 _EXTRAS_NODE = " "
+# The flags byte is full. Further flags are in the tag of that first link, which older releases ignore.
+_EXTRA_FLAG_BY_FIELD = {"hears_nobody": 0x01}
 # A further link with this tag carries `Beat.fence_turn` as its sequence: the length in milliseconds, followed
 # by the bits of the position.
 _FENCE_TURN_TAG = 1
@@ -58,7 +60,8 @@ class MalformedError(ValueError):
 def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
     """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
     lease_bits = _encode_lease_bits(beat)
-    has_extras_ack = bool(keys or beat.macs or beat.sent_at or beat.fence_turn)
+    extra_links = _extra_links(beat)
+    has_extras_ack = bool(keys or beat.macs or extra_links)
     flags = sum(bit for name, bit in _FLAG_BY_FIELD.items() if getattr(beat, name))
     flags |= _LEASE_ACQUIRED_FLAG if beat.acks and all(ack.lease_acquired for ack in beat.acks) else 0
     flags |= _SLOT_UNREADABLE_FLAG if any(ack.slot_unreadable for ack in beat.acks) else 0
@@ -78,7 +81,6 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
         chunks += [_with_len(_LEASE_BITS_PSEUDO_NODE.encode()), lease_bits, _with_len(b""), b"\0"]
     if has_extras_ack:
         chunks += [_with_len(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _with_len(beat.macs)]
-        extra_links = _extra_links(beat)
         chunks.append(bytes([len(extra_links)]))
         chunks.extend(_LINK_ACK_STRUCT.pack(link.tag, link.sequence) for link in extra_links)
     return b"".join(chunks)
@@ -86,11 +88,14 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
 
 def _extra_links(beat: Beat) -> list[LinkAck]:
     """Return the links of the pseudo acknowledgement; an older release reads only the first."""
-    sent = LinkAck(0, round(beat.sent_at * 1000))
-    if beat.fence_turn is None:
-        return [sent] if beat.sent_at else []
-    length_ms = round(beat.fence_turn.length_s * 1000)
-    return [sent, LinkAck(_FENCE_TURN_TAG, length_ms << _POSITION_BITS | beat.fence_turn.position)]
+    flags = sum(bit for name, bit in _EXTRA_FLAG_BY_FIELD.items() if getattr(beat, name))
+    further = []
+    if beat.fence_turn is not None:
+        length_ms = round(beat.fence_turn.length_s * 1000)
+        further.append(LinkAck(_FENCE_TURN_TAG, length_ms << _POSITION_BITS | beat.fence_turn.position))
+    if not (flags or beat.sent_at or further):
+        return []
+    return [LinkAck(flags, round(beat.sent_at * 1000)), *further]
 
 
 def _decode_fence_turn(extra_links: Sequence[LinkAck]) -> Optional[FenceTurn]:
@@ -129,8 +134,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
     lease_bits = None
     fingerprints = b""
     macs = b""
-    sent_at = 0.0
-    fence_turn = None
+    extra_links: tuple[LinkAck, ...] = ()
     for _ in range(reader.read_byte()):
         node = decode_name(reader.read_prefixed(), NODE_NAME_MAX_BYTES)
         ack_incarnation, ack_sequence = reader.unpack(_ACK)
@@ -140,8 +144,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         if node == _EXTRAS_NODE:
             fingerprints = _ACK.pack(ack_incarnation, ack_sequence)
             macs = ack_digest
-            sent_at = link_acks[0].sequence / 1000 if link_acks else 0.0
-            fence_turn = _decode_fence_turn(link_acks)
+            extra_links = link_acks
         elif node == _LEASE_BITS_PSEUDO_NODE:
             lease_bits = ack_incarnation, ack_sequence
         else:
@@ -155,6 +158,8 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
             is_unreadable = bool(unreadable_bits >> index & 1)
             acks[index] = replace(ack, lease_acquired=is_acquired, slot_unreadable=is_unreadable)
     flag_fields: dict[str, Any] = {name: bool(flags & bit) for name, bit in _FLAG_BY_FIELD.items()}
+    first_extra = extra_links[0] if extra_links else LinkAck(0, 0)
+    flag_fields.update({name: bool(first_extra.tag & bit) for name, bit in _EXTRA_FLAG_BY_FIELD.items()})
     return Beat(
         sender=sender,
         incarnation=incarnation,
@@ -167,8 +172,8 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         restarting_for_s=restarting_for_s,
         key_fingerprints=fingerprints,
         macs=macs,
-        sent_at=sent_at,
-        fence_turn=fence_turn,
+        sent_at=first_extra.sequence / 1000,
+        fence_turn=_decode_fence_turn(extra_links),
         **flag_fields,
     )
 

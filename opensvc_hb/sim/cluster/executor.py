@@ -88,7 +88,7 @@ class SimExecutor:
         if isinstance(effect, fx.SendNow):
             self._send_beat(node, host, effect)
         elif isinstance(effect, fx.SendNameQuery):
-            transport.send_name_query(sim_state, node)
+            transport.send_name_query(sim_state, node, effect.beat)
         elif isinstance(effect, fx.ArmTimer):
             self._arm_timer(node, effect.at)
         elif isinstance(effect, fx.Persist):

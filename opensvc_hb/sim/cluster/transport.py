@@ -51,7 +51,7 @@ def send_beat(sim: SimState, node: str, beat: Beat, with_services: bool) -> None
                 sim.post_after(delay_s, receiver, BeatReceived(link.id, recv_beat))
 
 
-def send_name_query(sim_state: SimState, node: str) -> None:
+def send_name_query(sim_state: SimState, node: str, query: Beat) -> None:
     """Send a node's duplicate name query on its networks, and have it listen on its own links."""
     host = sim_state.hosts[node]
     own_links = host.config.links_from(host.config.node)
@@ -69,7 +69,8 @@ def send_name_query(sim_state: SimState, node: str) -> None:
             if other_host.config.node == link.node:
                 _report_duplicate(sim_state, other_host, link)
             elif other_host.core is not None:
-                sim_state.post_after(LINK_DELAY_S, receiver, DuplicateNodeDetected(link.id))
+                event = DuplicateNodeDetected(link.id, hears_nobody=query.hears_nobody)
+                sim_state.post_after(LINK_DELAY_S, receiver, event)
 
 
 def _report_duplicate(sim_state: SimState, other: Host, link: Link, restarting_for_s: float = 0.0) -> None:

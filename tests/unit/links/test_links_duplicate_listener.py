@@ -123,13 +123,15 @@ def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
     assert listener.join(LIMIT_S)
 
 
-def test_duplicate_check_probe_does_not_count_as_heartbeat():
+@pytest.mark.parametrize("hears_nobody", [False, True])
+def test_duplicate_check_probe_does_not_count_as_heartbeat(hears_nobody):
     link = make_link()
-    query = make_name_query(make_config(NODES[0], [link]))
+    query = make_name_query(make_config(NODES[0], [link]), hears_nobody)
     (datagram,) = Sealer(KEYRING, NODES[0], link.id).seal(query, with_table=False)
     opened = Opener(KEYRING, link, {}, NODES[1]).open(datagram)
     assert isinstance(opened, Rejected)
     assert opened.reason is RejectReason.NAME_QUERY
+    assert opened.hears_nobody is hears_nobody
 
 
 # -- the filter in the kernel --------------------------------------------------------------------
