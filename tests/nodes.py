@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import json
 from abc import ABC, abstractmethod
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Callable, Optional, TypeVar
+from typing import Callable, Iterable, Optional, TypeVar
 
 from tests.waiting import poll
 
 Answer = TypeVar("Answer")
+Node = TypeVar("Node")
 
 
 class LabError(AssertionError):
@@ -98,3 +100,9 @@ class ClusterNode(ABC):
         self.wait_for(
             lambda: self.known_states(service).get(self.name) == state, f"{service} is {state}", limit_s
         )
+
+
+def on_each(nodes: Iterable[Node], action: Callable[[Node], Answer]) -> list[Answer]:
+    """Act on all nodes at the same time."""
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(action, nodes))

@@ -1,6 +1,6 @@
 """The bed of the VM tier: two nodes with kernels of their own, their networks, their shared disks.
 
-    with Bed(image, workdir) as bed:
+    with Bed(image, workdir, UserModeVm) as bed:
         bed.boot()
         bed.deb1.run("systemctl start opensvc-hb").check()
         bed.deb1.kill()
@@ -20,9 +20,9 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
-from typing import ClassVar, Mapping, Optional
+from typing import ClassVar, Mapping, Sequence
 
-from tests.vm.image import Image
+from tests.vm.image import Image, copy_disk
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
@@ -36,8 +36,6 @@ NETWORKS: Mapping[str, str] = {
 NODE_MIB = 768
 ARRAY_MIB = 192
 ARRAY_NUMBER = 253
-OWN_DISK_MIB = 192
-"""Of each node: /dev/vdb. Sparse."""
 LUNS: Mapping[str, int] = {"heartbeat": 16, "registry": 768, "busybox": 768}
 """The array's disks and their sizes in MiB. Sparse."""
 
@@ -62,8 +60,13 @@ class Network:
         for name, network in networks.items():
             self._ip("link", "add", f"br-{name}", "type", "bridge", "mcast_snooping", "0")
             if name == "mgmt":
-                self._ip("address", "add", f"{network}.254/24", "dev", f"br-{name}")
-            self._ip("link", "set", f"br-{name}", "up")
+                self.add_address(name, f"{network}.254")
+            # Otherwise a bridge takes the address of a port, and changes it when that port is cut.
+            self._ip("link", "set", f"br-{name}", "address", "52:54:00:00:ff:fe", "up")
+
+    def add_address(self, link: str, address: str) -> None:
+        """Give the tests an address at a link."""
+        self._ip("address", "add", f"{address}/24", "dev", f"br-{link}")
 
     def add_port(self, link: str, tap: str) -> None:
         """Make a port for a machine at a link."""
@@ -96,10 +99,11 @@ class Bed:
     """Two nodes and an array.
 
     Args:
-        disks: what the nodes find on their own disks, by name: the file of an earlier machine that
-            was turned off in order. None: the image as it is.
+        machine_kind: the class of its machines.
     """
 
+    node_names: ClassVar[tuple[str, ...]] = NODES
+    own_disk_mib = 192  # of each node's blank /dev/own-disk; 0 for none
     networks: ClassVar[Mapping[str, str]] = NETWORKS
     luns: ClassVar[Mapping[str, int]] = LUNS
     node_links: ClassVar[tuple[str, ...]] = tuple(NETWORKS)
@@ -109,18 +113,16 @@ class Bed:
     array_settings: ClassVar[tuple[str, ...]] = ()
     node_settings: ClassVar[tuple[str, ...]] = (f"vm.array={NETWORKS['san']}.{ARRAY_NUMBER}",)
 
-    def __init__(self, image: Image, workdir: Path, disks: Optional[Mapping[str, Path]] = None) -> None:
+    def __init__(self, image: Image, workdir: Path, machine_kind: type[Vm]) -> None:
         self.image = image
+        self.machine_kind = machine_kind
         self.workdir = workdir
         workdir.mkdir(parents=True, exist_ok=True)
         self.network = Network(self.networks)
         self._taps: dict[tuple[str, str], str] = {}
         try:
             self.array = self._make_array()
-            self.nodes: list[Vm] = [self._make_node(name, number + 1) for number, name in enumerate(NODES)]
-            for node in self.nodes:
-                if disks:
-                    subprocess.run(["cp", "--sparse=always", disks[node.name], node.written], check=True)
+            self.nodes = [self._make_node(name, number) for number, name in enumerate(self.node_names, 1)]
         except BaseException:
             self.network.close()
             raise
@@ -135,15 +137,24 @@ class Bed:
         """The secondary node."""
         return self.nodes[1]
 
+    @property
+    def machines(self) -> tuple[Vm, ...]:
+        return (self.array, *self.nodes)
+
     def __enter__(self) -> Bed:
         return self
 
     def __exit__(self, *_exception: object) -> None:
         self.close()
 
+    def install(self, root_disk: Path) -> None:
+        """Give each node a copy of this disk, in place of the image's."""
+        for node in self.nodes:
+            copy_disk(root_disk, node.root_disk)
+
     def boot(self) -> None:
         """Turn everything on; returns when both nodes have booted and have their shared disks."""
-        for machine in (self.array, *self.nodes):
+        for machine in self.machines:
             machine.power_on()
         for node in self.nodes:
             node.wait_booted()
@@ -158,7 +169,7 @@ class Bed:
 
     def close(self) -> None:
         """Pull every plug, and forget what was on the disks."""
-        for machine in (*self.nodes, self.array):
+        for machine in self.machines:
             machine.kill()
         self.network.close()
         shutil.rmtree(self.workdir)
@@ -171,7 +182,7 @@ class Bed:
 
     def save_evidence(self, folder: Path) -> None:
         """Save each machine's console and each node's logs in a folder; the nodes are off afterwards."""
-        for machine in (*self.nodes, self.array):
+        for machine in self.machines:
             if machine.boots == 0:
                 continue
             (folder / machine.name).mkdir(parents=True, exist_ok=True)
@@ -189,58 +200,57 @@ class Bed:
             self.network.add_port(self.trunk_ports.get(link, link), taps[link])
         return taps
 
+    def address(self, link: str, number: int) -> str:
+        """Return the address that a machine gets at its boot; "" if it gets none at this link."""
+        return f"{self.networks[link]}.{number}" if link in self.networks else ""
+
     def _links_setting(self, links: tuple[str, ...], number: int) -> str:
-        addresses = {name: f"{network}.{number}/24" for name, network in self.networks.items()}
-        return "vm.links=" + ",".join(f"{name}={addresses.get(name, '')}" for name in links)
+        addresses = {link: self.address(link, number) for link in links}
+        words = (f"{link}={address}/24" if address else f"{link}=" for link, address in addresses.items())
+        return f"vm.links={','.join(words)}"
 
-    def _make_array(self) -> Vm:
-        disks = []
-        for name, mib in self.luns.items():
-            disk = self.workdir / f"{name}.img"
-            with open(disk, "wb") as file:
-                file.truncate(mib << 20)
-            disks.append(disk)
-        initiators = ",".join(node.partition(".")[0] for node in NODES)
-        links = self.array_links
-        return Vm(
-            "array",
-            self.image,
-            self.network.words,
-            self._ports("array", ARRAY_NUMBER, links),
-            f"{NETWORKS['mgmt']}.{ARRAY_NUMBER}",
-            self.workdir,
-            ARRAY_MIB,
-            disks,
-            (
-                "init=/usr/local/sbin/vm-array",
-                self._links_setting(links, ARRAY_NUMBER),
-                f"vm.luns={','.join(self.luns)}",
-                f"vm.initiators={initiators}",
-                *self.array_settings,
-            ),
-        )
-
-    def _make_node(self, name: str, number: int) -> Vm:
-        links = self.node_links
-        disk = self.workdir / f"{name}-own.img"
+    def _make_disk(self, name: str, mib: int) -> Path:
+        disk = self.workdir / f"{name}.img"
         with open(disk, "wb") as file:
-            file.truncate(OWN_DISK_MIB << 20)
-        return Vm(
+            file.truncate(mib << 20)
+        return disk
+
+    def _make_machine(
+        self,
+        name: str,
+        number: int,
+        links: tuple[str, ...],
+        memory_mib: int,
+        disks: Sequence[Path] = (),
+        settings: Sequence[str] = (),
+    ) -> Vm:
+        return self.machine_kind(
             name,
             self.image,
             self.network.words,
             self._ports(name, number, links),
-            f"{NETWORKS['mgmt']}.{number}",
+            self.address("mgmt", number),
             self.workdir,
-            NODE_MIB,
-            disks=[disk],
-            settings=(
-                self._links_setting(links, number),
-                *self.node_settings,
-                f"vm.initiator={name.partition('.')[0]}",
-                f"systemd.machine_id={number:032x}",
-            ),
+            memory_mib,
+            disks,
+            (self._links_setting(links, number), f"systemd.machine_id={number:032x}", *settings),
         )
+
+    def _make_array(self) -> Vm:
+        disks = [self._make_disk(name, mib) for name, mib in self.luns.items()]
+        initiators = ",".join(node.partition(".")[0] for node in self.node_names)
+        settings = (
+            "init=/usr/local/sbin/vm-array",
+            f"vm.luns={','.join(self.luns)}",
+            f"vm.initiators={initiators}",
+            *self.array_settings,
+        )
+        return self._make_machine("array", ARRAY_NUMBER, self.array_links, ARRAY_MIB, disks, settings)
+
+    def _make_node(self, name: str, number: int) -> Vm:
+        disks = [self._make_disk(f"{name}-own", self.own_disk_mib)] if self.own_disk_mib else []
+        settings = (*self.node_settings, f"vm.initiator={name.partition('.')[0]}")
+        return self._make_machine(name, number, self.node_links, NODE_MIB, disks, settings)
 
 
 __all__ = ["BOOT_LIMIT_S", "NODES", "Bed", "Vm", "wait"]

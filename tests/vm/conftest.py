@@ -4,6 +4,8 @@ A test gets two nodes that have just booted from disks of their own, the package
 configured, and it may break whatever it likes. A boot takes half a minute: a test is a story of several
 chapters, each of which begins where the last one ended.
 
+The machines are User-mode Linux, except for a test with the mark `qemu`, and where that kernel cannot run.
+
 A pair of machines needs two processors. On a host with four, `-n 2` tells two stories side by side.
 The process that distributes the tests keeps what they share, and removes it.
 """
@@ -21,8 +23,11 @@ import pytest
 
 from tests.built_packages import put_debs
 from tests.evidence import on_failure
-from tests.vm.bed import NODES, Bed
-from tests.vm.image import CACHE, digest_of, ensure_image, locked
+from tests.vm.bed import Bed
+from tests.vm.image import copy_disk, digest_of, ensure_image
+from tests.vm.kept import kept
+from tests.vm.qemu import QemuVm
+from tests.vm.user_mode import UserModeVm, can_run
 from tests.vm.vm import File
 
 HERE = Path(__file__).resolve().parent
@@ -51,9 +56,10 @@ def vm_image():
 
 
 def pytest_configure(config):
-    """Make a directory on a disk for what the machines write, one for all the processes of this run."""
+    """Make a directory for what the machines write, one for all the processes of this run."""
     if not hasattr(config, "workerinput"):
-        config.stash[WORKDIR] = Path(tempfile.mkdtemp(prefix="opensvc-hb-vmtest-", dir="/var/tmp"))
+        parent = os.environ.get("VM_DISKS", "/var/tmp")
+        config.stash[WORKDIR] = Path(tempfile.mkdtemp(prefix="opensvc-hb-vmtest-", dir=parent))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -83,56 +89,70 @@ def packages(vm_workdir):
     return [*folder.glob("opensvc-hb_*.deb"), *folder.glob("opensvc-hb-agent_*.deb")]
 
 
+@pytest.fixture(scope="session")
+def quickest_machine(vm_image):
+    return UserModeVm if can_run(vm_image) else QemuVm
+
+
+@pytest.fixture(scope="session")
+def new_bed(vm_image, vm_workdir, quickest_machine):
+    """A function that returns a bed whose machines are off. Its caller closes the bed."""
+
+    def make(kind=Bed, machine_kind=quickest_machine):
+        return kind(vm_image, Path(tempfile.mkdtemp(dir=vm_workdir)), machine_kind)
+
+    return make
+
+
 @pytest.fixture
-def make_bed(vm_image, vm_workdir, request):
-    """A function that returns a new bed whose machines are off. If the test fails, their logs are kept."""
+def make_bed(new_bed, installed_disk, request):
+    """The same for one test, and with our packages. If the test fails, the machines' logs are kept."""
     with contextlib.ExitStack() as beds:
 
-        def make(disks=None, kind=Bed):
-            made = beds.enter_context(kind(vm_image, Path(tempfile.mkdtemp(dir=vm_workdir)), disks))
+        def make(kind=Bed):
+            made = new_bed(kind, QemuVm) if request.node.get_closest_marker("qemu") else new_bed(kind)
+            beds.enter_context(made)
+            made.install(installed_disk)
             request.node.stash[BED] = made
+            on_failure(request.node, made.save_evidence)
             return made
 
-        on_failure(request.node, lambda folder: request.node.stash[BED].save_evidence(folder))
         yield make
 
 
-@pytest.fixture
-def installed_disk(vm_image, packages, make_bed):
+@pytest.fixture(scope="session")
+def installed_disk(vm_image, packages, new_bed):
     """The disk of a machine on which our packages were installed, by apt, with nothing to download from.
 
     The disk is kept next to the image, under a digest of the image and the packages. So the other tests and
     stages do not install the same packages again.
     """
+
+    def install(disk):
+        with new_bed(LoneBed) as bed:
+            machine = bed.deb1
+            machine.power_on()
+            machine.wait_booted()
+            machine.write(*(File(f"/root/{package.name}", package.read_bytes()) for package in packages))
+            machine.run(INSTALL, INSTALL_LIMIT_S).check()
+            machine.run("systemctl poweroff")
+            machine.wait_off()
+            copy_disk(machine.root_disk, disk)
+
     digest = digest_of([bytes(vm_image.directory), *(package.read_bytes() for package in packages)])
-    disk = CACHE / f"installed-{digest}.cow"
-    with locked():
-        if not disk.exists():
-            install(packages, make_bed(), disk)
-        os.utime(disk)  # the cache removes a file that nobody has used for a day
-    return disk
+    return kept("installed", digest, install)
 
 
-def install(packages, bed, disk):
-    """Install packages on one machine of a bed, and keep that machine's disk."""
-    machine = bed.deb1
-    bed.array.power_on()
-    machine.power_on()
-    machine.wait_booted()
-    machine.write(*(File(f"/root/{package.name}", package.read_bytes()) for package in packages))
-    machine.run(INSTALL, INSTALL_LIMIT_S).check()
-    machine.run("systemctl poweroff")
-    machine.wait_off()
-    bed.array.kill()
-    unfinished = disk.with_suffix(".unfinished")
-    shutil.move(machine.written, unfinished)
-    unfinished.rename(disk)
+class LoneBed(Bed):
+    """Its nodes boot without the array."""
+
+    node_settings = ()
 
 
 @pytest.fixture
-def unbooted_bed(make_bed, installed_disk):
+def unbooted_bed(make_bed):
     """Two nodes that are off, the package installed, nothing configured."""
-    return make_bed(dict.fromkeys(NODES, installed_disk))
+    return make_bed()
 
 
 @pytest.fixture

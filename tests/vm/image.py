@@ -31,13 +31,16 @@ HERE = Path(__file__).resolve().parent
 CACHE = Path("/var/tmp/opensvc-hb-vm")
 PACKAGE_LIST = HERE / "image-packages.txt"
 GUEST_FILES = HERE / "guest"
-ADD_KERNEL = """\
+ADD_KERNELS = """\
 export APT_CONFIG=$MMDEBSTRAP_APT_CONFIG && cd "$1/boot" &&
 apt-get --quiet download $(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: //p') &&
-dpkg-deb --fsys-tarfile linux-image-*.deb | tar --directory "$1" --extract --keep-directory-symlink &&
-rm linux-image-*.deb"""
-"""For mmdebstrap: Debian's kernel for virtual machines, unpacked only. Installed, it would bring what makes
-initial file systems, and those take longer to boot than `INITIAL`."""
+apt-get --quiet download user-mode-linux &&
+for package in *.deb; do
+    dpkg-deb --fsys-tarfile $package | tar --directory "$1" --extract --keep-directory-symlink || exit
+done &&
+rm *.deb"""
+"""For mmdebstrap: Debian's kernel for virtual machines and its User-mode Linux, unpacked only. Installed, the
+first would bring what makes initial file systems, and those take longer to boot than `INITIAL`."""
 EARLY_MODULES = ("virtio_pci", "virtio_blk", "virtio_net")
 """What it takes to reach the disk, and to name the links."""
 INITIAL = """\
@@ -55,12 +58,14 @@ exec /bin/busybox switch_root /root ${init:-/sbin/init}
 SUITE = "bookworm"
 KEPT_S = 86400.0
 DISK_BYTES = 3 << 30
-"""Sparse: what the machines write goes into files of their own."""
+"""Sparse. Each machine has a copy."""
+RESET_STATUS = 75
 NOT_INSTALLED = ("/usr/share/man/*", "/usr/share/locale/*", "/usr/share/doc/*")
 ENABLED = ("vm-network.service", "vm-disks.service", "ssh.service")
 DISABLED = (
     *("docker.service", "docker.socket", "containerd.service", "rsync.service", "open-iscsi.service"),
     *("multipathd.service", "multipathd.socket", "firewalld.service", "etcd.service", "postgresql.service"),
+    "tgt.service",
 )
 """Each would cost every boot a second or more: docker's own daemon is started by whoever needs it."""
 MASKED = (
@@ -111,6 +116,16 @@ class Image:
         return self.directory / "initial.cpio"
 
     @property
+    def user_mode_kernel(self) -> Path:
+        """Debian's User-mode Linux."""
+        return self.directory / "linux.uml"
+
+    @property
+    def reset_program(self) -> Path:
+        """A program that exits with `RESET_STATUS`."""
+        return self.directory / "reset"
+
+    @property
     def key(self) -> Path:
         """The ssh key."""
         return self.directory / "key"
@@ -134,7 +149,7 @@ def packages_digest() -> str:
             SUITE.encode(),
             *(name.encode() for name in packages()),
             repr(NOT_INSTALLED).encode(),
-            ADD_KERNEL.encode(),
+            ADD_KERNELS.encode(),
         ]
     )
 
@@ -155,6 +170,12 @@ def run(*argv: object) -> str:
     if ended.returncode != 0:
         raise BuildError(f"{' '.join(words)}\nexit status {ended.returncode}\n{ended.stdout}{ended.stderr}")
     return ended.stdout
+
+
+def copy_disk(source: Path, target: Path) -> None:
+    """Copy a disk, and write the copy out. Otherwise a machine's first flush would take seconds."""
+    run("cp", "--sparse=always", "--reflink=auto", "--no-preserve=mode", source, target)
+    run("sync", target)
 
 
 def say(text: str) -> None:
@@ -195,7 +216,8 @@ def install_packages() -> Path:
         "--variant=minbase",
         f"--include={','.join(packages())}",
         *(f"--dpkgopt=path-exclude={pattern}" for pattern in NOT_INSTALLED),
-        f"--customize-hook={ADD_KERNEL}",
+        "--dpkgopt=force-unsafe-io",
+        f"--customize-hook={ADD_KERNELS}",
         SUITE,
         unfinished,
         *apt_sources(),
@@ -206,6 +228,8 @@ def install_packages() -> Path:
 
 def configure(root: Path, key: Path) -> None:
     """Make the unpacked packages a machine of the VM tier."""
+    for version in (root / "usr/lib/uml/modules").iterdir():
+        version.rename(root / "lib/modules" / version.name)
     for version in (root / "lib/modules").iterdir():
         run("chroot", root, "depmod", version.name)
     shutil.copytree(GUEST_FILES, root, dirs_exist_ok=True)
@@ -253,6 +277,12 @@ def add_kernel(root: Path, directory: Path) -> None:
     shutil.rmtree(early)
 
 
+def add_user_mode_kernel(root: Path, image: Image) -> None:
+    (root / "usr/bin/linux.uml").rename(image.user_mode_kernel)
+    image.reset_program.write_text(f"#!/bin/sh\nexit {RESET_STATUS}\n")
+    image.reset_program.chmod(0o755)
+
+
 def make(directory: Path) -> None:
     """Fill a directory with an image."""
     key = directory / "key"
@@ -264,6 +294,7 @@ def make(directory: Path) -> None:
     run("tar", "--directory", root, "--extract", "--file", archive, "--exclude", "./dev/*")
     configure(root, key)
     add_kernel(root, directory)
+    add_user_mode_kernel(root, Image(directory))
     say("making the file system")
     disk = directory / "disk.img"
     with open(disk, "wb") as file:

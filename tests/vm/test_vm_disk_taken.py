@@ -5,6 +5,8 @@ The array is Linux's own target, which refuses the writes of a node whose key wa
 
 from __future__ import annotations
 
+import pytest
+
 from tests.vm.cluster import ETC, Cluster
 from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
@@ -52,6 +54,7 @@ def must_end(cluster, node, other):
     assert other.state(WEB) == "STARTED"
 
 
+@pytest.mark.qemu  # the clock stops
 def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes

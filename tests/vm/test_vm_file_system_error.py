@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import subprocess
 
+import pytest
+
 from tests.vm.vm import File
 
 DISK_MIB = 320  # mkfs.xfs refuses less than 300
@@ -13,6 +15,7 @@ LINEAR = "linear /dev/vdb 0"
 SHUT_DOWN = "import fcntl, os; fcntl.ioctl(os.open('/srv/db', 0), 0x8004587D, bytes([2, 0, 0, 0]))"
 
 
+@pytest.mark.qemu  # the subject is Debian's kernel
 def test_file_system_aborted_by_kernel_is_reported_down_until_remounted(unbooted_bed, tell):
     node = unbooted_bed.deb1
     with open(node.disks[0], "wb") as disk:

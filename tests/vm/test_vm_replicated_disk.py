@@ -16,7 +16,7 @@ from tests.vm.services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 RESOURCE = """\
-resource web { device /dev/drbd0; disk /dev/vdb; meta-disk internal;
+resource web { device /dev/drbd0; disk /dev/own-disk; meta-disk internal;
   net { protocol C; ping-int 1; timeout 9; }  disk { fencing resource-and-stonith; c-min-rate 10M; }
   handlers { fence-peer "/usr/bin/hbmgr replica fence-peer";
              split-brain "/usr/bin/hbmgr replica split-brain"; }

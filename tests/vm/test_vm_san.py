@@ -168,12 +168,13 @@ def lose_power(bed, client):
 
 
 @pytest.fixture
-def san(make_bed, installed_disk):
-    bed = make_bed(dict.fromkeys(NODES, installed_disk), SanBed)
+def san(make_bed):
+    bed = make_bed(SanBed)
     bed.boot()
     return bed
 
 
+@pytest.mark.qemu  # cables lose their carrier, and firewalld needs nftables
 def test_service_on_a_san_keeps_every_confirmed_upload(san, tell):
     prepare_nodes(san)
     form_cluster(san)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.vm.cluster import Cluster
 from tests.vm.services import ON_AN_IMAGE, WEB
 from tests.vm.test_vm_guardian import MAKE_IMAGE
@@ -31,6 +33,7 @@ def wait_for_alarm(cluster, text):
     )
 
 
+@pytest.mark.qemu  # the clock stops
 def test_suspended_machine_stops_service_on_learning_that_peer_took_over(bed, tell):
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes

@@ -6,6 +6,8 @@ import itertools
 import re
 import time
 
+import pytest
+
 from tests.lab.lab import TREE
 from tests.lab.tutorial_replay import EZ, groups
 from tests.lab.tutorial_services import TEXT
@@ -26,6 +28,7 @@ def fetched(node, seen):
     return len(seen)
 
 
+@pytest.mark.qemu  # docker uses nftables
 def test_tutorial_cluster_starts_fails_over_and_fails_back_as_the_tutorial_shows(unbooted_bed, tell):
     bed = unbooted_bed
     replay = boot_tutorial(bed)

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.lab.programs import terminal_typist
-from tests.vm.bed import ARRAY_NUMBER, NETWORKS, NODES, Bed
+from tests.vm.bed import ARRAY_NUMBER, NETWORKS, Bed
 from tests.vm.replicas import TIMEOUT_S, ReplicatedService
-from tests.vm.vm import STATE_LIMIT_S, File, Vm, wait
+from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 COMMAND_LIMIT_S = 1200.0
 WITNESS_MIB = 384
@@ -35,17 +35,7 @@ class WitnessBed(Bed):
     node_settings = ()
 
     def _make_array(self):
-        links = self.array_links
-        return Vm(
-            "witness",
-            self.image,
-            self.network.words,
-            self._ports("witness", ARRAY_NUMBER, links),
-            f"{NETWORKS['mgmt']}.{ARRAY_NUMBER}",
-            self.workdir,
-            WITNESS_MIB,
-            settings=(self._links_setting(links, ARRAY_NUMBER), f"systemd.machine_id={ARRAY_NUMBER:032x}"),
-        )
+        return self._make_machine("witness", ARRAY_NUMBER, self.array_links, WITNESS_MIB)
 
 
 class Replicated(ReplicatedService):
@@ -75,8 +65,8 @@ class Replicated(ReplicatedService):
 
 
 @pytest.fixture
-def unbooted_bed(make_bed, installed_disk):
-    return make_bed(dict.fromkeys(NODES, installed_disk), WitnessBed)
+def unbooted_bed(make_bed):
+    return make_bed(WitnessBed)
 
 
 def test_two_commands_protect_postgresql_and_a_replaced_disk_gets_its_copy(bed, tell):
@@ -109,7 +99,7 @@ def test_two_commands_protect_postgresql_and_a_replaced_disk_gets_its_copy(bed, 
     deb2.run("systemctl stop inserts").check()
     tell("deb1 is back")
 
-    deb1.run(f"drbdadm detach {DATABASE} && blkdiscard --force --zeroout /dev/vdb").check()
+    deb1.run(f"drbdadm detach {DATABASE} && blkdiscard --force --zeroout /dev/own-disk").check()
     cluster.wait_unfit(deb1, "detached")
     cluster.add()
     cluster.wait_fit(deb1)

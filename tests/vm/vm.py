@@ -1,8 +1,7 @@
 """One machine of the VM tier: a kernel of its own, a disk, network links, and a plug to pull.
 
-The machine is a process of qemu. SIGKILL of it is a power cut: what the machine had not written to its disk
-is lost, and nothing of it runs on. It has one processor. On a host without KVM, qemu emulates that
-processor, which is then ten times slower than a real one.
+The machine is a process: of User-mode Linux (`UserModeVm`), or of qemu (`QemuVm`). SIGKILL of it is a power
+cut: what the machine had not written to its disk is lost, and nothing of it runs on. It has one processor.
 
 A machine is reached by ssh over a link that is no part of any test. One connection is made when it has
 booted, and every command goes through that. It also leads to the daemon's control socket: `hbmgr status`
@@ -15,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import io
-import json
 import os
 import shlex
 import signal
@@ -23,18 +21,16 @@ import subprocess
 import tarfile
 import threading
 import time
+from abc import abstractmethod
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
 from opensvc_hb import client
 from tests.nodes import ClusterNode, LabError, Result
-from tests.vm.image import Image
+from tests.vm.image import Image, copy_disk
 from tests.waiting import poll
 
-GREETING = b'{"execute": "qmp_capabilities"}\n'
-"""qemu tells nothing before it."""
-WAS_RESET = b'"reason": "guest-reset"'
 BOOT_LIMIT_S = 300.0
 STATE_LIMIT_S = 240.0
 RUN_LIMIT_S = 240.0  # on a busy host, a command of ours can take more than a minute right after a boot
@@ -42,12 +38,9 @@ POLL_S = 0.1
 PAUSE_MIN_S, PAUSE_MAX_S = 0.5, 2.0
 CONTROL_SOCKET = "/run/opensvc/hb.sock"
 KERNEL_SETTINGS = (
-    *("console=ttyS0", "quiet", "loglevel=4", "panic=5", "rw", "mitigations=off", "apparmor=0", "audit=0"),
+    *("quiet", "loglevel=4", "panic=5", "rw", "apparmor=0", "audit=0"),
     *("net.ifnames=0", "systemd.firstboot=off", "init_on_alloc=0"),
-    # With fixed addresses qemu translates a program once, not at each start: scripts run 3 times as fast.
-    "norandmaps",
 )
-TRANSLATED_CODE_MIB = 1024  # if this cache is full, qemu translates everything again
 SHOWN_LINES = 40
 SYNC_LIMIT_S = 30.0
 REPORT_LIMIT_S = 30.0
@@ -128,6 +121,7 @@ class Vm(ClusterNode):
         self.network = tuple(network)
         self.links = dict(links)
         self.ssh_address = ssh_address
+        self.number = int(ssh_address.rpartition(".")[2])
         self.folder = workdir / name
         self.folder.mkdir(parents=True)
         self.memory_mib = memory_mib
@@ -141,9 +135,9 @@ class Vm(ClusterNode):
         self._is_wanted = False
 
     @property
-    def written(self) -> Path:
-        """The file that holds what the machine wrote to its disk."""
-        return self.folder / "written.cow"
+    def root_disk(self) -> Path:
+        """The file of its root file system. If it is missing at the first boot, it is a copy of the image."""
+        return self.folder / "root.img"
 
     @property
     def console(self) -> Path:
@@ -160,6 +154,8 @@ class Vm(ClusterNode):
     def power_on(self) -> None:
         """Turn the power on, and return at once."""
         assert not self.is_on, f"{self.name} runs already"
+        if not self.root_disk.exists():
+            copy_disk(self.image.disk, self.root_disk)
         self._is_wanted = True
         self._supply = threading.Thread(target=self._supply_power, name=f"power of {self.name}", daemon=True)
         self._supply.start()
@@ -171,7 +167,8 @@ class Vm(ClusterNode):
         while supply is not None and supply.is_alive():
             kernel = self._kernel_pid()
             if kernel:
-                os.kill(kernel, signal.SIGKILL)
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(kernel, signal.SIGKILL)
             supply.join(POLL_S)
         self._supply = None
         self._hang_up()
@@ -206,70 +203,29 @@ class Vm(ClusterNode):
         """Let it go on."""
         os.kill(self._kernel_pid(), signal.SIGCONT)
 
-    def suspend(self) -> None:
-        """Let the machine stand still, and its clock with it, as for a snapshot: nothing on it can tell."""
-        self._command("stop")
-
-    def go_on(self) -> None:
-        """Let a suspended machine go on."""
-        self._command("cont")
-
-    def set_carrier(self, link: str, is_on: bool) -> None:
-        """Pull the cable of a link, or plug it in; the machine's kernel notices that."""
-        self._command("set_link", name=f"link{list(self.links).index(link)}", up=is_on)
-
-    def _command(self, word: str, **arguments: object) -> None:
-        self._kernel.stdin.write(json.dumps({"execute": word, "arguments": arguments}).encode() + b"\n")
-        self._kernel.stdin.flush()
-
     def _supply_power(self) -> None:
-        """Run the machine, anew after each reset, until it turns itself off or its plug is pulled."""
-        if not self.written.exists():
-            words = ("create", "-q", "-f", "qcow2", "-F", "raw", "-b", self.image.disk, self.written)
-            subprocess.run(["qemu-img", *words], check=True)
-        events_file = self.folder / "events"
+        """Run the machine, again after each reset, until it turns itself off or its plug is pulled."""
         while self._is_wanted:
-            with open(events_file, "wb") as events:
-                self._kernel = subprocess.Popen(
-                    self._argv(), stdin=subprocess.PIPE, stdout=events, stderr=events, start_new_session=True
-                )
             self.boots += 1
-            with contextlib.suppress(BrokenPipeError):
-                self._kernel.stdin.write(GREETING)
-                self._kernel.stdin.flush()
-            self._kernel.wait()
-            with contextlib.suppress(BrokenPipeError):
-                self._kernel.stdin.close()
-            if WAS_RESET not in events_file.read_bytes():
+            was_reset = self._run_kernel()
+            self._hang_up()
+            if not was_reset:
                 return
 
-    def _argv(self) -> list[str]:
-        """Return the words that run the machine."""
-        words = [
-            *self.network,
-            *("setpriv", "--pdeathsig", "KILL", "--", "qemu-system-x86_64", "-nodefaults", "-no-user-config"),
-            *(("-accel", "kvm") if os.access("/dev/kvm", os.R_OK | os.W_OK) else ()),
-            # If KVM fails, qemu takes the next accelerator.
-            *("-accel", f"tcg,tb-size={TRANSLATED_CODE_MIB}", "-cpu", "Nehalem"),
-            *("-m", str(self.memory_mib), "-no-reboot"),
-            *("-display", "none", "-qmp", "stdio", "-device", "virtio-rng-pci"),
-            *("-chardev", f"file,id=console,path={self.console},append=on", "-serial", "chardev:console"),
-            *("-kernel", str(self.image.kernel), "-initrd", str(self.image.initial)),
-            *("-append", " ".join((*KERNEL_SETTINGS, f"systemd.hostname={self.name}", *self.settings))),
-            *("-drive", f"file={self.written},if=virtio,format=qcow2"),
-        ]
-        # What the machine wrote to these is in the memory of the one that runs it: a power cut spares it.
-        for disk in self.disks:
-            words += ["-drive", f"file={disk},if=virtio,format=raw,cache=unsafe"]
-        for number, tap in enumerate(self.links.values()):
-            words += ["-netdev", f"tap,id=link{number},ifname={tap},script=no,downscript=no"]
-            words += ["-device", f"virtio-net-pci,netdev=link{number},mac={self._mac(number)},romfile="]
-        return words
+    @abstractmethod
+    def _run_kernel(self) -> bool:
+        """Run one boot as `_kernel`; tell whether it has ended with a reset."""
+
+    def _launcher(self) -> list[str]:
+        """Return the words that run a program in the machines' network, until this thread ends."""
+        return [*self.network, "setpriv", "--pdeathsig", "KILL", "--"]
+
+    def _kernel_settings(self) -> list[str]:
+        return [*KERNEL_SETTINGS, f"systemd.hostname={self.name}", *self.settings]
 
     def _mac(self, number: int) -> str:
         """Return the hardware address of a link: ours alone, the same at every boot."""
-        node = self.ssh_address.rpartition(".")[2]
-        return f"52:54:00:00:{number:02x}:{int(node):02x}"
+        return f"52:54:00:00:{number:02x}:{self.number:02x}"
 
     def _kernel_pid(self) -> int:
         """Return the pid of the machine, 0 when there is none."""
@@ -299,7 +255,7 @@ class Vm(ClusterNode):
         )
 
     def shell(self, script: str, timeout_s: float = RUN_LIMIT_S) -> Result:
-        return self.run(script, timeout_s)
+        return self.run(f"set -e\n{script}", timeout_s)
 
     def write(self, *files: File) -> None:
         """Write files, and the directories above them, in one go; a power cut does not undo it."""
@@ -347,7 +303,8 @@ class Vm(ClusterNode):
         """Make the connection that all commands share; False while the machine does not answer."""
         if not self.is_on:
             raise LabError(f"{self.name} went off while it booted:\n{self.console_tail()}")
-        if self._ssh is None or self._ssh.poll() is not None:
+        connection = self._ssh  # a reset ends it from the thread of the power
+        if connection is None or connection.poll() is not None:
             (self.folder / "ssh").unlink(missing_ok=True)
             forward = ("-o", "StreamLocalBindUnlink=yes", "-L", f"{self.folder}/control:{CONTROL_SOCKET}")
             self._ssh = subprocess.Popen(
@@ -377,14 +334,12 @@ class Vm(ClusterNode):
             with contextlib.suppress(LabError):
                 self.run("journalctl --sync; sync", SYNC_LIMIT_S)
         self.kill()
-        disk = self.folder / "disk.raw"
-        subprocess.run(["qemu-img", "convert", "-O", "raw", self.written, disk], check=True)
+        disk = self.root_disk
         subprocess.run(["e2fsck", "-y", "-E", "journal_only", disk], capture_output=True)
         for path in SAVED_FOLDERS:  # debugfs skips a folder that does not exist
             parent = (folder / path).parent
             parent.mkdir(parents=True, exist_ok=True)
             subprocess.run(["debugfs", "-R", f'rdump /{path} "{parent}"', disk], capture_output=True)
-        disk.unlink()
 
     def report(self) -> str:
         parts = [f"--- {self.name}: console\n{self.console_tail()}"]
