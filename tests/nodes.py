@@ -70,6 +70,10 @@ class ClusterNode(ABC):
     def report(self) -> str:
         """Return what explains a failure on this node."""
 
+    def status(self, command: str, timeout_s: float = 60.0) -> str:
+        """Return what a command prints, however it ends."""
+        return self.shell(command, timeout_s).out.strip()
+
     def known_states(self, service: str) -> dict[str, str]:
         """Return {node: state} as this node sees it; {} without a daemon, or without the service."""
         status = self.daemon_status()

@@ -133,10 +133,6 @@ class SystemdNode(ClusterNode):
         print(f"{self.name}# {script}\n{result.out}{result.err}")
         return result.check().out
 
-    def status(self, command: str, timeout_s: float = LIMIT_S) -> str:
-        """Return what a command prints, however it ends."""
-        return self.shell(command, timeout_s).out.strip()
-
     def daemon_status(self) -> Optional[dict]:
         answer = json.loads(self.status("hbmgr status --format json") or "{}")
         return answer if "services" in answer else None

@@ -18,9 +18,11 @@ from typing import Sequence
 
 from tests.bench.figures import MANAGER, OURS, Target
 from tests.bench.plan import SAMPLES, Plan, say
-from tests.lab.week.week_events import EVENTS, Event, Observation, observe
+from tests.lab.week.week_events import playable
+from tests.lab.week.week_judge import Event, Observation, observe
 from tests.lab.week.week_site import Week
 
+EVENTS = playable(Week.traits)
 CLIENTS = {"pg": "PostgreSQL", "shop": "nginx"}
 LONGER_MAX_S = 2.0  # than on the plain server, for an event that moves nothing
 HEAD_START_S = 100.0  # of each site before the next, so that their boots and upgrades do not coincide
@@ -62,7 +64,7 @@ def _play(plan: Plan, number: int, site: Week) -> dict[Event, Observation]:
     with plan.attempt(f"week {number}"), site:
         for event in EVENTS:
             seen[event] = observe(site, event)
-            wait_s = max(seen[event].waits_s.values())
+            wait_s = max(seen[event].waits_s[service] for service in CLIENTS)
             say(f"week {number}, {event.name}: {wait_s:.1f} s, load {os.getloadavg()[0]:.1f}")
     return seen
 
@@ -70,7 +72,7 @@ def _play(plan: Plan, number: int, site: Week) -> dict[Event, Observation]:
 def _add_waits(plan: Plan, event: Event, samples: Sequence[Observation]) -> None:
     for service, client in CLIENTS.items():
         waits_s = [sample.waits_s[service] for sample in samples]
-        plain_waits_s = [sample.plain_waits_s[service] for sample in samples if event.is_compared]
+        plain_waits_s = [sample.waits_s[f"plain-{service}"] for sample in samples if event.is_compared]
         has_target = event.is_compared and not event.outcome.may_move
         target = Target(statistics.median(plain_waits_s) + LONGER_MAX_S) if has_target else None
         plan.add("week", event.name, client, OURS, waits_s, target, unit="s")

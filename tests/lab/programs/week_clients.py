@@ -1,7 +1,8 @@
-"""The users of a database and of a web site: `week_clients.py NAME=KIND:HOST...`, with the kinds sql and web.
+"""The users of a site: `week_clients.py NAME=KIND:HOST...`, of the kinds sql, web and upload.
 
 Runs on the client of a site. Each answer is a line: the name, a number, and the seconds of CLOCK_BOOTTIME.
-For a database, that number is a row which it has confirmed.
+For a database, that number is a row which it has confirmed, and for an upload it is the file's name.
+`week_clients.py --stored KIND:HOST` prints the numbers that such a server has.
 """
 
 import contextlib
@@ -42,13 +43,35 @@ def write_rows(host, numbers, tell):
             time.sleep(PAUSE_S)
 
 
-def get_page(host, numbers, tell):
+def request(host, method, path):
     with contextlib.closing(http.client.HTTPConnection(host, 8080, timeout=CONNECT_LIMIT_S)) as connection:
         connection.connect()
         connection.sock.settimeout(ANSWER_LIMIT_S)
-        connection.request("GET", "/index.php")
-        if connection.getresponse().status == http.client.OK:
-            tell(next(numbers))
+        connection.request(method, path)
+        response = connection.getresponse()
+        if response.status != http.client.OK:
+            raise http.client.HTTPException(response.status)
+        return response.read().decode()
+
+
+def get_page(host, numbers, tell):
+    request(host, "GET", "/index.php")
+    tell(next(numbers))
+
+
+def upload(host, numbers, tell):
+    number = next(numbers)
+    request(host, "PUT", f"/{number}")
+    tell(number)
+
+
+def stored_numbers(kind, host):
+    if kind == "upload":
+        return request(host, "GET", "/").split()
+    with contextlib.closing(psycopg2.connect(host=host, user="shop", password="secret")) as database:
+        cursor = database.cursor()
+        cursor.execute("select number from rows")
+        return [number for (number,) in cursor]
 
 
 def use(name, kind, host):
@@ -56,7 +79,7 @@ def use(name, kind, host):
         sys.stdout.write(f"{name} {number} {time.clock_gettime(time.CLOCK_BOOTTIME)}\n")
         sys.stdout.flush()
 
-    attempt = {"sql": write_rows, "web": get_page}[kind]
+    attempt = {"sql": write_rows, "web": get_page, "upload": upload}[kind]
     numbers = itertools.count(1)
     while True:
         with contextlib.suppress(OSError, http.client.HTTPException, psycopg2.Error):
@@ -66,6 +89,9 @@ def use(name, kind, host):
 
 if __name__ == "__main__":
     psycopg2.extensions.set_wait_callback(wait_for_database)
+    if sys.argv[1] == "--stored":
+        print(*stored_numbers(*sys.argv[2].split(":")))
+        sys.exit()
     for argument in sys.argv[1:]:
         client_name, _, target = argument.partition("=")
         threading.Thread(target=use, args=(client_name, *target.split(":"))).start()

@@ -12,24 +12,11 @@ import re
 
 import pytest
 
-from tests.lab.lease.resets import JUDGE
 from tests.lab.week import week_events
-from tests.lab.week.week_events import Event, Observation, Outcome, observe
-from tests.lab.week.week_site import SERVICES, Week
+from tests.lab.week.week_judge import play
+from tests.lab.week.week_site import Week
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
-
-
-def faults_of(event: Event, seen: Observation) -> list[str]:
-    resets = JUDGE.take_unexpected()
-    faults = [] if event.outcome is Outcome.MAY_RESET else [f"a reset: {reset}" for reset in resets]
-    if seen.lost_rows:
-        faults.append(f"lost rows: {seen.lost_rows}")
-    if seen.has_moved and not event.outcome.may_move:
-        faults.append("a service has moved")
-    if seen.has_new_processes and event.outcome is Outcome.UNTOUCHED:
-        faults.append("an application was restarted")
-    return faults
 
 
 @pytest.mark.timeout(1800)
@@ -42,7 +29,8 @@ def faults_of(event: Event, seen: Observation) -> list[str]:
     ],
 )
 def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events, busy_processes):
-    chosen = [event for event in events if re.search(os.environ.get("WEEK", ""), event.act.__name__)]
+    playable = week_events.playable(Week.traits, events)
+    chosen = [event for event in playable if re.search(os.environ.get("WEEK", ""), event.act.__name__)]
     if not chosen:
         pytest.skip("WEEK matches none of these events")
     faults = []
@@ -50,15 +38,5 @@ def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events, 
         week.begin(workdir)
         week.keep_processors_busy(busy_processes)
         for event in chosen:
-            print(f"==== {event.name}")
-            seen = observe(week, event)
-            waits = (
-                f"{name} {seen.waits_s[name]:.1f} s (plain {seen.plain_waits_s[name]:.1f})"
-                for name in SERVICES
-            )
-            print(f"MEASURED {event.name}: {', '.join(waits)}, at a load of {os.getloadavg()[0]:.1f}")
-            new_faults = faults_of(event, seen)
-            if new_faults:
-                print(f"FAULTS {new_faults}\n{week.report()}")
-            faults += [f"{event.name}: {fault}" for fault in new_faults]
+            faults += [f"{event.name}: {fault.value}" for fault in play(week, event)]
     assert faults == []

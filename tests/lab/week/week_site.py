@@ -10,18 +10,15 @@ import os
 import re
 import shutil
 import subprocess
-import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Callable, Iterable, NamedTuple
 
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import CleanSystem
-from tests.lab.lease.resets import refused_resets
+from tests.lab.lease.resets import JUDGE, refused_resets
 from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
 from tests.lab.stock.recipes import read_recipes
-from tests.nodes import LabError
-from tests.waiting import poll
+from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
+from tests.nodes import on_each
 
 POSTGRESQL_VERSION, PHP_VERSION, PYTHON_VERSION = ("15", "8.2", "3.11") if REAL else ("17", "8.4", "3.13")
 PACKAGES = "postgresql nginx php-fpm logrotate nftables python3-psycopg2"
@@ -35,9 +32,6 @@ PHP_UNIT = f"php{PHP_VERSION}-fpm"
 UNITS = f"{DATABASE_UNIT} {PHP_UNIT} nginx"
 SERVICES = {"pg": "sql", "shop": "web"}  # with the kind of each one's client
 PLAIN_ADDRESS = "192.0.2.3"
-LIMIT_S = 240.0
-STEADY_S = 7.0  # longer than the timeout: after an event, a late stop by the lease is still seen
-GAP_MAX_S = 2.5  # between two answers of a server that serves steadily
 LOCAL_DISK_BYTES = 256 << 20
 # The node's own small disk, which an event can fill or break.
 MOUNT_LOCAL_DISK = """
@@ -83,30 +77,11 @@ PAGE = '<?php sleep((int) ($_GET["busy"] ?? 0)); echo "shop";\n'
 PSQL = "psql postgresql://shop:secret@{host}/shop --no-align --tuples-only --command"
 
 
-class Answer(NamedTuple):
-    number: int
-    at: float
-
-
 def _with_our_versions(command: str) -> str:
     """The manual's recipes have the versions of Debian 13."""
     return re.sub(r"(?<=postgresql[@/])17", POSTGRESQL_VERSION, command).replace(
         "php8.4", f"php{PHP_VERSION}"
     )
-
-
-def now_s() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-def on_each(nodes: Iterable[Server], action: Callable[[Server], object]) -> None:
-    """Act on all nodes at the same time."""
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(action, nodes))
-
-
-def type_on(nodes: Iterable[Server], script: str) -> None:
-    on_each(nodes, lambda node: node.run(script, LIMIT_S))
 
 
 class WeekServer(Server):
@@ -124,11 +99,16 @@ class WeekServer(Server):
         return refused_resets(Path(f"/proc/{self.pid}/root"))
 
 
-class Week(Site):
+class Week(Site, BaseWeek):
     """The site; `begin` makes its services, and starts the clients."""
 
     node_names = ("n1", "n2", "n3")
     suite = "bookworm" if REAL else "trixie"
+    traits = Trait.PLAIN_SERVER | Trait.DATA_DISK
+    services = tuple(SERVICES)
+    units = (DATABASE_UNIT, PHP_UNIT, "nginx")
+    timeout_s = 5.0
+    local_folder = "/mnt/local"
 
     def __init__(self) -> None:
         super().__init__("week", PACKAGES + (AGENT_PACKAGES if REAL else ""), PREPARATION)
@@ -196,92 +176,59 @@ class Week(Site):
         options = "--property DefaultDependencies=no --property StandardOutput=append:/srv/answers"
         self.client.run(f"systemd-run {options} python3 /srv/week_clients.py {' '.join(targets)}")
 
-    def answers(self, client: str) -> list[Answer]:
-        rows = (line.split() for line in self._log.read_text().split("\n")[:-1])
-        return [Answer(int(number), float(at)) for name, number, at in rows if name == client]
+    @property
+    def clients(self) -> list[str]:
+        return [*SERVICES, *(f"plain-{name}" for name in SERVICES)]
 
-    def longest_wait_s(self, client: str, since: float) -> float:
-        times = [since, *(answer.at for answer in self.answers(client) if answer.at > since), now_s()]
-        return max(end - begin for begin, end in zip(times, times[1:]))
-
-    def wait_until_served(self, seconds: float = STEADY_S) -> None:
-        """Return when all clients have been served for so long, beginning now or later."""
-        began_at = now_s()
-
-        def waiting() -> list[str]:
-            since = max(began_at, now_s() - seconds)
-            clients = [*SERVICES, *(f"plain-{name}" for name in SERVICES)]
-            return [
-                client for client in clients if self.longest_wait_s(client, since) > min(GAP_MAX_S, seconds)
-            ]
-
-        if not poll(lambda: now_s() > began_at + seconds and not waiting(), LIMIT_S, pause_s=0.5):
-            raise LabError(f"these clients are not served: {waiting()}\n{self.report()}")
-
-    def lost_rows(self) -> list[int]:
-        confirmed = {answer.number for answer in self.answers("pg")}  # first, because more come meanwhile
+    def stored_rows(self) -> set[int]:
         query = f"{PSQL.format(host=self.address('pg'))} 'select number from rows'"
-        return sorted(confirmed - set(map(int, self.client.shell(query).check().out.split())))
+        return set(map(int, self.client.shell(query).check().out.split()))
 
     # -- the cluster ------------------------------------------------------------------------------
-
-    @property
-    def pair(self) -> tuple[Server, Server]:
-        return self.active, self.spare
 
     @property
     def servers(self) -> tuple[Server, Server]:
         """The two nodes that serve clients."""
         return self.active, self.plain
 
-    def report(self) -> str:
-        command = "hbmgr status; hbmgr events | tail -n 40"
-        return "\n".join(f"{node.name}: {node.status(command)}" for node in self.pair)
-
     def _report_failure(self, error_type: object, *_details: object) -> None:
         """The journals are on the nodes' own disks, so the test's evidence lacks them."""
         if error_type is not None:
             print(self.report())
 
-    def services_on(self, node: Server) -> set[str]:
-        """Ask the kernel, because the node's daemon may be away."""
-        addresses = node.status("ip -brief address")
-        return {name for name in SERVICES if f" {self.address(name)}/" in addresses}
+    def take_resets(self) -> list[str]:
+        return JUDGE.take_unexpected()
 
-    def processes(self) -> str:
-        """Return a text that changes with each new start of an application on the active node."""
-        return self.active.status(
-            f"systemctl show --property MainPID,ExecMainStartTimestampMonotonic {UNITS}"
-        )
+    # -- the hardware -----------------------------------------------------------------------------
 
-    def wait_until_moved(self, services: Iterable[str] = SERVICES) -> None:
-        self.spare.wait_for(lambda: self.services_on(self.spare) >= set(services), "a move", LIMIT_S)
+    def power_on(self, node: Server) -> None:
+        node.power_on()
 
-    def wait_until_protected(self) -> None:
-        """Return when both nodes say that each service could move, and neither is frozen."""
+    def shut_down(self, node: Server) -> None:
+        node.shut_down()
 
-        def is_protected(node: Server) -> bool:
-            services = (node.daemon_status() or {}).get("services", {})
-            return services.keys() == SERVICES.keys() and all(
-                service["protection"] == "protected" and not service["instances"][node.name]["frozen"]
-                for service in services.values()
-            )
+    def pause(self, node: Server, seconds: float) -> None:
+        node.pause(seconds)
 
-        if not poll(lambda: all(map(is_protected, self.pair)), LIMIT_S, pause_s=2.0):
-            raise LabError(f"the cluster is not protected again by itself\n{self.report()}")
+    def pause_beyond_takeover(self) -> None:
+        """The node wakes with mounts that the other one has taken. A container cannot reset itself."""
+        former_resets = self.active.resets()
+        on_each(self.servers, lambda node: node.pause(2 * self.timeout_s))
+        self.active.wait_for(lambda: self.active.resets() != former_resets, "its guardian decides a reset")
+        self.active.kill()
+        self.active.power_on()
 
-    def gather(self) -> None:
-        """Have both services run on one node, which is then the active one."""
-        if "pg" in self.services_on(self.spare):
-            self.active, self.spare = self.spare, self.active
-        if "shop" in self.services_on(self.spare):
-            self.active.run(f"hbmgr switch shop --to {self.active.name}", LIMIT_S)
-            self.wait_until_protected()
-        self.wait_until_served(1.0)
+    def set_cable(self, node: Server, is_connected: bool) -> None:
+        node.set_carrier(has_carrier=is_connected)
 
-    def keep_processors_busy(self, count: int) -> None:
-        """Start processes that compute until the site is closed."""
-        for _ in range(count):
-            process = subprocess.Popen(["sh", "-c", "while :; do :; done"], start_new_session=True)
-            self.callback(process.wait)
-            self.callback(process.kill)
+    def set_lease_storage(self, is_connected: bool) -> None:
+        running = [node for node in self.pair if node.pid]
+        on_each(running, lambda node: node.set_disks(["hb"], are_connected=is_connected))
+
+    def set_data_disk(self, is_connected: bool) -> None:
+        self.active.set_disks(["pg"], are_connected=is_connected)
+
+    def set_udp(self, is_connected: bool) -> None:
+        chain = "add table inet week; add chain inet week input { type filter hook input priority 0; }"
+        drop = f"nft '{chain}; add rule inet week input meta l4proto udp drop'"
+        type_on(self.pair, "nft delete table inet week" if is_connected else drop)

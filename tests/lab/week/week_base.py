@@ -1,0 +1,200 @@
+"""What the events of a week can do with any site, and what the judge can see there.
+
+`Week` is the site of containers. `KernelWeek` is one of the README's clusters, on kernels of their own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import subprocess
+import time
+from abc import abstractmethod
+from pathlib import Path
+from typing import Iterable, NamedTuple, Sequence
+
+from tests.nodes import ClusterNode, LabError, on_each
+from tests.waiting import poll
+
+LIMIT_S = 240.0
+GAP_MAX_S = 2.5  # between two answers of a server that serves steadily
+
+
+class Trait(enum.Flag):
+    """What a site has. It plays each event for which it has all that is needed."""
+
+    NONE = 0
+    PLAIN_SERVER = enum.auto()  # with PostgreSQL, nginx and PHP, which the cluster has too
+    KERNELS = enum.auto()
+    DATA_DISK = enum.auto()  # shared or replicated, with PostgreSQL on it
+    NAS = enum.auto()
+    WITNESS = enum.auto()
+
+
+class Answer(NamedTuple):
+    number: int
+    at: float
+
+
+def now_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def type_on(nodes: Iterable[ClusterNode], script: str) -> None:
+    on_each(nodes, lambda node: print(node.shell(script, LIMIT_S).check()))
+
+
+class BaseWeek(contextlib.ExitStack):
+    """A cluster of two nodes, a third machine, and clients."""
+
+    traits: Trait
+    services: tuple[str, ...]  # the first one stores what its client writes
+    units: tuple[str, ...]  # the first one belongs to the first service
+    timeout_s: float  # as `setup` has chosen it
+    local_folder: str  # on the disk that has a node's logs and the cluster's state
+    nodes: Sequence[ClusterNode]  # all three machines
+    active: ClusterNode
+    spare: ClusterNode
+    _log: Path  # the output of week_clients.py
+
+    # -- what each site does in its own way -------------------------------------------------------
+
+    @abstractmethod
+    def address(self, service: str) -> str: ...
+
+    @abstractmethod
+    def stored_rows(self) -> set[int]: ...
+
+    @abstractmethod
+    def take_resets(self) -> list[str]:
+        """Return a text for each reset since the last call."""
+
+    @abstractmethod
+    def power_on(self, node: ClusterNode) -> None:
+        """Return when the node has booted."""
+
+    @abstractmethod
+    def shut_down(self, node: ClusterNode) -> None: ...
+
+    @abstractmethod
+    def pause(self, node: ClusterNode, seconds: float) -> None: ...
+
+    @abstractmethod
+    def pause_beyond_takeover(self) -> None:
+        """Pause the active node for longer than the timeout; return when it has given its services up."""
+
+    @abstractmethod
+    def set_cable(self, node: ClusterNode, is_connected: bool) -> None: ...
+
+    @abstractmethod
+    def set_lease_storage(self, is_connected: bool) -> None:
+        """Take the heartbeat disk or the witness from both nodes, or give it back."""
+
+    @abstractmethod
+    def set_data_disk(self, is_connected: bool) -> None:
+        """Take the first service's disk from the active node, or give it back."""
+
+    @abstractmethod
+    def set_udp(self, is_connected: bool) -> None:
+        """Have both nodes' firewalls drop all UDP, or pass it again."""
+
+    def damage(self) -> list[str]:
+        """Return what is wrong with the data disk. Only a site with kernels of its own examines it."""
+        return []
+
+    # -- the clients ------------------------------------------------------------------------------
+
+    @property
+    def clients(self) -> list[str]:
+        return list(self.services)
+
+    def answers(self, client: str) -> list[Answer]:
+        rows = (line.split() for line in self._log.read_text().split("\n")[:-1])
+        return [Answer(int(number), float(at)) for name, number, at in rows if name == client]
+
+    def longest_wait_s(self, client: str, since: float) -> float:
+        times = [since, *(answer.at for answer in self.answers(client) if answer.at > since), now_s()]
+        return max(end - begin for begin, end in zip(times, times[1:]))
+
+    def wait_until_served(self, seconds: float = 0.0) -> None:
+        """Return when all clients have been served for so long, beginning now or later.
+
+        The default is longer than the timeout, so that a late stop by the lease is still seen.
+        """
+        seconds = seconds or self.timeout_s + 2.0
+        began_at = now_s()
+
+        def waiting() -> list[str]:
+            since = max(began_at, now_s() - seconds)
+            return [
+                client
+                for client in self.clients
+                if self.longest_wait_s(client, since) > min(GAP_MAX_S, seconds)
+            ]
+
+        if not poll(lambda: now_s() > began_at + seconds and not waiting(), LIMIT_S, pause_s=0.5):
+            raise LabError(f"these clients are not served: {waiting()}\n{self.report()}")
+
+    def lost_rows(self) -> list[int]:
+        answers = self.answers(self.services[0])  # first, because more come meanwhile
+        return sorted({answer.number for answer in answers} - self.stored_rows())
+
+    # -- the cluster ------------------------------------------------------------------------------
+
+    @property
+    def pair(self) -> tuple[ClusterNode, ClusterNode]:
+        return self.active, self.spare
+
+    @property
+    def servers(self) -> tuple[ClusterNode, ...]:
+        """The nodes that serve clients."""
+        return (self.active,)
+
+    def report(self) -> str:
+        command = "hbmgr status; hbmgr events | tail -n 40"
+        return "\n".join(f"{node.name}: {node.status(command)}" for node in self.pair)
+
+    def services_on(self, node: ClusterNode) -> set[str]:
+        """Ask the kernel, because the node's daemon may be away."""
+        addresses = node.status("ip -brief address")
+        return {name for name in self.services if f" {self.address(name)}/" in addresses}
+
+    def processes(self) -> str:
+        """Return a text that changes with each new start of an application on the active node."""
+        return self.active.status(
+            f"systemctl show --property MainPID,ExecMainStartTimestampMonotonic {' '.join(self.units)}"
+        )
+
+    def wait_until_moved(self, services: Iterable[str] = ()) -> None:
+        self.spare.wait_for(
+            lambda: self.services_on(self.spare) >= set(services or self.services), "a move", LIMIT_S
+        )
+
+    def wait_until_protected(self) -> None:
+        """Return when both nodes say that each service could move, and neither is frozen."""
+
+        def is_protected(node: ClusterNode) -> bool:
+            services = (node.daemon_status() or {}).get("services", {})
+            return services.keys() == set(self.services) and all(
+                service["protection"] == "protected" and not service["instances"][node.name]["frozen"]
+                for service in services.values()
+            )
+
+        if not poll(lambda: all(map(is_protected, self.pair)), LIMIT_S, pause_s=2.0):
+            raise LabError(f"the cluster is not protected again by itself\n{self.report()}")
+
+    def gather(self) -> None:
+        """Have all services run on one node, which is then the active one."""
+        if self.services[0] in self.services_on(self.spare):
+            self.active, self.spare = self.spare, self.active
+        for service in self.services_on(self.spare):
+            type_on([self.active], f"hbmgr switch {service} --to {self.active.name}")
+            self.wait_until_protected()
+        self.wait_until_served(1.0)
+
+    def keep_processors_busy(self, count: int) -> None:
+        """Start processes that compute until the site is closed."""
+        for _ in range(count):
+            process = subprocess.Popen(["sh", "-c", "while :; do :; done"], start_new_session=True)
+            self.callback(process.wait)
+            self.callback(process.kill)

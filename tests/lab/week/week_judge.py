@@ -1,0 +1,78 @@
+"""Plays one event of a week, and judges it from outside."""
+
+from __future__ import annotations
+
+import enum
+import os
+from typing import Callable, NamedTuple
+
+from tests.lab.week.week_base import BaseWeek, Trait, now_s
+
+
+class Outcome(enum.Enum):
+    """What an event may do to the services."""
+
+    UNTOUCHED = "the same processes go on"
+    STAYS = "the services stay on their node"
+    MAY_MOVE = "the services may move"
+    MAY_RESET = "the services may move, and their former node may be reset"
+
+    @property
+    def may_move(self) -> bool:
+        return self in (Outcome.MAY_MOVE, Outcome.MAY_RESET)
+
+
+class Fault(enum.Enum):
+    RESET = "a needless reset"
+    LOST_ROWS = "confirmed rows are lost"
+    DAMAGE = "the data disk is damaged"
+    MOVED = "a service has moved"
+    RESTARTED = "an application was restarted"
+
+
+class Event(NamedTuple):
+    name: str
+    act: Callable[[BaseWeek], None]  # it ends the fault too, as the world or an administrator would
+    outcome: Outcome
+    needs: Trait = Trait.NONE
+    is_compared: bool = True  # False if the plain server is left out, because it would never recover
+
+
+class Observation(NamedTuple):
+    waits_s: dict[str, float]  # the longest wait of each client
+    has_moved: bool
+    has_new_processes: bool
+    lost_rows: list[int]
+
+
+def observe(week: BaseWeek, event: Event) -> Observation:
+    """Play an event; fail unless the clients are served and the services protected afterwards."""
+    week.gather()
+    processes = week.processes()
+    began_at = now_s()
+    event.act(week)
+    week.wait_until_served()
+    waits_s = {client: week.longest_wait_s(client, began_at) for client in week.clients}
+    week.wait_until_protected()
+    has_moved = bool(week.services_on(week.spare))
+    return Observation(waits_s, has_moved, week.processes() != processes, week.lost_rows())
+
+
+def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
+    """Play an event, and print the clients' waits; return each fault with its evidence."""
+    print(f"==== {event.name}")
+    seen = observe(week, event)
+    resets = week.take_resets()
+    waits = ", ".join(f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items())
+    print(f"MEASURED {event.name}: {waits}, {len(resets)} resets, at a load of {os.getloadavg()[0]:.1f}")
+    evidence = {
+        Fault.RESET: event.outcome is not Outcome.MAY_RESET and resets,
+        Fault.LOST_ROWS: seen.lost_rows,
+        Fault.DAMAGE: seen.has_new_processes and week.damage(),
+        Fault.MOVED: seen.has_moved and not event.outcome.may_move,
+        Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
+    }
+    faults = {fault: found for fault, found in evidence.items() if found}
+    if faults:
+        print(f"FAULTS {faults}\n{week.report()}")
+    return faults

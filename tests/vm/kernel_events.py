@@ -1,0 +1,87 @@
+"""The events of a week that only the README's clusters play. A sleep here is the duration of a fault."""
+
+from __future__ import annotations
+
+import time
+
+from tests.lab.week.machine_events import cut_all_cables
+from tests.lab.week.week_base import type_on
+from tests.nodes import on_each
+from tests.vm.kernel_week import KernelWeek, SharedDiskWeek
+from tests.vm.vm import Vm
+
+NAS_BOOT_S = 20.0  # ours would be back in a few seconds
+
+
+def lose_network_briefly(week: KernelWeek) -> None:
+    cut_all_cables(week, 4.0)
+
+
+def lose_network(week: KernelWeek) -> None:
+    cut_all_cables(week, 20.0)
+
+
+def isolate_active_node(week: KernelWeek) -> None:
+    """With its only cable the node also loses its data disk, or the disk's other copy."""
+    week.set_cable(week.active, is_connected=False)
+    week.wait_until_moved()
+    week.wait_until_served(3.0)
+    week.set_cable(week.active, is_connected=True)
+
+
+def take_spare_address(week: KernelWeek) -> None:
+    type_on([week.spare], "networkctl down eth0; ip address flush dev eth0; sleep 15; networkctl up eth0")
+
+
+def pause_unevenly(week: KernelWeek) -> None:
+    """As for a snapshot of both machines, which lasts 8 s."""
+
+    def pause(node: Vm) -> None:
+        time.sleep(0.6 if node is week.spare else 0.0)
+        week.pause(node, 8.0)
+
+    on_each(week.pair, pause)
+
+
+def reboot_active_node(week: KernelWeek) -> None:
+    week.shut_down(week.active)
+    week.power_on(week.active)
+
+
+def reboot_spare_without_witness(week: KernelWeek) -> None:
+    week.set_lease_storage(is_connected=False)
+    time.sleep(week.timeout_s)
+    week.shut_down(week.spare)
+    week.power_on(week.spare)
+    week.wait_until_served()
+    week.set_lease_storage(is_connected=True)
+
+
+def boot_owner_alone(week: KernelWeek) -> None:
+    on_each(week.pair, Vm.kill)
+    week.power_on(week.active)
+    week.wait_until_served(3.0)
+    week.power_on(week.spare)
+
+
+def reboot_nas(week: SharedDiskWeek) -> None:
+    week.third_machine.kill()
+    time.sleep(NAS_BOOT_S)
+    week.power_on(week.third_machine)
+
+
+def reboot_forgetful_nas(week: SharedDiskWeek) -> None:
+    nas = week.third_machine
+    usual_settings = nas.settings
+    nas.settings = (*usual_settings, "vm.forget=yes")
+    reboot_nas(week)
+    nas.settings = usual_settings
+
+
+def boot_nas_last(week: SharedDiskWeek) -> None:
+    def power_on(machine: Vm) -> None:
+        time.sleep(3 * NAS_BOOT_S if machine is week.third_machine else 0.0)
+        week.power_on(machine)
+
+    on_each(week.nodes, Vm.kill)
+    on_each(week.nodes, power_on)
