@@ -47,8 +47,11 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             )
         elif replica.problem:
             case_of = _running_case if instance.state in RUNNING else _stopped_case
-            kind, fix = case_of(state, instance, replica.report.condition)
-            yield Finding.of(kind, ERROR, fix, service=name, peer=peer, reason=replica.problem)
+            variant, fix = case_of(state, instance, replica.report.condition)
+            alarm = Finding.of(
+                "replica-unusable", ERROR, fix, service=name, peer=peer, reason=replica.problem
+            )
+            yield alarm._replace(variant=variant)
         elif instance.state not in RUNNING:
             node = dependent_peer(state, instance)
             if node is not None and state.peers[node].table[name].file_digest == COPY_IS_OLD:
@@ -62,32 +65,32 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def _running_case(
     _state: NodeState, instance: Instance, condition: ReplicaCondition
 ) -> tuple[str, Optional[Fix]]:
-    """Return the kind of the alarm and its fix, for a service that runs here without a good replica."""
+    """Return the variant of the alarm and its fix, for a service that runs here without a good replica."""
     if condition in (ReplicaCondition.DISK_FAILED, ReplicaCondition.CATCHING_UP):
-        return "replica-unusable/runs", command("hbmgr", "switch", instance.service)
-    return "replica-unusable/no-data", _KERNEL_LOG
+        return "runs", command("hbmgr", "switch", instance.service)
+    return "no-data", _KERNEL_LOG
 
 
 def _stopped_case(
     state: NodeState, instance: Instance, condition: ReplicaCondition
 ) -> tuple[str, Optional[Fix]]:
-    """Return the kind of the alarm and its fix, for a service that could not start from this replica."""
+    """Return the variant of the alarm and its fix, for a service that could not start from this replica."""
     service = state.config.services[instance.service]
     if condition in _WITHOUT_DISK:
-        return "replica-unusable/disk", command("hbmgr", "add", service.svcname)
+        return "disk", command("hbmgr", "add", service.svcname)
     if condition not in (*_WHOLE_BUT_UNFIT, ReplicaCondition.INCOMPLETE):
-        return "replica-unusable", None
+        return "", None
     if any(peer.liveness not in OVERDUE_OR_LEFT for peer in mirror_peers(state, instance)):
         if instance.target is not None and instance.target.state is TargetState.HELD:
-            return "replica-unusable/held", command("hbmgr", "on", instance.service)
-        return "replica-unusable/apart", _KERNEL_LOG
+            return "held", command("hbmgr", "on", instance.service)
+        return "apart", _KERNEL_LOG
     if condition is ReplicaCondition.INCOMPLETE:
-        return "replica-unusable/incomplete", None
+        return "incomplete", None
     # Not even the last owner starts by itself: docs/drbd.md has what its record and the witness cannot show.
     force = command("drbdadm", "primary", "--force", *service.replicates)
     fix = force.then(command("drbdadm", "secondary", *service.replicates))
     was_last_owner = condition is ReplicaCondition.UNPROVEN and 0 < instance.epoch == instance.highest_epoch
-    return "replica-unusable/last-owner" if was_last_owner else "replica-unusable/alone", fix
+    return "last-owner" if was_last_owner else "alone", fix
 
 
 def recovery_commands(state: NodeState) -> list[str]:
