@@ -89,7 +89,7 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
     return GuardianDependencies(
         processes=processes,
         holdings=NodeHoldings(runtime=run_dir),
-        resetter=Resetter(has_custom_root, Machine()),
+        resetter=Resetter(has_custom_root, Machine(), root.run / "guardian.watchdogs"),
         log=log,
         make_stops=lambda on_finished: Stops(root.top, selector, on_finished, boottime),
         release=installation_id(),

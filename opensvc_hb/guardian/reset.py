@@ -29,7 +29,7 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian.watchdog import Message, Watchdog, WatchdogDevice
-from opensvc_hb.linux.kernel_files import write_to
+from opensvc_hb.linux.kernel_files import text_of, write_to
 from opensvc_hb.linux.libc import last_error, libc
 
 # The inode of the initial (host) PID namespace. Source: Linux, include/linux/proc_ns.h, PROC_PID_INIT_INO.
@@ -37,6 +37,7 @@ HOST_PID_NS_INODE = 0xEFFFFFFC
 PROCESS1_OPT_IN = b"OPENSVC_HB_RESET=process1"
 
 _REBOOT_RESTART = 0x01234567
+_UNSTOPPABLE_TEXT = "the watchdog does not stop, so it is fed until a reboot: load its driver with nowayout=0"
 
 
 def _terminate_pid1() -> None:
@@ -62,29 +63,50 @@ class Machine:
 class Resetter:
     """Resets the node, or reports why it cannot, for example under OSVC_ROOT (`under_root`)."""
 
-    def __init__(self, under_root: bool, machine: Machine) -> None:
+    def __init__(self, under_root: bool, machine: Machine, record: Optional[Path] = None) -> None:
         self._has_custom_root = under_root
         self._machine = machine
         self._reset_by = ResetKind.NONE
         self._watchdog = Watchdog("", machine.watchdog)
+        self._unused: dict[str, Watchdog] = {}  # by path, the devices that hb.conf no longer names
+        # A file in /run that lists the open devices. A killed guardian leaves them running, so the next one
+        # must stop or feed them, even if it guards nothing.
+        self._record = record
+        self._recorded_paths = text_of(record).splitlines() if record is not None else []
+        self._inherited_paths = list(self._recorded_paths)
         self._may_open_watchdog = True
         self._last_watchdog_message: Optional[Message] = None
 
     def configure(self, reset_kind: ResetKind, watchdog_path: str) -> None:
         if (reset_kind, watchdog_path) != (self._reset_by, self._watchdog.path):
             self._close_watchdog()
-            self._watchdog = Watchdog(watchdog_path, self._machine.watchdog)
+            self._unused[self._watchdog.path] = self._watchdog
+            self._watchdog = self._unused.pop(watchdog_path, Watchdog(watchdog_path, self._machine.watchdog))
             self._last_watchdog_message = None
         self._reset_by = reset_kind
+        self._adopt_inherited()
 
     # -- the watchdog device ----------------------------------------------------------------------
 
     @property
     def next_feed_at(self) -> Optional[float]:
-        return self._watchdog.feed_at
+        return min((device.feed_at for device in self._devices() if device.feed_at is not None), default=None)
+
+    @property
+    def has_unstoppable_watchdog(self) -> bool:
+        """Tell whether the node would be reset if this process ended."""
+        return any(device.is_unstoppable for device in self._devices())
 
     def guard(self, timeout_s: Optional[float], now: float) -> Optional[Message]:
         """Open the watchdog for the timeout `timeout_s`, or close it for None; return any new message."""
+        was_unstoppable = self.has_unstoppable_watchdog
+        message = self._open_or_close(timeout_s, now)
+        self._update_record()
+        if self.has_unstoppable_watchdog and not was_unstoppable:
+            return message or Message(_UNSTOPPABLE_TEXT, alarm=False)
+        return message
+
+    def _open_or_close(self, timeout_s: Optional[float], now: float) -> Optional[Message]:
         uses_watchdog = self._reset_by in (ResetKind.AUTO, ResetKind.WATCHDOG) and self._watchdog.path
         if timeout_s is None or not uses_watchdog:
             self._close_watchdog()
@@ -105,7 +127,30 @@ class Resetter:
         return message
 
     def feed(self, now: float, takeover_at: Optional[float] = None) -> None:
-        self._watchdog.feed(now, takeover_at)
+        for device in self._devices():
+            device.feed(now, takeover_at)
+
+    def _devices(self) -> list[Watchdog]:
+        return [self._watchdog, *self._unused.values()]
+
+    def _adopt_inherited(self) -> None:
+        """Take over the devices of a killed guardian; `guard` decides about the configured one."""
+        while self._inherited_paths and not self._machine_refusal():
+            path = self._inherited_paths.pop()
+            device = self._watchdog
+            if path != device.path:
+                device = self._unused.setdefault(path, Watchdog(path, self._machine.watchdog))
+            with contextlib.suppress(OSError):  # the device is gone, or another program feeds it
+                device.adopt()
+            if device is not self._watchdog:
+                device.close()
+
+    def _update_record(self) -> None:
+        paths = [*self._inherited_paths, *(device.path for device in self._devices() if device.is_open)]
+        if self._record is not None and paths != self._recorded_paths:
+            with contextlib.suppress(OSError):  # the next turn tries again
+                self._record.write_bytes(os.fsencode("\n".join(paths)))
+                self._recorded_paths = paths
 
     def _close_watchdog(self) -> None:
         self._watchdog.close()
@@ -127,7 +172,7 @@ class Resetter:
         if self._reset_by is ResetKind.PROCESS1:
             return self._reset_by_pid1()
         outcomes = []
-        if self._watchdog.is_open:
+        if self._watchdog.is_guarding:
             self._watchdog.stop_feeding()
             outcomes.append(f"the node is reset: the watchdog {self._watchdog.path} is not fed any more")
         if self._reset_by is not ResetKind.WATCHDOG:

@@ -4,9 +4,13 @@ A device resets the machine if it is not fed within its timeout. Drivers refuse 
 others, so the guardian reads back the granted value. The last feed is timed so that the device fires when the
 lease is T old, unless the guarded services are gone by then or the lease was renewed.
 
+softdog may count the pause of a virtual machine, and takes any number of seconds. So each feed gives it all
+the time until the takeover, and a shorter pause resets nothing.
+
 A device whose time is more than half of T is fed all the time, resets a node that does not come back, and
 protects nothing. That is said, with the timeout that it would need. One whose driver has `nowayout` set is
-never opened: it would reset the node a moment after its last service has stopped.
+never opened. Some kernels hide that flag, so a device is closed only if it confirms that it has stopped.
+Otherwise it is fed until the node boots.
 
 Runs in: the guardian process. `watchdog_notes` is for `hbmgr check`, and opens nothing.
 
@@ -34,13 +38,19 @@ TIMEOUT_RATIO = 0.5
 _FEEDS_PER_TIMEOUT = 20  # so the node is reset at 95 to 100 % of the heartbeat timeout
 _FEEDS_PER_DEVICE_TIME = 4
 _TIMEOUT_MAX_S = 60
+_IDLE_TIMEOUT_S = 600  # for a device that does not stop: it must outlast a pause, and the end of a shutdown
+_AT_ONCE = 0.0  # a time of the clock that is always past
+SOFTDOG_IDENTITY = "Software Watchdog"
+_WATCHDOG_INFO = struct.Struct("II32s")  # options, firmware version, identity
+_WDIOC_GETSUPPORT = 0x80285700
+_WDIOC_SETOPTIONS = 0x80045704
+_WDIOS_DISABLECARD = 1
 _WDIOC_SETTIMEOUT = 0xC0045706
 _WDIOC_GETTIMEOUT = 0x80045707
 _MAGIC_CLOSE = b"V"
 _LEGACY_DEV_NUMBER = (10, 130)  # major and minor of /dev/watchdog, an alias of the first device
 # The shortest times of drivers that do not show theirs in sysfs. Intel's needs four ticks of 0.6 s.
 _UNDECLARED_MINIMA_S = {"iTCO_wdt": 3}
-MONITOR_FILE = "/etc/opensvc/hb/monitor"
 _NOWAYOUT_TEXT = (
     "nowayout is set, so it would reset the node as soon as its services have stopped: "
     "load its driver with nowayout=0"
@@ -103,6 +113,18 @@ def _get_timeout(watchdog_fd: int) -> int:
     return int(struct.unpack("i", ioctl_result)[0])
 
 
+def _get_identity(watchdog_fd: int) -> str:
+    try:
+        answer = fcntl.ioctl(watchdog_fd, _WDIOC_GETSUPPORT, bytes(_WATCHDOG_INFO.size))
+    except OSError:
+        return ""
+    return os.fsdecode(_WATCHDOG_INFO.unpack(answer)[-1].rstrip(b"\0"))
+
+
+def _stop(watchdog_fd: int) -> None:
+    fcntl.ioctl(watchdog_fd, _WDIOC_SETOPTIONS, struct.pack("i", _WDIOS_DISABLECARD))
+
+
 @dataclass(frozen=True)
 class WatchdogDevice:
     """The operations of this module on a watchdog device; tests replace them."""
@@ -113,6 +135,8 @@ class WatchdogDevice:
     set_timeout: Callable[[int, int], None] = _set_timeout
     # returns the timeout in force, which may differ from the requested one
     timeout: Callable[[int], int] = _get_timeout
+    identity: Callable[[int], str] = _get_identity
+    stop: Callable[[int], None] = _stop  # raises OSError unless the device has stopped
     write: Callable[[int, bytes], int] = os.write
     close: Callable[[int], None] = os.close
 
@@ -125,7 +149,7 @@ class Message(NamedTuple):
 
 
 class Watchdog:
-    """One device, open while something is guarded."""
+    """One device, open while something is guarded, or for good if it does not stop."""
 
     def __init__(self, path: str, device: WatchdogDevice) -> None:
         self.path = path
@@ -134,6 +158,9 @@ class Watchdog:
         self._heartbeat_timeout_s = 0.0
         self._device_timeout_s = 0
         self._period_s = 0.0
+        self._is_softdog = False
+        self._takeover_at: Optional[float] = None  # as the last call of `feed` has given it
+        self.is_unstoppable = False  # True once the device has refused to stop
         # When `feed` is due next, in clock seconds; None for never.
         self.feed_at: Optional[float] = None
 
@@ -141,6 +168,11 @@ class Watchdog:
     def is_open(self) -> bool:
         """Tell whether the device is open, so that it resets the node unless it is fed."""
         return self._watchdog_fd is not None
+
+    @property
+    def is_guarding(self) -> bool:
+        """Tell whether the device is open for a service, and not only because it does not stop."""
+        return self._heartbeat_timeout_s > 0
 
     def open(self, timeout_s: float, now: float) -> Optional[Message]:
         """Open and feed the device, or adapt it to a new timeout; describe its protection if that is new."""
@@ -156,11 +188,17 @@ class Watchdog:
         except OSError:
             self.close()
             raise
+        self._is_softdog = self._device_ops.identity(self._watchdog_fd) == SOFTDOG_IDENTITY
         self._heartbeat_timeout_s = timeout_s
         self._period_s = min(self._device_timeout_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
         self.feed_at = now
-        self.feed(now)
-        return _protection_message(self.path, self._device_timeout_s, timeout_s)
+        self.feed(now, now + self._device_timeout_s)  # the next feed knows the lease
+        return _protection_message(self.path, self._device_timeout_s, timeout_s, self._is_softdog)
+
+    def adopt(self) -> None:
+        """Open a device that an earlier guardian has left running, in order to stop or to feed it."""
+        self._watchdog_fd = self._device_ops.open(self.path)
+        self.feed_at = _AT_ONCE
 
     def _negotiate_timeout(self, max_timeout_s: int) -> int:
         """Set the timeout to at most `max_timeout_s`, or the nearest possible value; return the result."""
@@ -182,28 +220,53 @@ class Watchdog:
 
     def feed(self, now: float, takeover_at: Optional[float] = None) -> None:
         """Feed the device when due, unless that would delay the reset past the takeover at `takeover_at`."""
-        if self._watchdog_fd is None or self.feed_at is None or now < self.feed_at:
+        if self._watchdog_fd is None or self.feed_at is None:
             return
+        # A renewal is passed on at once: after a stall, the device may be about to fire.
+        if now < self.feed_at and takeover_at == self._takeover_at:
+            return
+        self._takeover_at = takeover_at
         self.feed_at = now + self._period_s
-        would_fire_late = takeover_at is not None and now + self._device_timeout_s > takeover_at
-        if would_fire_late and _fires_before_takeover(self._device_timeout_s, self._heartbeat_timeout_s):
-            return
-        with contextlib.suppress(OSError):  # if the write fails, the device resets the node, as it should
-            self._device_ops.write(self._watchdog_fd, b"\0")
+        left_s = math.inf if takeover_at is None else takeover_at - now
+        protects = _fires_before_takeover(self._device_timeout_s, self._heartbeat_timeout_s)
+        with contextlib.suppress(OSError):  # if the feed fails, the device resets the node, as it should
+            if protects and self._is_softdog:
+                wait_s = math.floor(min(left_s, self._heartbeat_timeout_s))
+                if wait_s >= 1:
+                    self._device_ops.set_timeout(self._watchdog_fd, wait_s)  # this also feeds it
+            elif not protects or self._device_timeout_s <= left_s:
+                self._device_ops.write(self._watchdog_fd, b"\0")
 
     def stop_feeding(self) -> None:
         self.feed_at = None
 
     def close(self) -> None:
+        """Stop and close the device. If it does not stop, it stays open, and `feed` keeps it from firing."""
         watchdog_fd = self._watchdog_fd
+        if watchdog_fd is None or (self.is_unstoppable and not self.is_guarding):
+            return
+        self._heartbeat_timeout_s = 0.0
+        try:
+            self._device_ops.stop(watchdog_fd)
+        except OSError:
+            self._keep_feeding()
+            return
+        self.is_unstoppable = False
         self._watchdog_fd = None
         self.feed_at = None
-        if watchdog_fd is None:
-            return
-        with contextlib.suppress(OSError):  # if disarming fails, the device will reset the node
+        with contextlib.suppress(OSError):  # without this character, an old driver may start again
             self._device_ops.write(watchdog_fd, _MAGIC_CLOSE)
         with contextlib.suppress(OSError):
             self._device_ops.close(watchdog_fd)
+
+    def _keep_feeding(self) -> None:
+        self.is_unstoppable = True
+        try:
+            self._device_timeout_s = max(1, self._negotiate_timeout(_IDLE_TIMEOUT_S))
+        except OSError:
+            self._device_timeout_s = 1  # the time is unknown, so assume the shortest
+        self._period_s = self._device_timeout_s / _FEEDS_PER_DEVICE_TIME
+        self.feed_at = _AT_ONCE
 
 
 def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str, ...]:
@@ -211,11 +274,12 @@ def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str
     if not path:
         return ()
     if not device_info.exists:
-        remedy = "load its driver (softdog if the machine has none)"
+        remedy = "load its driver, or for softdog run hbmgr setup --watchdog"
         return (f"watchdog = {path}: there is no such device: {remedy}",)
     if device_info.nowayout:
         return (f"watchdog = {path}: not used: {_NOWAYOUT_TEXT}",)
-    message = _protection_message(path, _device_time_s(device_info, timeout_s), timeout_s)
+    is_softdog = device_info.identity == SOFTDOG_IDENTITY
+    message = _protection_message(path, _device_time_s(device_info, timeout_s), timeout_s, is_softdog)
     if device_info.accepted_s or device_info.min_timeout_s or message.alarm:
         return (message.text,)
     return (f"{message.text}; if it takes that: guardian.log says what it granted",)
@@ -238,6 +302,8 @@ def _wanted_s(timeout_s: float) -> int:
 
 def _device_time_s(device_info: Facts, timeout_s: float) -> int:
     """Return the time that an open device has accepted; for a closed one, the time that is to be expected."""
+    if device_info.identity == SOFTDOG_IDENTITY:  # its time changes with each feed
+        return _wanted_s(timeout_s)
     return device_info.accepted_s or max(_wanted_s(timeout_s), device_info.shortest_s)
 
 
@@ -245,13 +311,14 @@ def _fires_before_takeover(device_timeout_s: float, timeout_s: float) -> bool:
     return device_timeout_s <= TIMEOUT_RATIO * timeout_s
 
 
-def _protection_message(path: str, device_s: int, timeout_s: float) -> Message:
+def _protection_message(path: str, device_s: int, timeout_s: float, is_softdog: bool) -> Message:
     if _fires_before_takeover(device_s, timeout_s):
         protection_text = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
-        return Message(f"the watchdog {path} waits {device_s} s: {protection_text}", alarm=False)
+        wait_text = "for the rest of the timeout" if is_softdog else f"{device_s} s"
+        return Message(f"the watchdog {path} waits {wait_text}: {protection_text}", alarm=False)
     min_timeout_s = needed_timeout_s(device_s)
     return Message(
         f"the watchdog {path} waits {device_s} s, too long for a timeout of {timeout_s:g} s: the other node "
-        f"takes over before one that hangs is reset; set {min_timeout_s} s or more in {MONITOR_FILE}",
+        f"takes over before one that hangs is reset; run hbmgr setup --timeout {min_timeout_s}",
         alarm=True,
     )

@@ -20,6 +20,7 @@ class FakeWatchdog:
     def __init__(self, least_s=1, most_s=600, step_s=1, fixed_s=0, facts=Facts()):  # noqa: B008  # frozen
         self.least_s, self.most_s, self.step_s, self.fixed_s = least_s, most_s, step_s, fixed_s
         self.is_taken = False
+        self.has_hidden_nowayout = False
         self.waits_s = fixed_s or 30
         self.fed_at = None
         self.now = 0.0
@@ -30,6 +31,8 @@ class FakeWatchdog:
             open=self._open,
             set_timeout=self._set_timeout,
             timeout=lambda descriptor: self.waits_s,
+            identity=lambda descriptor: facts.identity,
+            stop=self._stop,
             write=self._write,
             close=self._close,
         )
@@ -54,6 +57,12 @@ class FakeWatchdog:
         self.waits_s = -(-timeout_s // self.step_s) * self.step_s
         self.fed_at = self.now
 
+    def _stop(self, descriptor):
+        assert (descriptor, self._is_open) == (7, True)
+        if self.has_hidden_nowayout:
+            raise OSError(errno.EBUSY, "Device or resource busy")
+        self.fed_at = None
+
     def _write(self, descriptor, data):
         assert (descriptor, self._is_open) == (7, True)
         self._disarms = b"V" in data
@@ -63,5 +72,5 @@ class FakeWatchdog:
     def _close(self, descriptor):
         assert (descriptor, self._is_open) == (7, True)
         self._is_open = False
-        if self._disarms:
+        if self._disarms and not self.has_hidden_nowayout:
             self.fed_at = None

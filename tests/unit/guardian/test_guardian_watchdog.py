@@ -2,7 +2,16 @@
 
 import pytest
 
-from opensvc_hb.guardian.watchdog import Facts, Watchdog, read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.core.model.reset_kind import ResetKind
+from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
+from opensvc_hb.guardian.watchdog import (
+    SOFTDOG_IDENTITY,
+    Facts,
+    Watchdog,
+    read_facts,
+    resets_in_time,
+    watchdog_notes,
+)
 from tests.unit.fake_watchdog import FakeWatchdog
 
 PATH = "/dev/watchdog9"
@@ -29,7 +38,7 @@ def test_watchdog_is_set_to_nearest_supported_timeout(fake, timeout_s, waits_s, 
     assert message.alarm == alarm
     assert f"the watchdog {PATH} waits {waits_s} s" in message.text
     if alarm:
-        assert f"set {2 * waits_s} s or more in /etc/opensvc/hb/monitor" in message.text
+        assert f"hbmgr setup --timeout {2 * waits_s}" in message.text
 
 
 def life(fake, dead_at, until, timeout_s=10.0):
@@ -99,7 +108,7 @@ def test_watchdog_is_identified_by_device_number(tmp_path):
         (Facts(nowayout=True), "not used: nowayout is set"),
         (Facts(min_timeout_s=1), "waits 5 s: a node that hangs is reset before the other takes over (10 s)"),
         (Facts(), "guardian.log says what it granted"),
-        (Facts(min_timeout_s=30), "set 60 s or more"),
+        (Facts(min_timeout_s=30), "hbmgr setup --timeout 60"),
     ],
 )
 def test_check_describes_watchdog_without_opening_it(facts, words):
@@ -125,3 +134,64 @@ def test_check_agrees_with_the_guardian_about_a_device_that_hides_its_minimum(fa
     assert "waits 3 s, too long for a timeout of 5 s" in note
     assert not resets_in_time(PATH, 5.0, facts)
     assert resets_in_time(PATH, 6.0, facts)
+
+
+@pytest.mark.parametrize("timeout_s", [2.0, 5.0, 15.0, 60.0])
+def test_softdog_resets_the_node_just_before_the_takeover(timeout_s):
+    fake = FakeWatchdog(facts=Facts(identity=SOFTDOG_IDENTITY))
+    reset_at = life(fake, lambda now: min(now, 3.3) + timeout_s, 70.0, timeout_s)
+    assert 0.94 * timeout_s <= reset_at - 3.3 <= timeout_s + 0.01
+
+
+def test_softdog_outlasts_a_pause_that_ends_before_the_takeover():
+    fake = FakeWatchdog(facts=Facts(identity=SOFTDOG_IDENTITY))
+    dog = Watchdog(PATH, fake.device)
+    dog.open(60.0, 0.0)
+    for now, takeover_at, left_s in ((0.0, 59.5, 59), (58.75, 59.5, 0.25), (58.875, 118.75, 59)):
+        fake.now = now
+        dog.feed(now, takeover_at)
+        assert fake.left_s == left_s
+    assert resets_in_time(PATH, 60.0, Facts(identity=SOFTDOG_IDENTITY, accepted_s=59))
+
+
+def resetter_of(fake, record=None, path=PATH):
+    machine = Machine(pid_namespace=lambda: HOST_PID_NS_INODE, write=pytest.fail, watchdog=fake.device)
+    resetter = Resetter(False, machine, record)
+    resetter.configure(ResetKind.WATCHDOG, path)
+    return resetter
+
+
+def survives_idle_hour(fake, resetter):
+    while fake.now < 3600:
+        resetter.guard(None, fake.now)
+        resetter.feed(fake.now)
+        fake.now = resetter.next_feed_at or 3600
+        if fake.left_s is not None and fake.left_s <= 0:
+            return False
+    return True
+
+
+@pytest.mark.parametrize("later_path", [PATH, ""])
+def test_watchdog_that_does_not_stop_is_fed_on_and_guards_again(later_path):
+    fake = FakeWatchdog()
+    fake.has_hidden_nowayout = True
+    resetter = resetter_of(fake)
+    resetter.guard(10.0, 0.0)
+    resetter.configure(ResetKind.WATCHDOG, later_path)
+    assert survives_idle_hour(fake, resetter)
+    assert resetter.has_unstoppable_watchdog
+    resetter.configure(ResetKind.WATCHDOG, PATH)
+    resetter.guard(10.0, fake.now)
+    assert fake.left_s == 5
+
+
+@pytest.mark.parametrize("later_path", [PATH, ""])
+@pytest.mark.parametrize("has_nowayout", [True, False])
+def test_next_guardian_stops_or_feeds_the_watchdog_of_a_killed_one(tmp_path, has_nowayout, later_path):
+    fake = FakeWatchdog()
+    fake.has_hidden_nowayout = has_nowayout
+    resetter_of(fake, tmp_path / "record").guard(10.0, 0.0)
+    fake.device.close(7)  # as the kernel does for a killed process
+    successor = resetter_of(fake, tmp_path / "record", later_path)
+    assert survives_idle_hour(fake, successor)
+    assert successor.has_unstoppable_watchdog is has_nowayout

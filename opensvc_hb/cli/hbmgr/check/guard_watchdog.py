@@ -2,31 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Callable, Optional
 
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
-from opensvc_hb.guardian.supervisor import ARGV_TAG
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.linux.kernel_files import bytes_of, open_files
-from opensvc_hb.linux.process.table import list_processes
+from opensvc_hb.guardian.watchdog_holder import Holder, process_using
 from opensvc_hb.node.paths import Root
-
-_FIRST_DEVICE_NAMES = ("/dev/watchdog", "/dev/watchdog0")  # two names of one device
-
-Holder = tuple[int, str]  # pid and name of a process
-
-
-def process_using(device: str) -> Optional[Holder]:
-    """Return the process that has a device open; None if no such process is visible to this user."""
-    is_first_device = device in _FIRST_DEVICE_NAMES
-    device_paths = _FIRST_DEVICE_NAMES if is_first_device else (device, os.path.realpath(device))
-    for process in list_processes().values():
-        if any(name in device_paths for _, name in open_files(process.pid)):
-            is_guardian = ARGV_TAG.encode() in bytes_of(f"/proc/{process.pid}/cmdline")
-            return process.pid, "the guardian" if is_guardian else process.name
-    return None
 
 
 def check_watchdog(
