@@ -60,11 +60,11 @@ Requires: python(abi) = %{python_abi}
 Requires: util-linux
 Recommends: openssh-clients
 Recommends: rsync
+Recommends: sg3_utils
 Suggests: device-mapper-multipath
 Suggests: kpartx
 Suggests: lvm2
 Suggests: nfs-utils
-Suggests: sg3_utils
 Suggests: xfsprogs
 Conflicts: opensvc
 
