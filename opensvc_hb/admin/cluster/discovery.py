@@ -12,8 +12,11 @@ from opensvc_hb.admin.cluster.softdog import needs_softdog
 from opensvc_hb.admin.host.disks import DISK_TIMEOUT_S, SLOT_EXTENT, disk_content
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.core.model.reset_kind import ResetKind
+from opensvc_hb.daemon.configuration.settings import Settings, read_settings
+from opensvc_hb.errors import HbError
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.watchdog import needed_timeout_s, read_facts
+from opensvc_hb.guardian.watchdog_holder import FIRST_DEVICE_NAMES, process_using
 from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.process.programs import Program
@@ -22,29 +25,42 @@ from opensvc_hb.node.paths import Root
 DETECT_LIMIT_S = 10.0
 
 
-def free_watchdog(root: Root) -> Optional[FoundWatchdog]:
-    """Return the watchdog that the guardian could use; the device is not opened, because that arms it."""
-    facts = read_facts(WATCHDOG_DEVICE)
-    is_open = facts.accepted_s > 0
-    if not _is_whole_machine(root) or facts.nowayout or is_open:
+def own_settings(root: Root) -> Settings:
+    """Return the settings of hb.conf, or the defaults if it has errors; `JudgeFiles` reports those."""
+    try:
+        return read_settings(root.hb, root.shares_machine, allows_late=True)
+    except HbError:
+        return Settings()
+
+
+def free_watchdog(root: Root, settings: Settings) -> Optional[FoundWatchdog]:
+    """Return the watchdog that the guardian uses, or could use; to open the device would arm it."""
+    if not _is_whole_machine(root):
         return None
-    if needs_softdog(root, facts):
+    device = settings.watchdog or WATCHDOG_DEVICE
+    facts = read_facts(device)
+    is_taken = settings.watchdog_in_use is None and (
+        facts.accepted_s > 0 or process_using(device) is not None
+    )
+    if facts.nowayout or is_taken:
+        return None
+    if device in FIRST_DEVICE_NAMES and needs_softdog(root, facts):
         return SOFTDOG
     if not facts.exists:
         return None
-    return FoundWatchdog(facts.identity or WATCHDOG_DEVICE, needed_timeout_s(facts.shortest_s))
+    return FoundWatchdog(facts.identity or device, needed_timeout_s(facts.shortest_s))
 
 
 def _is_whole_machine(root: Root) -> bool:
     """Tell whether the guardian may reset this machine; a container can see the devices of its host."""
-    resetter = Resetter(root.shares_machine, Machine())
+    resetter = Resetter(root.top != Path("/"), Machine())
     resetter.configure(ResetKind.WATCHDOG, WATCHDOG_DEVICE)
     return not resetter.refusal()
 
 
 def is_virtual_machine(root: Root) -> bool:
     """Tell whether this node is known to be a whole virtual machine, and not a container in one."""
-    if root.shares_machine:
+    if root.top != Path("/"):
         return False
     try:
         is_container, is_virtual = (

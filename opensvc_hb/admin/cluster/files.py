@@ -141,7 +141,7 @@ def cluster_files(cluster: WantedCluster) -> list[File]:
             File("conf.d/fence.conf", fence_text + (_FALLBACK_TEXT if cluster.uses_watchdog else ""))
         )
     if cluster.uses_watchdog:
-        files.append(File("conf.d/watchdog.conf", _WATCHDOG_TEXT))
+        files.append(WATCHDOG_FILE)
     return [*files, File("monitor", _monitor_text(cluster))]
 
 
@@ -214,6 +214,7 @@ _WATCHDOG_TEXT = f"""# If this node hangs, the device resets it before the other
 [hb]
 watchdog = {WATCHDOG_DEVICE}
 """
+WATCHDOG_FILE = File("conf.d/watchdog.conf", _WATCHDOG_TEXT)
 
 _FENCE_HEADER = """# What switches a silent node off, before its services start on the other one.
 # Without a lease, a takeover may wait as long as a device may take: 60 s, unless its section has `within`.

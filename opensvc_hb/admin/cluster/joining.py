@@ -7,6 +7,7 @@ Existing lines stay as they are, so no running link or lease changes.
 from __future__ import annotations
 
 import itertools
+from codecs import BOM_UTF8
 from typing import Callable, Iterator, Mapping, Sequence
 
 from opensvc_hb.admin.cluster.files import OFFSETS, PORT, File, SharedNet, align, shared_nets
@@ -28,7 +29,8 @@ class CannotJoin(HbError):
 
 def parse_rows(monitor: str) -> list[MonitorRow]:
     """Return the lines of `monitor` that are long enough for a link, with node and type in lower case."""
-    return [(row[0].lower(), row[1].lower(), *row[2:]) for _, row in split_columns(monitor) if len(row) >= 5]
+    rows = split_columns(monitor.removeprefix(BOM_UTF8.decode("latin-1")))
+    return [(row[0].lower(), row[1].lower(), *row[2:]) for _, row in rows if len(row) >= 5]
 
 
 def joined_files(

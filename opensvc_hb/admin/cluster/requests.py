@@ -11,11 +11,11 @@ import ipaddress
 import os
 import re
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
-from opensvc_hb.admin.cluster.discovery import free_watchdog, is_virtual_machine, local_disks
+from opensvc_hb.admin.cluster.discovery import free_watchdog, is_virtual_machine, local_disks, own_settings
 from opensvc_hb.admin.cluster.files import DiskInfo, File, FoundWatchdog, significant_lines
 from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.errors import Refused
@@ -26,6 +26,7 @@ from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support import remote
 from opensvc_hb.client import DaemonDown, is_locked
+from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
@@ -67,9 +68,16 @@ class SetupFacts:
     is_virtual: bool = False
     has_agent: bool = False
     takes_watchdog: bool = False  # False up to release 0.6.0, whose `JudgeFiles` refuses each watchdog
+    excludes_watchdog: bool = False  # True if its `reset` has the guardian open no device
 
     def file(self, name: str) -> File:
         return File(name, self.files[name], self.modes[name])
+
+    def with_files(self, files: Sequence[File]) -> SetupFacts:
+        """Return the facts as they will be when the node has these files."""
+        texts = {file.name: file.text for file in files}
+        modes = {file.name: file.mode for file in files}
+        return replace(self, files={**self.files, **texts}, modes={**self.modes, **modes})
 
     def has(self, file: File) -> bool:
         """Tell whether the node has a file with this content; comments do not count."""
@@ -94,6 +102,7 @@ class DescribeNode(SetupRequest[SetupFacts]):
     def answer(self, root: Root, node: str) -> SetupFacts:
         require_hash()
         files = _hb_files(root)
+        settings = own_settings(root)
         return SetupFacts(
             node=node,
             folder=str(root.hb),
@@ -104,10 +113,11 @@ class DescribeNode(SetupRequest[SetupFacts]):
             runs=is_locked(str(root.lock)),
             can_start=is_run_by_systemd(root.top),
             knows=tuple(_known_nodes(root, node)),
-            watchdog=free_watchdog(root),
+            watchdog=free_watchdog(root, settings),
             is_virtual=is_virtual_machine(root),
             has_agent=choose_agent(root).active is not None,
             takes_watchdog=True,
+            excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
         )
 
     def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -282,7 +292,7 @@ class TakeFilesBack(SetupRequest[None]):
 
 @dataclass(frozen=True)
 class AdmitNode(SetupRequest[None]):
-    """Replace files by those with a new node, and have the daemon read them; undo that if it refuses."""
+    """Replace files, as for a new node, and have the daemon read them; undo that if it refuses."""
 
     verb = "admit"
 

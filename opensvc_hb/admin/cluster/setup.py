@@ -36,6 +36,7 @@ from opensvc_hb.admin.cluster.requests import (
     WriteFiles,
 )
 from opensvc_hb.admin.cluster.routes import heartbeat_nets, routed_nets
+from opensvc_hb.admin.cluster.running import checked_change, plan_change
 from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, SendService
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.wanted import (
@@ -45,11 +46,13 @@ from opensvc_hb.admin.cluster.wanted import (
     conflict,
     fence_files,
     fence_names,
+    names_watchdog,
     split_interfaces,
 )
 from opensvc_hb.admin.cluster.watchdog import (
     describe_watchdogs,
     offer_watchdog,
+    require_fitting_timeout,
     require_watchdog,
     softdog_steps,
     with_watchdog,
@@ -67,7 +70,8 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.daemon_queries import query_status
 
 LINK_POLL_S = 0.5
-LINKS_UP_SLACK_S = 10.0  # new links get the heartbeat timeout plus this much to come up
+LINKS_UP_SLACK_S = 10.0  # new links get this time to come up, after a new daemon's silence
+_SILENT_TIMEOUTS = 2  # for this many timeouts, a new daemon may listen for another node with its name
 _SHARED_FILES = ("nodes", "monitor", "key")  # files that are equal on all nodes of a cluster
 _NOT_SHARED_TEXT = "each have a disk of that name, not the same one"
 
@@ -130,6 +134,7 @@ class Setup:
         self._send = session.nodes.send
         self._report = session.report
         self._facts: dict[str, SetupFacts] = {}
+        self._are_links_up: Optional[bool] = None  # None until the command has waited for them
         self._next_hint = "Next, a service: hbmgr add SVC"
 
     def execute(self, host: str) -> ExitCode:
@@ -141,7 +146,11 @@ class Setup:
         if own == peer:
             raise Refused(f"{host} says that it is {own}, as this node is: each needs a name of its own")
         is_new_cluster = not any("monitor" in self._facts[node].files for node in (own, peer))
-        steps = self._new_cluster_steps(own, peer) if is_new_cluster else self._join_steps(own, peer)
+        if is_new_cluster:
+            steps = self._new_cluster_steps(own, peer)
+        else:
+            steps = self._settings_steps(own, peer)
+            steps += self._join_steps(own, peer)
         user = user_of(host)
         if user is not None:
             steps = [*login_steps(session, user, self._facts, self._monitor), *steps]
@@ -149,22 +158,21 @@ class Setup:
         nodes_to_start = [node for node in stopped_nodes if self._facts[node].can_start]
         results = []
         if steps or nodes_to_start:
-            steps.append(Step(f"check {own} and {peer}", CheckNodes((own, peer))))
-            for node in nodes_to_start:
-                steps.append(Step(f"start the daemon on {node}", On(node, StartDaemon()), is_final=True))
+            steps += self._last_steps(own, peer, nodes_to_start, is_new_cluster)
             if not approve(
                 session, steps, "Do that?", "all nodes would take these files; nothing was written"
             ):
                 return ExitCode.DONE
             witness = ["--witness", self._options.witness] if self._options.witness else []
-            results = run_plan(session, Plan(["setup", host, *witness], [peer], steps))
+            command = ["setup", host, *witness, *self._options.settings_words]
+            results = run_plan(session, Plan(command, [peer], steps))
         else:
             mark_finished(session, "setup", peer)
             self._report(f"{own} and {peer} are set up already: nothing was changed")
         if stopped_nodes != nodes_to_start:
             manual_nodes = " and ".join(sorted(set(stopped_nodes) - set(nodes_to_start)))
             self._report(f"now start the daemon on {manual_nodes}: hbmgr daemon")
-        elif self._await_links(own, peer):
+        elif self._hear_each_other(own, peer):
             self._report(f"{own} and {peer} hear each other on every link. {self._next_hint}")
         else:
             return ExitCode.FAILED
@@ -173,6 +181,26 @@ class Setup:
             if all(check.is_right for check in results_of(CheckResult, results))
             else ExitCode.FAILED
         )
+
+    def _last_steps(
+        self, own: str, peer: str, nodes_to_start: Sequence[str], is_new_cluster: bool
+    ) -> list[Step]:
+        """Return the starts and the check. If services exist, a check before the start finds no spare."""
+        starts = [
+            Step(f"start the daemon on {node}", On(node, StartDaemon()), is_final=True)
+            for node in nodes_to_start
+        ]
+        text = f"check {own} and {peer}"
+        if is_new_cluster:
+            return [Step(text, CheckNodes((own, peer))), *starts]
+        return [*starts, Step(text, lambda _session: self._name_remaining_work(own, peer))]
+
+    def _name_remaining_work(self, own: str, peer: str) -> None:
+        """A new or replaced node may lack applications and replicas. That is no failure of this command."""
+        if all(self._facts[node].runs or self._facts[node].can_start for node in (own, peer)):
+            self._hear_each_other(own, peer)
+        if not CheckNodes((own, peer))(self._session).is_right:
+            self._report("A takeover still needs what hbmgr check has named above.")
 
     def _discover(self, host: str, with_disks: bool = False) -> str:
         """Collect the facts of a node; return its name."""
@@ -212,6 +240,23 @@ class Setup:
             steps.append(witness_test(missing_files))
         return [*steps, *(_write_step(self._facts[node], files) for node, files in missing_files.items())]
 
+    def _settings_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Return the steps for --timeout and --watchdog, if both nodes are members of one cluster."""
+        own = self._facts[own_node]
+        peer = self._facts[peer_node]
+        if not self._options.settings_words or peer_node not in own.members or own.members != peer.members:
+            return []
+        if not plan_change((own, peer), self._options).steps:
+            return []  # these two nodes are changed last, so no other node has to be up
+        for node in own.members:
+            if node not in self._facts:
+                self._discover(node)
+        change = checked_change(self._session, list(self._facts.values()), self._options)
+        for node, files in change.files.items():
+            self._facts[node] = self._facts[node].with_files(files)
+        self._next_hint = "To test the new settings: hbmgr guard test"
+        return list(change.steps)
+
     def _witness_steps(self, host: str, source: str) -> list[Step]:
         """Return the steps that give a cluster a witness, or that restore a reinstalled one."""
         model = self._facts[source]
@@ -242,7 +287,8 @@ class Setup:
         nodes = (self._facts[cluster.here], self._facts[cluster.there])
         if not self._options.watchdog:
             return offer_watchdog(cluster, nodes, self._report, self._confirm)
-        require_watchdog(nodes, cluster.has_lease, self._options.timeout)
+        require_watchdog(nodes, cluster.has_lease)
+        require_fitting_timeout(nodes, self._options.timeout)
         self._report(describe_watchdogs(nodes))
         return with_watchdog(cluster, nodes)
 
@@ -294,6 +340,8 @@ class Setup:
         steps = []
         if is_unconfigured:
             self._verify_slots_visible(source, destination)
+            if names_watchdog(facts.files):
+                steps += softdog_steps([self._facts[destination]])
             steps += self._copy_steps(destination, sorted({*members, destination}))
             steps.append(_write_step(self._facts[destination], absent[destination]))
         for node, changed in admitted.items():
@@ -433,6 +481,11 @@ class Setup:
                 if self._send(node, find_blank).is_there and not self._send(model_node, find_blank).is_there:
                     raise Refused(f"{row[2]}: {model_node} and {node} {_NOT_SHARED_TEXT}")
 
+    def _hear_each_other(self, own_node: str, peer: str) -> bool:
+        if self._are_links_up is None:
+            self._are_links_up = self._await_links(own_node, peer)
+        return self._are_links_up
+
     def _await_links(self, own_node: str, peer: str) -> bool:
         """Wait until the links of two nodes are up; report those that are not."""
         down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
@@ -442,7 +495,8 @@ class Setup:
             for link in read_monitor(self._session.root.hb / "monitor", cluster_nodes(self._session.root))
             if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addresses)
         ]
-        deadline = boottime() + max((link.timeout_s for link in links), default=0.0) + LINKS_UP_SLACK_S
+        timeout_s = max((link.timeout_s for link in links), default=0.0)
+        deadline = boottime() + _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
         while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):
                 status = query_status(self._session.root)

@@ -14,7 +14,7 @@ from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
 from opensvc_hb.admin.nodes.request import Request
-from opensvc_hb.guardian.watchdog import Facts, read_facts
+from opensvc_hb.guardian.watchdog import SOFTDOG_IDENTITY, Facts, read_facts
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
@@ -22,7 +22,6 @@ from opensvc_hb.node.paths import Root
 UNIT = "opensvc-hb-softdog.service"
 
 _UNIT_FOLDER = "etc/systemd/system"
-_IDENTITY = "Software Watchdog"
 _LOAD_ARGUMENTS = ("softdog", "nowayout=0")
 _UNIT_TEXT = """# Written by hbmgr setup. Unlike modules-load.d, modprobe also loads a blacklisted module.
 [Unit]
@@ -47,7 +46,9 @@ def needs_softdog(root: Root, device: Facts) -> bool:
     if not device.exists:
         plan = stdout_of(_modprobe(), "--dry-run", "--verbose", "softdog")
         return any(line.startswith("insmod") and "/softdog.ko" in line for line in plan.splitlines())
-    is_softdog = device.identity == _IDENTITY if device.identity else Path("/sys/module/softdog").exists()
+    is_softdog = (
+        device.identity == SOFTDOG_IDENTITY if device.identity else Path("/sys/module/softdog").exists()
+    )
     return is_softdog and not (root.top / _UNIT_FOLDER / "opensvc-hb.service.wants" / UNIT).exists()
 
 

@@ -59,6 +59,12 @@ class SetupOptions(NamedTuple):
         """Whether they say how to tell a dead node from an unreachable one."""
         return bool(self.disk or self.witness or self.etcd or self.card or self.networks_alone)
 
+    @property
+    def settings_words(self) -> list[str]:
+        """The options that also change a cluster that runs, as they are typed."""
+        words = ["--watchdog"] if self.watchdog else []
+        return words if self.timeout is None else [*words, "--timeout", f"{self.timeout:g}"]
+
 
 class SetupQuestions(Protocol):
     """What `hbmgr setup` wants to know on a terminal, beyond a yes or a no."""
@@ -125,9 +131,13 @@ def conflict(options: SetupOptions, own: SetupFacts, files: Mapping[str, str]) -
         "--networks": options.networks and interfaces and wanted_interfaces != interfaces,
         "--timeout": options.timeout not in (None, TIMEOUT_S) and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
-        "--watchdog": options.watchdog and not _has_setting(files, r"watchdog\s*=\s*\S"),
+        "--watchdog": options.watchdog and not names_watchdog(files),
     }
     return next((option for option, differs in conflict_by_flag.items() if differs), None)
+
+
+def names_watchdog(files: Mapping[str, str]) -> bool:
+    return _has_setting(files, r"watchdog[ \t]*=[ \t]*[^\s#;]")
 
 
 def _has_fences(files: Mapping[str, str]) -> bool:

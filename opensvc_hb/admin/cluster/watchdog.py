@@ -22,7 +22,7 @@ _VIRTUAL_LIMIT = (
 _LATER = "hbmgr setup --watchdog"
 
 
-def require_watchdog(nodes: Sequence[SetupFacts], has_lease: bool, stated_timeout_s: Optional[float]) -> None:
+def require_watchdog(nodes: Sequence[SetupFacts], has_lease: bool) -> None:
     """Raise WrongInvocation if the devices cannot protect the cluster, as `--watchdog` demands."""
     if not has_lease:
         raise WrongInvocation(
@@ -31,6 +31,9 @@ def require_watchdog(nodes: Sequence[SetupFacts], has_lease: bool, stated_timeou
     obstacle = _obstacle(nodes)
     if obstacle is not None:
         raise WrongInvocation(f"setup --watchdog: {obstacle}")
+
+
+def require_fitting_timeout(nodes: Sequence[SetupFacts], stated_timeout_s: Optional[float]) -> None:
     if stated_timeout_s is not None and stated_timeout_s < shortest_timeout_s(nodes):
         raise WrongInvocation(f"setup: this watchdog needs --timeout {shortest_timeout_s(nodes)} or more")
 
@@ -92,6 +95,9 @@ def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
     older = [facts.node for facts in nodes if not facts.takes_watchdog]
     if older:
         return f"the release on {' and '.join(older)} cannot set a watchdog up: upgrade it first"
+    excluding = [facts.node for facts in nodes if facts.excludes_watchdog]
+    if excluding:
+        return f"the keyword reset on {' and '.join(excluding)} excludes it: write reset = auto into hb.conf"
     lacking = [facts.node for facts in nodes if facts.watchdog is None]
     if lacking:
         return (

@@ -15,11 +15,12 @@ import sys
 from typing import Callable, Sequence
 
 from opensvc_hb.admin.cluster.files import SharedNet
+from opensvc_hb.admin.cluster.running import change_settings
 from opensvc_hb.admin.cluster.setup import Setup
 from opensvc_hb.admin.cluster.wanted import SetupOptions
 from opensvc_hb.admin.nodes.login import Logins
 from opensvc_hb.admin.nodes.transport import client_of
-from opensvc_hb.admin.requests import answer_other_node, must_be_root, own_node
+from opensvc_hb.admin.requests import answer_other_node, cluster_members, must_be_root, own_node
 from opensvc_hb.cli.hbmgr import questions
 from opensvc_hb.cli.hbmgr.arguments import (
     Command,
@@ -106,6 +107,12 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     terminal.result["written"] = {}
 
     def set_up() -> ExitCode:
+        has_only_settings = wanted.settings_words and not (
+            options.node or wanted.has_guard or wanted.networks
+        )
+        if has_only_settings and (root.hb / "monitor").exists():
+            change_settings(terminal.session(root, cluster_members(root)), wanted)
+            return ExitCode.DONE
         with Logins(questions.prompt_secret if sys.stdin.isatty() else None) as logins:
             session = terminal.session(root, own_node(root, lambda host: client_of(logins.open(host))))
             if not options.node and not terminal.is_interactive:

@@ -357,9 +357,9 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
         (True, False),
     ]
     assert first["written"] == {node: ["key", "nodes", "monitor"] for node in LOOPBACK}
-    refused = typed("--timeout", "9")
+    refused = typed("--disk", "/dev/another")
     assert (refused["code"], refused["changed"]) == (ExitCode.REFUSED, False)
-    assert "differ from --timeout" in refused["error"]
+    assert "differ from --disk" in refused["error"]
 
 
 @pytest.mark.slow
@@ -723,8 +723,6 @@ def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
     _, output = pair.set_up("--disk", str(disk))
     assert "(iTCO_wdt on n1, iTCO_wdt on n2)" in output
     assert not read_cluster_files(pair.roots["n1"], "n1").settings.watchdog
-    with pytest.raises(Refused, match="differ from --watchdog"):
-        pair.set_up("--disk", str(disk), "--watchdog")
 
 
 @pytest.mark.parametrize(
