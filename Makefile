@@ -71,6 +71,7 @@ test: venv ## lint, the quick tests, and real nodes for the main promises (root 
 
 test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages; CI runs it after `test` (root)
 	$(call run_for_each_change,$(SLOW_STAGES))
+	$(call run_for_each_change,vm-readme)
 
 test-all: venv setup-all ## each stage that has not passed for its files (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)
@@ -93,7 +94,7 @@ test-agents: venv setup-slow ## a service inside an OpenSVC agent (root); AGENT=
 	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py tests/lab/sweep
 	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab -m any_agent)
 
-vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's stock Debian
+vm-clean: ## remove the image of the VM tier's machines and the kept clusters (up to 25 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*
 
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)

@@ -90,6 +90,8 @@ class ReadmeBed(Bed):
         self._start_application()
 
     def make_cluster(self) -> None:
+        self.boot()
+        self.prepare()
         self.type(self.setup_command)
         self.type(self.add_command)
 

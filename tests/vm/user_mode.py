@@ -11,10 +11,11 @@ import os
 import signal
 import string
 import subprocess
+import sys
 
 import psutil
 
-from tests.vm.image import RESET_STATUS, Image
+from tests.vm.image import RESET_STATUS, Image, ensure_image
 from tests.vm.vm import Vm
 
 KERNEL_SETTINGS = (
@@ -83,3 +84,9 @@ class UserModeVm(Vm):
             [process_one] = psutil.Process(launcher).children() if launcher else []
             return min(process_one.children(), key=psutil.Process.create_time).pid
         return 0
+
+
+if __name__ == "__main__":
+    if not can_run(ensure_image()):
+        print("User-mode Linux does not start on this processor")
+        sys.exit(1)

@@ -11,7 +11,7 @@ from tests.lab.week import application_events as applications
 from tests.lab.week import machine_events as machines
 from tests.lab.week.week_base import Trait
 from tests.lab.week.week_judge import Event, Outcome
-from tests.vm import kernel_events as kernels
+from tests.vm.week import kernel_events as kernels
 
 LEASE_EVENTS = (
     Event("our daemon crashes", machines.crash_daemon, Outcome.UNTOUCHED),

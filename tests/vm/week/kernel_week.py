@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Iterator
 
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
-from tests.vm.disk_check import block_sums, damage_of
 from tests.vm.readme_beds import SERVICE_ADDRESS, CopiesBed, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
+from tests.vm.week.disk_check import block_sums, damage_of
 
 DATA_FOLDER = "/var/lib/postgresql/15/main"
 # Debian's Python has psycopg2.
-CLIENTS = ("/usr/bin/python3", "-I", Path(__file__).parents[1] / "lab/programs/week_clients.py")
+CLIENTS = ("/usr/bin/python3", "-I", Path(__file__).parents[2] / "lab/programs/week_clients.py")
 
 
 class KernelWeek(BaseWeek):
@@ -40,6 +40,7 @@ class KernelWeek(BaseWeek):
 
     def begin(self) -> None:
         self.timeout_s = float(self.active.read("/etc/opensvc/hb/monitor").split()[-1])
+        print(f"the timeout is {self.timeout_s:g} s")
         argv = ["setpriv", "--pdeathsig", "KILL", *CLIENTS, f"{self.bed.service}={self._target}"]
         with self._log.open("w") as log:
             client = self.enter_context(subprocess.Popen([*self.bed.network.words, *argv], stdout=log))
@@ -138,7 +139,7 @@ class DatabaseWeek(KernelWeek):
         """Return the machine that stores a node's data, and the file of that disk."""
 
     def damage(self) -> list[str]:
-        [owner] = filter(self.services_on, self.pair)
+        [owner] = (node for node in self.pair if node.is_on and self.services_on(node))
         machine, disk = self._data_of(owner)
         snapshot = self.bed.workdir / "snapshot.img"
         machine.pause()

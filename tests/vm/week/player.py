@@ -1,0 +1,65 @@
+"""Plays events one after the other on a running cluster, and knows which of them are expected to fail."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import Callable, Iterable, Optional
+
+import pytest
+
+from tests.lab.week.week_events import EVENTS, playable
+from tests.lab.week.week_judge import Event, Fault, play
+from tests.vm.readme_beds import ReadmeBed
+from tests.vm.week.kernel_week import KernelWeek
+from tests.vm.week.known_faults import KNOWN_FAULTS
+
+
+class KnownFaultSeen(AssertionError):
+    """An event has shown its known fault, and no other one."""
+
+
+def each_event(kind: type[KernelWeek], events: Iterable[Event] = EVENTS):
+    """Return the mark that gives a test each event of a cluster. A known fault must show."""
+    cases = []
+    for event in playable(kind.traits, events):
+        known = KNOWN_FAULTS.get((kind, event.act))
+        marks = [pytest.mark.xfail(reason=known.reason, raises=KnownFaultSeen, strict=True)] if known else []
+        cases.append(pytest.param(event, id=event.act.__name__, marks=marks))
+    return pytest.mark.parametrize("event", cases)
+
+
+class Player(contextlib.ExitStack):
+    """Keeps one cluster running. Only after a failed event does the next one get the kept disks again."""
+
+    def __init__(self, new_bed: Callable[[type], ReadmeBed], restore: Callable[[ReadmeBed], None]) -> None:
+        super().__init__()
+        self._new_bed = new_bed
+        self._restore = restore
+        self._bed: Optional[ReadmeBed] = None
+        self._sound_week: Optional[KernelWeek] = None
+
+    def play(self, kind: type[KernelWeek], event: Event, busy_processes: int = 0) -> None:
+        week = self._sound_week if isinstance(self._sound_week, kind) else self._begin(kind, busy_processes)
+        self._sound_week = None
+        faults: set[Fault] = set(play(week, event))
+        known = KNOWN_FAULTS.get((kind, event.act))
+        assert faults <= (known.faults if known else set())
+        self._sound_week = week
+        if faults:
+            raise KnownFaultSeen(faults)
+
+    def save_evidence(self, folder: Path) -> None:
+        self._sound_week = None
+        if self._bed is not None:
+            self._bed.save_evidence(folder)
+
+    def _begin(self, kind: type[KernelWeek], busy_processes: int) -> KernelWeek:
+        self.close()
+        self._bed = self.enter_context(self._new_bed(kind.bed_kind))
+        self._restore(self._bed)
+        self._bed.boot()
+        week = self.enter_context(kind(self._bed))
+        week.begin()
+        week.keep_processors_busy(busy_processes)
+        return week
