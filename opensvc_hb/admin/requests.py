@@ -56,6 +56,7 @@ from opensvc_hb.admin.host.replicas import (
     SurveyReplicas,
     WriteResource,
 )
+from opensvc_hb.admin.host.reservations import DoTrialStep, SurveyProtection
 from opensvc_hb.admin.kinds.copies import RequireCopyTools
 from opensvc_hb.admin.kinds.table import DescribeDisk
 from opensvc_hb.admin.nodes.request import Request, encoded
@@ -64,6 +65,8 @@ from opensvc_hb.admin.plan import STEP_ERRORS, failure_text
 from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.gateway_check import PingGateway
 from opensvc_hb.admin.services.node_facts import SurveyNode
+from opensvc_hb.admin.services.protect import WriteProtection
+from opensvc_hb.admin.services.protection_choice import AskBeforeTakeover, DescribeMachine
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
 from opensvc_hb.admin.services.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.sync.changes import CompareOffer
@@ -99,6 +102,8 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
     (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
     (TurnOff, SwitchAway, RequireMounts, ForgetPlans),
+    # its shared disk
+    (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, AskBeforeTakeover),
     # its replicated disk
     (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
     (WriteResource, ReadProgress, ReleaseResource, RetimeResource),

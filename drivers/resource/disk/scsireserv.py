@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import shutil
 import time
+from itertools import chain
 from pathlib import Path
 from typing import Any, Callable, ClassVar, Iterator, Mapping, Optional, Sequence
 
@@ -33,9 +34,11 @@ from opensvc_hb.linux.storage.device_use import is_claimed
 from .._findings import findings_of
 from ._multipath_keys import configured_key, key_problem
 from ._reservation_poller import Poll, ReservationPoller
+from ._reservation_trial import DiskSurvey, ReservationTrial
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
 from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below
 from ._sg_io import read_reservation
+from ._write_probe import refuses_write
 
 NO_DISK_LABEL = "preserv 0 scsi disk"
 SG_PERSIST = "sg_persist"
@@ -72,6 +75,7 @@ class DiskScsireserv(Resource):
     has_lapsed: bool = False  # True if the last status found a lapse while the service runs here
     _found_disks: Optional[FoundDisks] = None
     read_disk = staticmethod(read_reservation)
+    refuses_write = staticmethod(refuses_write)
     is_in_use = staticmethod(is_claimed)
 
     @property
@@ -115,12 +119,37 @@ class DiskScsireserv(Resource):
         except ActionError as error:
             return [Finding(str(error))]
         problems = [f"{device} takes no reservations: set scsireserv = false" for device in scan.unsupported]
-        findings = findings_of(Severity.ERROR, problems)
-        maps = [disk for disk in scan.disks if disk.is_multipath]
-        if maps:
-            findings += self._multipath_findings(maps)
-        obstacles = [self._reservations().obstacle(disk) for disk in scan.disks]
-        return findings + findings_of(Severity.ERROR, obstacles)
+        return findings_of(Severity.ERROR, problems) + self._disk_obstacles(scan.disks)
+
+    def _disk_obstacles(self, disks: Sequence[ScsiDisk]) -> list[Finding]:
+        maps = [disk for disk in disks if disk.is_multipath]
+        findings = self._multipath_findings(maps) if maps else []
+        return findings + findings_of(Severity.ERROR, map(self._reservations().obstacle, disks))
+
+    def survey(self, devices: Sequence[str]) -> DiskSurvey:
+        """Describe the disks below some devices; raises ActionError if a start could not reserve them."""
+        disks = self._require_disks(devices)
+        for finding in self._disk_obstacles(disks):
+            raise ActionError(finding.text)
+        views = [self._reservations().view(disk) for disk in disks]
+        return DiskSurvey(
+            keys=tuple(chain.from_iterable(view.keys for view in views)),
+            is_reserved=all(view.is_exclusive(self.key) for view in views),
+            is_in_use=any(claimed_above(disk, self.sys_path, self.is_in_use) for disk in disks),
+        )
+
+    def trial(self, devices: Sequence[str], keys: Sequence[int]) -> ReservationTrial:
+        return ReservationTrial(self._reservations(), self._require_disks(devices), keys, self.refuses_write)
+
+    def _require_disks(self, devices: Sequence[str]) -> Sequence[ScsiDisk]:
+        scan = disks_below(devices, self.sys_path)
+        if scan.unsupported:
+            raise ActionError(f"{scan.unsupported[0]} is no SCSI disk")
+        if not scan.disks:
+            raise ActionError("no block device of the service is found")
+        if not self._has_tool(SG_PERSIST):
+            raise ActionError(NO_TOOL.text)
+        return scan.disks
 
     def start(self) -> None:
         """Reserve every disk, or none."""
@@ -337,9 +366,11 @@ class DiskScsireserv(Resource):
         is_key_valid = view.is_registered and (view.holder != self.key or view.is_held_by(self.key))
         if busy_devices and not is_key_valid:
             # Refuse: another node may have written to the disk since, so our cached data are stale.
+            is_running = view.has_lapsed(self.key) and self._ask_permit().get("runs_here")
+            remedy = f"hbmgr protect {self.context.svcname}" if is_running else "stop the service here first"
             raise ActionError(
                 f"{disk.device} is in use on this node ({', '.join(busy_devices)}) without its reservation: "
-                "stop the service here first"
+                f"{remedy}"
             )
         reservations.acquire(disk, view, must_register=not busy_devices)
         return True

@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Iterator, Optional
 
 from opensvc_hb.admin.host.disks import identity_of
-from opensvc_hb.admin.host.services import service_files
+from opensvc_hb.admin.host.services import own_file_text, service_files
 from opensvc_hb.admin.kinds.replicated import resources_of
 from opensvc_hb.admin.kinds.table import of_disk_kinds
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.late_writes import reserves_disks
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
@@ -41,6 +42,7 @@ class Parts:
     mounted_on: Optional[str] = None  # the node that has its disks for maintenance
     triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
     disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
+    reserving_text: Optional[str] = None  # its file, if that reserves disks
     replicas: tuple[str, ...] = ()  # its DRBD resources that no other service names
 
 
@@ -78,7 +80,15 @@ class FindParts(Request[Parts]):
             triggers=triggers,
             disk_sharers=_disk_sharers(root, node, name),
             replicas=_own_replicas(root, node, name),
+            reserving_text=_reserving_text(root, node, name),
         )
+
+
+def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
+    with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
+        if reserves_disks(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)):
+            return own_file_text(root, name)
+    return None
 
 
 def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:

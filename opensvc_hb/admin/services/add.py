@@ -32,19 +32,29 @@ from opensvc_hb.admin.data.work import KeepCopies
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import own_program
+from opensvc_hb.admin.host.reservations import DoTrialStep, TrialStep
 from opensvc_hb.admin.kinds.copies import LOSS_TEXT
 from opensvc_hb.admin.kinds.disk import usable_bytes
 from opensvc_hb.admin.kinds.table import of_application_kinds
 from opensvc_hb.admin.plan import GiveOrder, Plan, Step, StepsFailed, approve, mark_finished
+from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import shown_text
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
+from opensvc_hb.admin.services.protection_choice import (
+    Protection,
+    asking_steps,
+    choose_protection,
+    risk_steps,
+)
 from opensvc_hb.admin.services.replica_copy import await_copy, replicated_resources, restore_replicas
+from opensvc_hb.admin.services.reservation_trial import DiskStep, config_of, end_killed_trial
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.first import FirstSync
+from opensvc_hb.agent.config.late_writes import accepts_late_writes, has_shared_disk, reserves_disks
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
 from opensvc_hb.errors import WrongInvocation
@@ -55,6 +65,7 @@ from opensvc_hb.node.installed_agent import choose_agent
 
 def add_service(session: Session, wanted: WantedService, questions: AddQuestions) -> None:
     """Write a service's file on all nodes, move its data to its disk, and start it if that is wanted."""
+    cluster = session
     stated = [line.partition("=")[2].split() for line in wanted.keywords if line.startswith("DEFAULT.nodes=")]
     if stated and session.node in stated[-1] and set(session.nodes.names) >= set(stated[-1]):
         session = session.on_nodes(stated[-1])
@@ -62,7 +73,7 @@ def add_service(session: Session, wanted: WantedService, questions: AddQuestions
         raise WrongInvocation(f"add --data-from: write {', '.join(session.nodes.names)} or {DISK}")
     with data_lock(session.root):
         if not join_stacks(session, wanted):
-            AddCommand(session, wanted, questions).execute()
+            AddCommand(session, cluster, wanted, questions).execute()
     if session.operator.changed and choose_agent(session.root).active is None:
         for resource in replicated_resources(session, wanted.name):
             is_copied = await_copy(session, wanted.name, resource)
@@ -102,8 +113,12 @@ def sync_to_peers(session: Session, service: str) -> None:
 class AddCommand:
     """One run of `hbmgr add` for a new service, or for one that some nodes lack."""
 
-    def __init__(self, session: Session, wanted: WantedService, questions: AddQuestions) -> None:
+    def __init__(
+        self, session: Session, cluster: Session, wanted: WantedService, questions: AddQuestions
+    ) -> None:
         self._session = session
+        self._cluster = cluster  # the same session, also with the nodes that do not get the service
+        self._protection = Protection()
         self._wanted = wanted
         self._questions = questions
         self._name = wanted.name
@@ -117,6 +132,7 @@ class AddCommand:
         name = self._name
         self._require_parents()
         unmount_leftover_disk(session.root)
+        end_killed_trial(self._cluster, name)
         self._draft.discover()
         earlier = continued_change(session, "add", name, self._is_meant)
         change, survey = self._survey(earlier)
@@ -127,6 +143,8 @@ class AddCommand:
         starts_by_consent = is_unfinished and (session.operator.is_interactive or session.has_consent)
         will_start = self._wanted.start or starts_by_consent or bool(earlier and change.restarts)
         steps = change_steps(change, survey)
+        if is_unfinished:
+            steps = self._with_protection(change, steps)
         # Start even if the service runs elsewhere: a node that gets the file late has the service frozen.
         if will_start and (not nodes_running(session.root, name) or steps):
             steps.append(Step(f"start {name}", StartNewService(name), is_final=True))
@@ -148,6 +166,21 @@ class AddCommand:
             report_differences(session, name)
         report_old_files(session, change, survey, results)
         self._report_result(change, will_start)
+
+    def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
+        name = self._name
+        config = config_of(self._cluster, name, change.text)
+        if self._protection.asks_first:
+            return steps + asking_steps(self._cluster, name)
+        if has_shared_disk(config) and accepts_late_writes(config) and not reserves_disks(config):
+            return steps + risk_steps(self._cluster, name)
+        if not self._mounted or not reserves_disks(config) or self._draft.own_facts.dialect:
+            return steps
+        # A start refuses a disk that is mounted without its reservation.
+        node = self._session.node
+        reserve = DiskStep(node, DoTrialStep(name, change.text, TrialStep.RESERVE))
+        release = DiskStep(node, DoTrialStep(name, change.text, TrialStep.RELEASE))
+        return [Step(f"reserve {change.device} for {node}", reserve, release), *steps]
 
     def _is_meant(self, change: ServiceChange) -> bool:
         return change.is_new_service and self._draft.matches_file(change.text)
@@ -198,6 +231,8 @@ class AddCommand:
         if has_peers:
             for note in of_application_kinds(lambda kind: kind.notes(change)):
                 report(note)
+        if self._protection.is_missing:
+            report(f"warning: a paused node can destroy the data on its disk: hbmgr protect {name}")
         if not has_started:
             report(f"written; the service starts with: hbmgr on {name}")
         elif has_peers:
@@ -301,7 +336,19 @@ class AddCommand:
         change = replace(change, synced=tuple(draft.synced))
         if draft.stacks:  # only now is it known which of their files the disk brings along
             self._judge(change, is_final_check=False)
-        return change, seen
+        return self._protected(change), seen
+
+    def _protected(self, change: ServiceChange) -> ServiceChange:
+        config = config_of(self._cluster, self._name, change.text)
+        if (
+            not change.device
+            or not has_shared_disk(config)
+            or reserves_disks(config)
+            or accepts_late_writes(config)
+        ):
+            return change
+        self._protection = choose_protection(self._cluster, self._name, change.text)
+        return replace(change, text=with_keywords(change.text, self._protection.keyword_lines))
 
     def _judge(self, change: ServiceChange, is_final_check: bool) -> Verdict:
         session = self._session

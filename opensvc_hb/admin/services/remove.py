@@ -16,6 +16,7 @@ from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
 from opensvc_hb.admin.services.docker_back import WayBack, way_back
 from opensvc_hb.admin.services.replica_settings import release_steps
+from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
@@ -96,6 +97,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         replies = session.nodes.send_to_all(FindParts(name))
     except HbError as error:
         raise Refused(f"{error}\n{_UNCHANGED_TEXT}") from error
+    end_killed_trial(session, name)
     by_node = {node: parts for node, parts in replies.items() if parts.exists}
     if not by_node:
         if not session.is_dry_run:
@@ -146,6 +148,9 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
     loaded_node = next((node for node, parts in by_node.items() if parts.is_loaded), None)
     if loaded_node is not None:
         steps.append(Step(f"stop {name} wherever it runs", On(loaded_node, TurnOff(name))))
+    reserving_text = next(filter(None, (parts.reserving_text for parts in by_node.values())), None)
+    if reserving_text is not None:
+        steps.append(Step("remove the nodes' keys from its disks", RemoveKeys(name, reserving_text)))
     for node, parts in by_node.items():
         if parts.units and parts.mounts:
             text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"

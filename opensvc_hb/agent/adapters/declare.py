@@ -22,6 +22,7 @@ from opensvc_hb.agent.adapters.declaration import (
     with_relations,
 )
 from opensvc_hb.agent.config.data_copies import copy_limit_s
+from opensvc_hb.agent.config.late_writes import needs_write_guard
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
@@ -354,6 +355,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         replicates=replica_names(service),
         asks_ahead=can_prefetch(service),
         copy_limit_s=copy_limit_s(config),
+        needs_write_guard=needs_write_guard(config),
     )
     return with_relations(declaration, config)
 

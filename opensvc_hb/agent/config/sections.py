@@ -196,6 +196,10 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         kind=Kind.PATHS,
         names=Names.NOTHING,
     ),
+    _bool_keyword(
+        "accept_late_writes",
+        "Accept that a node which wakes after a takeover may destroy the data on a shared disk.",
+    ),
     _seconds_keyword(
         "start_timeout",
         "Seconds after which a start is killed. Without this line, a systemd unit has its own limit.",

@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.late_writes import DEVICE_PREFIXES
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.parsing.values import Kind
 
 _TRUE_WORDS = ("true", "yes", "on", "1")
 _DECIDING_KEYWORDS = ("monitor", "monitor_on", "disable_on", "optional_on", "always_on", "standby")
-_DEVICE_PREFIXES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
 
 
 def unmonitored_disks(config: ResolvedConfig) -> Iterator[str]:
@@ -23,7 +23,7 @@ def unmonitored_disks(config: ResolvedConfig) -> Iterator[str]:
     if len(config.nodes) < 2 or not any(_is_true(config, section, "monitor") for section in applications):
         return
     for section in sections:
-        is_disk = section.startswith("fs#") and _word(config, section, "dev").startswith(_DEVICE_PREFIXES)
+        is_disk = section.startswith("fs#") and _word(config, section, "dev").startswith(DEVICE_PREFIXES)
         is_stated = any(_word(config, section, keyword) for keyword in _DECIDING_KEYWORDS)
         if is_disk and not is_stated and not _is_true(config, section, "optional"):
             yield section

@@ -70,6 +70,7 @@ OTHER_GROUPS: Groups = {
         Entry("unfreeze", "commands.services", "give a frozen service back to the heartbeat"),
     ],
     "work on a service's data": [
+        Entry("protect", "changes.services", "keep a paused node from writing to a service's shared disk"),
         Entry("move-data", "changes.services", "move further directories to the disk of a service"),
         Entry("mount", "changes.services", "mount the disks of a service that is off, on this node only"),
         Entry("unmount", "changes.services", "unmount them, so that the service can start again"),

@@ -199,6 +199,9 @@ class Service:
     file_unsent_to: tuple[str, ...] = ()  # the nodes that this node could not reach when it sent the file
     uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
     copy_limit_s: float = 0.0  # how long each copy of a planned move may take; 0 without a [sync#N] of data
+    needs_write_guard: bool = (
+        False  # it has a shared disk, and its file neither protects that nor accepts the risk
+    )
 
     @property
     def planned_stop_limit_s(self) -> float:

@@ -71,7 +71,7 @@ def may_reserve_in_place(state: NodeState, instance: Instance, now: float) -> bo
 
 
 def on_disks_reserved(turn: Turn, event: DisksReserved) -> None:
-    turn.journal(event.service, "resources", "its disks were reserved again, in place", event.reason)
+    turn.journal(event.service, "resources", "its disks were reserved in place", event.reason)
 
 
 def on_disks_released(turn: Turn, event: DisksReleased) -> None:

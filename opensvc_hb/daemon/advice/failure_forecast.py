@@ -67,13 +67,17 @@ class Forecast:
         return [f"what would happen to services if this broke ({SAFETY_DOC_PATH}):", *rows]
 
 
-def forecast(config: Config, has_watchdog: bool = False, can_query: bool = True) -> Forecast:
+def forecast(
+    config: Config, has_watchdog: bool = False, can_query: bool = True, may_watchdog_pause: bool = False
+) -> Forecast:
     """Return the forecast for a cluster; an empty one for a single node."""
     # `has_watchdog`: a watchdog device resets a hung node before the other node takes over.
     # `can_query_power`: the fence devices can also report whether a node is off.
+    # `may_watchdog_pause`: the node is not known to be a physical machine.
     if len(config.nodes) < 2:
         return Forecast((), ())
-    return Forecast(_guarded(config), _Model(config, has_watchdog, can_query).cases(), len(config.nodes) > 2)
+    model = _Model(config, has_watchdog, can_query, may_watchdog_pause)
+    return Forecast(_guarded(config), model.cases(), len(config.nodes) > 2)
 
 
 def _guarded(config: Config) -> tuple[ProtectedGroup, ...]:
@@ -113,7 +117,9 @@ def _surviving_paths(failure: Failure, networks: Sequence[str], disks: Sequence[
 class _Model:
     """The cases of one configuration."""
 
-    def __init__(self, config: Config, has_watchdog: bool, can_query_power: bool) -> None:
+    def __init__(
+        self, config: Config, has_watchdog: bool, can_query_power: bool, may_watchdog_pause: bool
+    ) -> None:
         senders = (config.node, *config.peers)
         networks, disks = ([_devices(config, node, is_slot) for node in senders] for is_slot in (False, True))
         self._networks = min(networks, key=len)
@@ -131,6 +137,7 @@ class _Model:
         self._turn_s = configured_turn(config).length_s
         self._manual = config.policies.takeover is TakeoverPolicy.ASK
         self._has_watchdog = has_watchdog
+        self._has_sure_watchdog = has_watchdog and not may_watchdog_pause
         self._can_query_power = can_query_power
         shared_services = config.shared_services
         self._all_reserve = bool(shared_services) and all(service.reserves for service in shared_services)
@@ -207,9 +214,17 @@ class _Model:
         case = self._silence_case(Failure.HANG)
         if self._manual and not self._has_watchdog:
             return replace(case, fate=Fate(FailureOutcome.STAYS), why="they go on when it wakes")
-        if self._manual or self._can_fence or self._has_watchdog or self._all_reserve or self._has_replicas:
+        if (
+            self._manual
+            or self._can_fence
+            or self._has_sure_watchdog
+            or self._all_reserve
+            or self._has_replicas
+        ):
             return case
-        explanation = "they run twice for a moment when it wakes; a watchdog (hb.conf) prevents that"
+        explanation = "they run twice for a moment when it wakes, which can destroy data: docs/disks.md"
+        if self._has_watchdog:
+            explanation = "they run twice for a moment if a virtual machine's watchdog pauses with it"
         return Case(Failure.HANG, replace(case.fate, overlaps_on_resume=True), explanation)
 
     def _one_boots_case(self) -> Case:

@@ -1,7 +1,6 @@
 """What is wrong with a configuration that a daemon accepts? Sources of findings for it and `hbmgr check`.
 
 The daemon reports each fault as an advisory warning, because the cluster still works; it leaves advice out.
-No program is run.
 
 Runs in: the thread file-check, or the process of a command.
 """
@@ -15,6 +14,7 @@ from typing import Callable, Iterator, Optional, Sequence
 from opensvc_hb.core.model.config import Config, LinkType, Protocol
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.daemon.configuration.write_guards import unprotected_disks
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
@@ -133,6 +133,7 @@ class SelfCheck:
             *self._of_witness,
             *notify_findings(files.settings),
             *unfenced_nodes(self._root, files.settings, config),
+            *unprotected_disks(files, config),
             *exceeded_node_limits(config),
             *unfinished_commands(self._root),
             *long_files(self._root),

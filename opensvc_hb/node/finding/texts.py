@@ -243,6 +243,10 @@ _NODE = {
         "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why; to end "
         "this alarm:"
     ),
+    "disk-unprotected": (
+        "its shared disk is not reserved. If a paused node wakes after a takeover, its writes can destroy "
+        "the data. To reserve the disk, or to see the other choices:"
+    ),
     "disk-full": "programs cannot write their files here, and services may fail to start: {reason}",
     "guardian-unresponsive": "the guardian does not answer, nothing starts: {reason}; look:",
     "journal-unwritable": "the event journal cannot be written: {reason}; look:",
@@ -617,7 +621,7 @@ _SETTINGS = {
     ),
     "advice/pause-and-kill": (
         _PAUSE + "for {overlap_s} s at most: then they are killed here. With a watchdog device (hb.conf) the "
-        "node is reset instead, and writes nothing more"
+        "node is reset instead; a virtual machine may still write first"
     ),
     "advice/pause-and-reset": _PAUSE + "for {overlap_s} s at most: then this one is reset",
     "advice/pause-without-lease": (

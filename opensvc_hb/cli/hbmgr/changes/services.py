@@ -1,4 +1,4 @@
-"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount` and `sync`."""
+"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount`, `protect` and `sync`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from opensvc_hb.admin.requests import cluster_members
 from opensvc_hb.admin.services.leave import remove_stacks
 from opensvc_hb.admin.services.mount import mount_disks, unmount_disks
 from opensvc_hb.admin.services.move_data import move_data
+from opensvc_hb.admin.services.protect import protect_service
 from opensvc_hb.admin.services.remove import remove_service
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.command import WantedSync, sync_services
@@ -45,6 +46,10 @@ def _unmount(session: Session, options: argparse.Namespace) -> None:
     unmount_disks(session, options.service)
 
 
+def _protect(session: Session, options: argparse.Namespace) -> None:
+    protect_service(session, options.service, options.accept_risk)
+
+
 def _sync(session: Session, options: argparse.Namespace) -> None:
     sync_services(session, WantedSync(options.services, options.all, options.source, options.fetch_from))
 
@@ -57,6 +62,11 @@ def _add_service_options(parser: argparse.ArgumentParser) -> None:
 def _add_remove_options(parser: argparse.ArgumentParser) -> None:
     add_repeated(parser, "--compose", "FILE|PROJECT", "only this stack leaves; the others keep running")
     add_flag(parser, "--leave-data", "do not copy docker's directories back to this node")
+    _add_service_options(parser)
+
+
+def _add_protect_options(parser: argparse.ArgumentParser) -> None:
+    add_flag(parser, "--accept-risk", "reserve nothing; virtual machines get a timeout of 60 s")
     _add_service_options(parser)
 
 
@@ -82,6 +92,7 @@ COMMANDS = {
         ("move-data", _move_data, _add_move_options),
         ("mount", _mount, _add_service_options),
         ("unmount", _unmount, _add_service_options),
+        ("protect", _protect, _add_protect_options),
         ("sync", _sync, _add_sync_options),
     )
 }

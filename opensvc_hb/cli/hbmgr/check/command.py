@@ -34,6 +34,7 @@ from opensvc_hb.daemon.configuration.self_check import (
     watchdog_findings,
 )
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.daemon.configuration.write_guards import has_sure_watchdog, unprotected_disks
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.errors import ConfigurationErrors, HbError
@@ -149,7 +150,9 @@ class _ConfigChecker:
         timeout_s = config.longest_timeout_s
         has_watchdog = watchdog is not None and resets_in_time(watchdog, timeout_s, read_facts(watchdog))
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
-        self._failure_forecast = forecast(config, has_watchdog, can_query)
+        may_pause = not has_sure_watchdog(watchdog, timeout_s)
+        self._failure_forecast = forecast(config, has_watchdog, can_query, may_watchdog_pause=may_pause)
+        self._add(unprotected_disks(files, config))
         self._add(permission_warnings(self._root, files.settings, files.service_lines))
         self._add(notify_findings(files.settings))
         self._add(sources.missing_metrics_directory(files.settings))

@@ -12,6 +12,7 @@ from opensvc_hb.core.model.events import (
     ActionResult,
     AgentFlagsSeen,
     DisksReleased,
+    DisksReserved,
     DisksTaken,
     PeerConfirmedDead,
     Ticked,
@@ -20,7 +21,7 @@ from opensvc_hb.core.model.instance import DiskLoss, Freeze, Purpose, RunningAct
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
-from opensvc_hb.core.storage.reservations import BY_WATCH
+from opensvc_hb.core.storage.reservations import BY_WATCH, may_reserve_in_place
 from opensvc_hb.core.writers.disk_loss import PREEMPTION_WINDOW_S
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -396,3 +397,28 @@ def test_manually_restarted_service_is_not_blocked_by_earlier_lost_reservation()
     state, effects = command(node(State.FROZEN_START, freeze=freeze), Verb.UNFREEZE)
     assert state.instances["svc1"].state is State.STARTED
     assert reply_code(effects) is ExitCode.DONE
+
+
+def owner_with_lease():
+    made = make_config(links=("net", "dio"))
+    instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
+    lease = Lease(until=NOW + 1, renewed_at=NOW, renewed_by="")
+    return make_node(made, [instance], make_peer(made, liveness=Liveness.UNKNOWN), lease=lease)
+
+
+@pytest.mark.parametrize(("after_s", "may_reserve"), [(0, True), (2, False)])
+def test_forgotten_reservation_is_restored_only_within_the_lease(after_s, may_reserve):
+    """The state is the one from before a pause: the event loop may not have run since."""
+    state = owner_with_lease()
+    assert may_reserve_in_place(state, state.instances["svc1"], NOW + after_s) is may_reserve
+
+
+def test_reservation_is_not_restored_after_its_loss_nor_beside_a_silent_peer_without_a_lease():
+    for state in (step(owner_with_lease(), TAKEN, NOW)[0], node()):
+        assert not may_reserve_in_place(state, state.instances["svc1"], NOW)
+
+
+def test_restored_reservation_is_one_line_of_the_history():
+    state, effects = step(owner_with_lease(), DisksReserved("svc1", "sdb had none"), NOW)
+    assert [entry.reason for entry in only(effects, fx.Journal) if entry.service] == ["sdb had none"]
+    assert state.instances["svc1"].state is State.STARTED

@@ -1,0 +1,29 @@
+"""Does a reservation make a disk refuse this node's writes? If the disk accepts them, no data change."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import closing
+
+from opensvc_hb.linux.storage.disk_file import DiskFile
+
+from ._sg_io import refuses_empty_write
+
+SECTOR_BYTES = 4096  # a whole sector of any disk
+
+
+def refuses_write(device: str, is_in_use: bool) -> bool:
+    """Write the first sector as it is, unless another node may change it meanwhile; raises OSError."""
+    if is_in_use:
+        return refuses_empty_write(device)
+    with closing(DiskFile()) as file:
+        file.open(device, os.O_RDWR | os.O_DIRECT)
+        sector = file.read(0, SECTOR_BYTES)
+        try:
+            file.write(0, sector)
+        except OSError as error:
+            if error.errno == errno.EBADE:  # how the kernel reports a reservation conflict
+                return True
+            raise
+    return False

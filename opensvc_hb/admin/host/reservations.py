@@ -1,0 +1,143 @@
+"""What can one node do to protect a service's shared disks? Its survey, and its steps of a trial."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Iterable, Iterator, Optional
+
+from opensvc_hb.admin.host.disks import device_of
+from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.services import service_configs, values_in
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
+from opensvc_hb.daemon.configuration.write_guards import write_guard
+from opensvc_hb.errors import ActionError, HbError
+from opensvc_hb.linux.storage.disks import Disk, DiskKind, disk_at, through_multipath
+from opensvc_hb.node.paths import Root
+
+
+@dataclass(frozen=True)
+class ProtectionFacts:
+    """The reply to `SurveyProtection`."""
+
+    guard: Optional[str] = None  # what protects the disks without a reservation
+    obstacle: Optional[str] = None  # why this node cannot reserve them, or must not
+    key: int = 0  # this node's reservation key
+    registered_keys: tuple[int, ...] = ()
+    is_reserved: bool = False  # True if only this node can write to them
+    is_in_use: bool = False
+
+
+@dataclass(frozen=True)
+class SurveyProtection(Request[ProtectionFacts]):
+    """Tell what protects a service's disks, and whether a trial may begin. Changes nothing."""
+
+    verb = "service protection"
+
+    service: str
+    text: str  # the service's file, with `scsireserv`
+
+    def answer(self, root: Root, node: str) -> ProtectionFacts:
+        service = NewService(root, node, self.service, self.text)
+        guard = None
+        try:
+            files = read_cluster_files(root, node, check_host=False)
+            guard = write_guard(files, set(service.config.nodes) - {node})
+            driver, devices = _reservable(service)
+            survey = driver.survey(devices)
+            obstacle = next(_other_uses(service, files, devices), None)
+        except HbError as error:
+            return ProtectionFacts(guard, str(error).splitlines()[0])
+        return ProtectionFacts(guard, obstacle, driver.key, survey.keys, survey.is_reserved, survey.is_in_use)
+
+
+class TrialStep(enum.Enum):
+    """What a node does with the disks."""
+
+    REGISTER = enum.auto()
+    RESERVE = enum.auto()
+    PREEMPT_AND_ABORT = enum.auto()
+    PREEMPT = enum.auto()
+    WRITE = enum.auto()  # succeeds if the disks refuse the write
+    RELEASE = enum.auto()
+    CLEAR = enum.auto()
+
+
+@dataclass(frozen=True)
+class TrialAnswer:
+    """The reply to `DoTrialStep`."""
+
+    problem: Optional[str] = None
+
+
+@dataclass(frozen=True)
+class DoTrialStep(Request[TrialAnswer]):
+    """Do one step. A disk's refusal is an answer, unlike a node that cannot be reached."""
+
+    verb = "service reservation"
+
+    service: str
+    text: str  # the service's file, with `scsireserv`
+    step: TrialStep
+    keys: tuple[int, ...] = ()  # those of all nodes in the trial
+    is_in_use: bool = True  # False if no node can be writing to the disks
+
+    def answer(self, root: Root, node: str) -> TrialAnswer:
+        try:
+            driver, devices = _reservable(NewService(root, node, self.service, self.text))
+            trial = driver.trial(devices, self.keys)
+            work_by_step = {
+                TrialStep.REGISTER: trial.register,
+                TrialStep.RESERVE: trial.reserve,
+                TrialStep.PREEMPT_AND_ABORT: partial(trial.preempt, with_abort=True),
+                TrialStep.PREEMPT: partial(trial.preempt, with_abort=False),
+                TrialStep.WRITE: partial(trial.require_refused_write, self.is_in_use),
+                TrialStep.RELEASE: trial.release,
+                TrialStep.CLEAR: trial.clear,
+            }
+            work_by_step[self.step]()
+        except ActionError as error:
+            return TrialAnswer(str(error))
+        return TrialAnswer()
+
+
+def _reservable(service: NewService) -> tuple[Any, list[str]]:
+    """Return the driver of a service's reservations, and the devices of all of them; raises ActionError."""
+    if service.agent is not None:
+        raise ActionError(f"{service.agent.name} runs the service, and has its own keyword scsireserv")
+    if service.service is None:
+        raise ActionError("the service's file is not valid")
+    drivers: list[Any] = [member.resource for member in service.service.reservations]
+    if not drivers:
+        raise ActionError("the service's file says scsireserv = false")
+    devices: list[str] = []
+    for driver in drivers:
+        devices += driver.guarded_resource.reservable_disks()
+    return drivers[0], devices
+
+
+def _other_uses(service: NewService, files: ClusterFiles, devices: Iterable[str]) -> Iterator[str]:
+    """A reservation covers a whole LUN, so it would refuse the other nodes' writes to anything else there."""
+    own_layers = _layers_of(devices)
+    node = service.loader.node
+    slots = [link.device for link in files.links if link.type.is_disk and link.node == node]
+    devices_by_user = {"the heartbeat": slots}
+    for config in service_configs(service.loader.root, node):
+        if config.svcname != service.name:
+            devices_by_user[config.svcname] = list(values_in(config, ["dev"]))
+    for user, other_devices in devices_by_user.items():
+        for disk in own_layers & _layers_of(map(device_of, other_devices)):
+            yield f"{user} uses {disk.path} too"
+    for disk in own_layers:
+        for part in disk.above():
+            if part.kind is DiskKind.PARTITION and part not in own_layers:
+                yield f"{disk.path} has the further partition {part.path}"
+
+
+def _layers_of(devices: Iterable[str]) -> set[Disk]:
+    layers: set[Disk] = set()
+    for disk in filter(None, map(disk_at, devices)):
+        layers.update(through_multipath(disk).layers())
+    return layers

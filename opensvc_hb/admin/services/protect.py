@@ -1,0 +1,173 @@
+"""`hbmgr protect SVC`: the shared disk of a service that exists is reserved, while the service keeps running.
+
+The running node gets the new file last, and only then reserves: a node without the line could not take over.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Sequence
+
+from opensvc_hb.admin.daemon import nodes_running, reload_daemon
+from opensvc_hb.admin.data.run import data_lock
+from opensvc_hb.admin.data.service_file import ReadFile
+from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.host.services import own_file_text, service_files
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.service_text import with_keywords
+from opensvc_hb.admin.services.protection_choice import (
+    Protection,
+    accepted_risk,
+    asking_steps,
+    choose_protection,
+    risk_steps,
+)
+from opensvc_hb.admin.services.reservation_trial import VERB, Trial, config_of, end_killed_trial
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.late_writes import (
+    ACCEPT_KEYWORD,
+    RESERVE_KEYWORDS,
+    accepts_late_writes,
+    has_shared_disk,
+    reserves_disks,
+)
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.service.change import NEW_FILE_MODE, change_file, file_mode
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing import text_file
+
+_KEYWORDS = (*RESERVE_KEYWORDS, "no_preempt_abort", ACCEPT_KEYWORD)
+
+
+def protect_service(session: Session, name: str, accepts_risk: bool) -> None:
+    with data_lock(session.root):
+        had_trial = end_killed_trial(session, name)
+        if had_trial and not service_files(session.root, name):  # the trial was that of `hbmgr add`
+            return
+        config = Loader(session.root, session.node).read_config(name)
+        if session.node not in config.nodes:
+            raise Refused(f"{name} does not run on {session.node}: run this command on one of its nodes")
+        if not has_shared_disk(config):
+            mark_finished(session, VERB, name)
+            session.report(f"{name} has no shared disk: nothing to do")
+            return
+        steps, outcome = _plan(session, session.on_nodes(config.nodes), name, accepts_risk)
+        if not steps:
+            mark_finished(session, VERB, name)
+            session.report(f"{name}: {outcome}: nothing to do")
+        elif approve(session, steps):
+            options = ["--accept-risk"] if accepts_risk else []
+            run_plan(session, Plan([VERB, name, *options], [name], steps))
+            session.report(f"{name}: {outcome}")
+
+
+def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> tuple[list[Step], str]:
+    """Return the missing steps, and what holds after them; `session` has only the service's nodes."""
+    texts = {node: reply.text for node, reply in session.nodes.send_to_all(ReadFile(name)).items()}
+    for node, text in texts.items():
+        if not text:
+            raise Refused(f"{node} has no file of {name}: first run hbmgr sync {name}")
+    running_nodes = tuple(nodes_running(session.root, name))
+    source = next(iter(running_nodes), session.node)
+    config = config_of(cluster, name, texts[source])
+    is_embedded = choose_agent(session.root).active is None
+    is_reserved = False
+    protection = Protection()
+    if not reserves_disks(config):
+        protection = _decide(cluster, name, texts[source], running_nodes, accepts_risk)
+    elif is_embedded:
+        survey = Trial.survey(session, name, texts[source], running_nodes)
+        is_reserved = survey.facts[source].is_reserved
+        if survey.obstacle is not None and not is_reserved:
+            raise Refused(f"{name} has scsireserv, but its disk cannot be reserved: {survey.obstacle}")
+
+    config = config_of(cluster, name, with_keywords(texts[source], protection.keyword_lines))
+    lines = _protection_lines(config)
+    steps = []
+    for node in sorted(texts, key=lambda node: node == source):
+        must_reserve = node in running_nodes and is_embedded and reserves_disks(config)
+        is_missing = not set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
+        if is_missing or (must_reserve and not is_reserved):
+            steps.append(_write_step(node, WriteProtection(name, lines, must_reserve)))
+    if reserves_disks(config):
+        return steps, "its disk is reserved for the node that runs it"
+    if accepts_late_writes(config):
+        return [*risk_steps(cluster, name), *steps], "its file accepts the risk of late writes"
+    if protection.asks_first:
+        steps += asking_steps(cluster, name)
+    return steps, "its disk is protected without a reservation"
+
+
+def _decide(
+    session: Session, name: str, text: str, running_nodes: Sequence[str], accepts_risk: bool
+) -> Protection:
+    if accepts_risk:
+        return accepted_risk(session)
+    protection = choose_protection(session, name, text, running_nodes)
+    if protection.is_missing:
+        raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
+    return protection
+
+
+def _protection_lines(config: ResolvedConfig) -> tuple[str, ...]:
+    lines = []
+    for section in config.file.sections:
+        for entry in config.file.entries(section):
+            if entry.keyword in _KEYWORDS:
+                lines.append(f"{section}.{entry.key}={entry.value}")
+    return tuple(lines)
+
+
+def _write_step(node: str, request: WriteProtection) -> Step:
+    text = f"write {' '.join(request.keyword_lines)} on {node}"
+    if request.must_reserve:
+        text += ", and reserve the disk there"
+    return Step(text, On(node, request), is_final=True)
+
+
+@dataclass(frozen=True)
+class WriteProtection(Request[None]):
+    """Add lines to a service's file, and reserve its disks in place if it runs here."""
+
+    verb = "service protect"
+
+    service: str
+    keyword_lines: tuple[str, ...]
+    must_reserve: bool = False
+
+    def answer(self, root: Root, node: str) -> None:
+        name = self.service
+        if choose_agent(root).active is not None:
+            path = service_files(root, name)[0]
+            text = self._edited(own_file_text(root, name))
+            replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
+        else:
+            loader = Loader(root, node, write_log=lambda _lines: None)
+            with service_lock(root, name, LOCK_WAIT_S, "prstart"):
+                change_file(loader, name, self._edited)
+                if self.must_reserve:
+                    self._reserve(loader)
+        reload_daemon(root)
+
+    def _edited(self, text: str) -> str:
+        return with_keywords(text, self.keyword_lines)
+
+    def _reserve(self, loader: Loader) -> None:
+        name = self.service
+        # Only these lines count as applied from now on; the file may have other changes since the start.
+        started_file = saved_config.find(loader.root, name)
+        if started_file is not None:
+            replace_file(started_file, self._edited(text_file.read(started_file).text).encode(), 0o600)
+        reservations: list[Any] = [member.resource for member in loader.service(name).reservations]
+        for reservation in reservations:
+            reservation.restore()
+            if reservation.status() not in (Status.UP, Status.NA):
+                raise StepFailed(f"the disk is not reserved: {'; '.join(reservation.messages)}")
+        loader.ask_daemon({"request": "reserved", "service": name, "reason": "hbmgr protect"})

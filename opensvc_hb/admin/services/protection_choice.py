@@ -1,0 +1,152 @@
+"""What is to stop a paused node's writes to a service's shared disk? A reservation, if the disk can do that.
+
+Otherwise the operator chooses. Nobody accepts the risk on the operator's behalf, not even `--yes`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple, Sequence
+
+from opensvc_hb.admin.cluster.discovery import is_virtual_machine
+from opensvc_hb.admin.cluster.running import timeout_steps
+from opensvc_hb.admin.daemon import reload_daemon
+from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.plan import On, Step
+from opensvc_hb.admin.service_text import with_keywords
+from opensvc_hb.admin.services.reservation_trial import Trial, config_of
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.edit_text import set_value
+from opensvc_hb.agent.config.late_writes import ACCEPT_KEYWORD, RESERVE_KEYWORDS, needs_write_guard
+from opensvc_hb.core.model.config import TakeoverPolicy
+from opensvc_hb.daemon.configuration.files import read_cluster_files
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing import text_file
+
+RISK_TIMEOUT_S = 60.0  # twice the longest pause that clouds announce for their maintenance
+
+_RESERVE_LINE = "DEFAULT.scsireserv=true"
+_NO_ABORT_LINE = "DEFAULT.no_preempt_abort=true"
+_NO_ABORT_TEXT = """\
+The disk refuses to abort a node's commands. After a takeover it refuses the old
+node's new writes, but still completes those that it had already accepted."""
+_RISK_TEXT = """\
+If a node is paused until another one has taken over, it writes to the disk when
+it wakes. That can destroy the data, so that the application starts on no node."""
+_CHOICES = {
+    "drbd": "give each node a disk of its own: docs/replicated-disk.md",
+    "fence": "let the hypervisor or a BMC power a silent node off: docs/fencing.md",
+    "ask": "takeover = ask: each takeover in this cluster waits for a person",
+    "accept": f"accept the risk; virtual machines then take over after {RISK_TIMEOUT_S:g} s",
+}
+
+
+class Protection(NamedTuple):
+    """What was decided for a disk."""
+
+    keyword_lines: Sequence[str] = ()  # for the service's file, as `--kw` takes them
+    asks_first: bool = False  # True if the cluster is to get `takeover = ask`
+    is_missing: bool = False
+
+
+def choose_protection(
+    session: Session, service: str, text: str, running_nodes: Sequence[str] = ()
+) -> Protection:
+    """Decide for a service whose file has a shared disk without a reservation."""
+    config = config_of(session, service, text)
+    session = session.on_nodes(config.nodes)
+    is_stated = any(config.file.own("DEFAULT", keyword) for keyword in RESERVE_KEYWORDS)
+    tried_text = text if is_stated else with_keywords(text, [_RESERVE_LINE])
+    trial = Trial.survey(session, service, tried_text, tuple(running_nodes))
+    result = trial.run(session)
+    if result.obstacle is not None:
+        session.report(f"The disk cannot be reserved: {result.obstacle}")
+    elif result.can_abort:
+        return Protection([_RESERVE_LINE])
+    else:
+        session.report(_NO_ABORT_TEXT)
+        operator = session.operator
+        if not operator.is_interactive or operator.confirm("Reserve it, with no_preempt_abort?"):
+            return Protection([_RESERVE_LINE, _NO_ABORT_LINE])
+    guards = {facts.guard for facts in trial.facts.values()}
+    if None not in guards:
+        session.report(f"It is protected by {' and '.join(sorted(filter(None, guards)))}.")
+        return Protection()
+    return _ask_operator(session) if needs_write_guard(config) else Protection()
+
+
+def _ask_operator(session: Session) -> Protection:
+    choices = [f"  {word:<7} {meaning}" for word, meaning in _CHOICES.items()]
+    session.report("\n".join([_RISK_TEXT, *choices]))
+    if not session.operator.is_interactive:
+        return Protection(is_missing=True)
+    choice = session.operator.choose("Protection", list(_CHOICES), "accept")
+    if choice == "accept":
+        return accepted_risk(session)
+    if choice == "ask":
+        return Protection(asks_first=True)
+    if choice == "drbd":
+        raise Refused("nothing was written: use hbmgr add --replicate, as docs/replicated-disk.md says")
+    raise Refused("nothing was written: add the devices as docs/fencing.md says, and repeat this command")
+
+
+def accepted_risk(session: Session) -> Protection:
+    section = "DEFAULT" if choose_agent(session.root).active is None else "env"
+    return Protection([f"{section}.{ACCEPT_KEYWORD}=true"])
+
+
+def risk_steps(cluster: Session, service: str) -> list[Step]:
+    """Return the steps after which an ordinary pause of a virtual machine causes no takeover."""
+    machines = cluster.nodes.send_to_all(DescribeMachine(service)).values()
+    if not any(machine.is_virtual for machine in machines):
+        return []
+    links = read_cluster_files(cluster.root, cluster.node, check_host=False).links
+    return timeout_steps(cluster, max(RISK_TIMEOUT_S, *(link.timeout_s for link in links)))
+
+
+def asking_steps(cluster: Session, service: str) -> list[Step]:
+    return [
+        Step(f"set takeover = ask on {node}", On(node, AskBeforeTakeover(service)), is_final=True)
+        for node in cluster.nodes.names
+    ]
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The reply to `DescribeMachine`."""
+
+    is_virtual: bool
+
+
+@dataclass(frozen=True)
+class DescribeMachine(Request[Machine]):
+    """Tell whether a hypervisor can pause a node."""
+
+    verb = "service machine"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> Machine:
+        return Machine(is_virtual_machine(root))
+
+
+@dataclass(frozen=True)
+class AskBeforeTakeover(Request[None]):
+    """Set `takeover = ask`. A file of its own keeps hb.conf as the package has it."""
+
+    verb = "service ask first"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> None:
+        path = root.hb / "conf.d/takeover.conf"
+        path.parent.mkdir(exist_ok=True)
+        text = text_file.read(path).text if path.exists() else "# A shared disk has no other protection.\n"
+        replace_file(path, set_value(text, "hb", "takeover", "ask", may_add_section=True).encode(), 0o644)
+        settings = read_cluster_files(root, node, check_host=False).settings
+        if settings.policies.takeover is not TakeoverPolicy.ASK:
+            raise StepFailed(f"a later file of {path.parent} sets takeover too: remove that line")
+        reload_daemon(root)

@@ -1,0 +1,79 @@
+"""Which services get the finding that a paused node could destroy their data?"""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent.adapters.declaration import read_declaration
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.core.model.config import FenceFallback, Policies, TakeoverPolicy
+from opensvc_hb.daemon.configuration import write_guards
+from opensvc_hb.parsing.ini import parse
+from tests.core_builders import make_config
+
+DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /srv/web\n"
+
+
+def findings(lines, fenced=(), watchdog=None, **policies):
+    text = f"[hb#0]\ntype = OpenHA\n[DEFAULT]\nnodes = deb1 deb2\n{lines}"
+    service = read_declaration(ResolvedConfig(parse(text, "web.env", KEYS), "web", "deb1"))
+    config = replace(make_config(links=("net", "dio")), services={"web": service})
+    fences = [SimpleNamespace(node=node) for node in fenced]
+    settings = SimpleNamespace(policies=Policies(**policies), fences=fences, watchdog_in_use=watchdog)
+    return list(
+        write_guards.unprotected_disks(SimpleNamespace(settings=settings, links=config.links), config)
+    )
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        DISK,
+        "[fs#1]\ndev = /dev/nvme1n1\n",
+        '[fs#1]\ndev = "LABEL=my data"\n',
+        "[vg#1]\nvgname = data\n",
+        "[disk#1]\ntype = zpool\nname = data\n",
+        f"scsireserv = true\n{DISK}scsireserv = false\n",
+        f"accept_late_writes = perhaps\n{DISK}",
+    ],
+)
+def test_unprotected_disk_is_advice_with_the_command_that_ends_it(lines):
+    (finding,) = findings(lines)
+    assert (finding.id, finding.is_advisory) == ("disk-unprotected", True)
+    assert finding.line.endswith("hbmgr protect web")
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "",
+        f"scsireserv = true\n{DISK}",
+        f"{DISK}scsi_reserve = yes\n",
+        f"accept_late_writes = true\n{DISK}",
+        f"{DISK}[env]\naccept_late_writes = true\n",
+        f"accept_differences = fs#1\n{DISK}",
+        f"{DISK}disable = true\n",
+        f"{DISK}[stonith#1]\ntype = callout\ncmd = /bin/true\n",
+        "[disk#1]\ntype = drbd\nres = web\n[vg#1]\nvgname = data\n",
+        "[fs#1]\ntype = nfs\ndev = nas:/web\n",
+        "[fs#1]\ntype = gfs2\ndev = /dev/sdb\n",
+    ],
+)
+def test_file_without_an_unprotected_shared_disk_has_no_finding(lines):
+    assert findings(lines) == []
+
+
+def test_person_or_fence_device_protects_unless_a_takeover_may_skip_it():
+    assert not findings(DISK, takeover=TakeoverPolicy.ASK)
+    assert not findings(DISK, fenced=["deb1", "deb2"])
+    assert findings(DISK, fenced=["deb1"])
+    assert findings(DISK, fenced=["deb1", "deb2"], fence_fallback=FenceFallback.LEASE)
+
+
+@pytest.mark.parametrize("is_physical", [True, False])
+def test_watchdog_protects_only_on_a_physical_machine(monkeypatch, tmp_path, is_physical):
+    monkeypatch.setattr(write_guards, "resets_in_time", lambda *_: True)
+    monkeypatch.setattr(write_guards, "_is_physical_machine", lambda: is_physical)
+    assert bool(findings(DISK, watchdog=str(tmp_path / "watchdog"))) != is_physical
