@@ -42,7 +42,7 @@ PAUSE = f'{GROUPS}echo 1 >"/mnt/$1/cgroup.freeze"; sleep "$2"; echo 0 >"/mnt/$1/
 LIMIT_S = 60.0
 
 
-def _apart(script: str, *words: object) -> list[object]:
+def apart(script: str, *words: object) -> list[object]:
     """Return a command that runs a script in a mount namespace of its own."""
     return ["unshare", "--mount", "--propagation", "private", "sh", "-euc", script, "apart", *words]
 
@@ -89,7 +89,7 @@ class SystemdNode(ClusterNode):
 
     def __enter__(self) -> SystemdNode:
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        self._outside = subprocess.Popen(_apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
+        self._outside = subprocess.Popen(apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
         JUDGE.watch(self)
         self.wait_for(lambda: self.pid, "process 1 is there")
         self.plug_in()
@@ -109,7 +109,7 @@ class SystemdNode(ClusterNode):
 
     def pause(self, seconds: float) -> None:
         """Stall all that the node has started, while its clock goes on."""
-        subprocess.run(_apart(PAUSE, self.group, str(seconds)), check=True)
+        subprocess.run(apart(PAUSE, self.group, str(seconds)), check=True)
 
     def resets(self) -> list[str]:
         return refused_resets(self.system.root)
@@ -164,5 +164,5 @@ class SystemdNode(ClusterNode):
         return subprocess.run(argv, stdin=stdin, capture_output=True, text=True, timeout=timeout_s)
 
     def _is_grouped(self) -> bool:
-        forget = _apart(FORGET.replace("NAME", self.group))
+        forget = apart(FORGET.replace("NAME", self.group))
         return subprocess.run(forget, capture_output=True, check=False).returncode != 0

@@ -20,7 +20,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
-from typing import ClassVar, Mapping, Sequence
+from typing import ClassVar, Mapping, Optional, Sequence
 
 from tests.vm.image import Image, copy_disk
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
@@ -204,11 +204,6 @@ class Bed:
         """Return the address that a machine gets at its boot; "" if it gets none at this link."""
         return f"{self.networks[link]}.{number}" if link in self.networks else ""
 
-    def _links_setting(self, links: tuple[str, ...], number: int) -> str:
-        addresses = {link: self.address(link, number) for link in links}
-        words = (f"{link}={address}/24" if address else f"{link}=" for link, address in addresses.items())
-        return f"vm.links={','.join(words)}"
-
     def _make_disk(self, name: str, mib: int) -> Path:
         disk = self.workdir / f"{name}.img"
         with open(disk, "wb") as file:
@@ -223,17 +218,18 @@ class Bed:
         memory_mib: int,
         disks: Sequence[Path] = (),
         settings: Sequence[str] = (),
+        kind: Optional[type[Vm]] = None,
     ) -> Vm:
-        return self.machine_kind(
+        return (kind or self.machine_kind)(
             name,
             self.image,
             self.network.words,
             self._ports(name, number, links),
-            self.address("mgmt", number),
+            {link: self.address(link, number) for link in links},
             self.workdir,
             memory_mib,
             disks,
-            (self._links_setting(links, number), f"systemd.machine_id={number:032x}", *settings),
+            settings,
         )
 
     def _make_array(self) -> Vm:

@@ -12,13 +12,13 @@ from typing import ClassVar, Mapping
 from tests.lab.programs import terminal_typist, upload_server
 from tests.nodes import on_each
 from tests.vm.bed import ARRAY_NUMBER, NETWORKS, Bed
+from tests.vm.container import ContainerVm
 from tests.vm.image import Image, copy_disk
 from tests.vm.vm import File, Vm
 
 LAN = "192.0.2"
 SERVICE_ADDRESS = f"{LAN}.10"
 COMMAND_LIMIT_S = 1200.0
-WITNESS_MIB = 384
 HOSTS = f"127.0.0.1 localhost\n{LAN}.1 n1\n{LAN}.2 n2\n{LAN}.{ARRAY_NUMBER} n3\n"
 NETWORK = "[Match]\nName=eth0\n[Network]\nAddress={address}/24\nLinkLocalAddressing=no\n"
 ADD_ADMIN = """
@@ -171,7 +171,7 @@ class WitnessBed(ReadmeBed):
         return self.machines
 
     def _make_array(self) -> Vm:
-        return self._make_machine("n3", ARRAY_NUMBER, self.array_links, WITNESS_MIB)
+        return self._make_machine("n3", ARRAY_NUMBER, self.array_links, memory_mib=0, kind=ContainerVm)
 
     def _prepare_third_machine(self) -> None:
         self.array.wait_booted()

@@ -92,8 +92,8 @@ class Vm(ClusterNode):
         name: its host name.
         image: what it boots.
         network: words in front of a program's that run it in the machines' network.
-        links: {name of a link inside: the tap device outside}, in order; {name: address/bits}.
-        ssh_address: where its sshd answers.
+        links: {name of a link inside: the tap device outside}, in order.
+        addresses: {name of a link: its address there, or ""}. Its sshd answers at the link `mgmt`.
         workdir: where its disk, console and sockets are.
         memory_mib: its memory.
         disks: more disk images, of its own.
@@ -110,7 +110,7 @@ class Vm(ClusterNode):
         image: Image,
         network: Sequence[str],
         links: Mapping[str, str],
-        ssh_address: str,
+        addresses: Mapping[str, str],
         workdir: Path,
         memory_mib: int,
         disks: Sequence[Path] = (),
@@ -120,8 +120,9 @@ class Vm(ClusterNode):
         self.image = image
         self.network = tuple(network)
         self.links = dict(links)
-        self.ssh_address = ssh_address
-        self.number = int(ssh_address.rpartition(".")[2])
+        self.addresses = dict(addresses)
+        self.ssh_address = addresses["mgmt"]
+        self.number = int(self.ssh_address.rpartition(".")[2])
         self.folder = workdir / name
         self.folder.mkdir(parents=True)
         self.memory_mib = memory_mib
@@ -221,7 +222,11 @@ class Vm(ClusterNode):
         return [*self.network, "setpriv", "--pdeathsig", "KILL", "--"]
 
     def _kernel_settings(self) -> list[str]:
-        return [*KERNEL_SETTINGS, f"systemd.hostname={self.name}", *self.settings]
+        links = (
+            f"{link}={address}/24" if address else f"{link}=" for link, address in self.addresses.items()
+        )
+        identity = (f"systemd.hostname={self.name}", f"systemd.machine_id={self.number:032x}")
+        return [*KERNEL_SETTINGS, *identity, f"vm.links={','.join(links)}", *self.settings]
 
     def _mac(self, number: int) -> str:
         """Return the hardware address of a link: ours alone, the same at every boot."""
