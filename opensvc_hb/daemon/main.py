@@ -12,7 +12,6 @@ import gc
 import logging
 import os
 import signal
-import sys
 from dataclasses import replace
 
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
@@ -44,8 +43,6 @@ from opensvc_hb.runner.client.api import Runner
 
 log = logging.getLogger("daemon")
 
-# Python's thread switch interval: a busy thread yields to a heartbeat thread within this time.
-GIL_SWITCH_INTERVAL_S = 0.001
 KEPT_FOLDERS = ("links",)  # a reload may need a link type that has not been imported
 
 
@@ -75,7 +72,6 @@ def _run_components(
     root: Root, node: str, files: ClusterFiles, notifier: Notifier, renice_result: realtime.Grant
 ) -> None:
     """Create the daemon's components, run the event loop, then shut the components down."""
-    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     realtime_results = (realtime.lock_memory(), renice_result)  # lock the memory before any thread starts
     inbox = Inbox()
     agent = NodeAgent(root, inbox.put)

@@ -104,6 +104,7 @@ class Links:
         former: Iterable[Link] = (),  # links with removed nodes; they run, but send the core no events
         documents: Sequence[Documents] = (),
     ) -> None:
+        self.longest_timeout_s = config.longest_timeout_s
         self._service_order = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
         self._lease_link = config.lease_links.get(config.node)

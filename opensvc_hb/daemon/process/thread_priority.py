@@ -9,6 +9,7 @@ Runs in: main thread and configuration thread.
 from __future__ import annotations
 
 import logging
+import sys
 import threading
 from typing import Sequence
 
@@ -19,6 +20,19 @@ from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.process import priority as realtime
 
 log = logging.getLogger("daemon")
+
+SWITCHES_PER_TIMEOUT = 2000
+SWITCH_INTERVAL_MIN_S = 0.001
+SWITCH_INTERVAL_MAX_S = 0.01
+
+
+def switch_interval_s(timeout_s: float) -> float:
+    """Return the time within which a busy thread hands Python's lock to a heartbeat thread.
+
+    Each thread that waits for the lock wakes at this interval. On one slow processor, real-time threads that
+    wake each millisecond starve the ordinary thread that has the lock. So only a short timeout gets that.
+    """
+    return min(max(timeout_s / SWITCHES_PER_TIMEOUT, SWITCH_INTERVAL_MIN_S), SWITCH_INTERVAL_MAX_S)
 
 
 def become_realtime(earlier_grants: Sequence[realtime.Grant]) -> str:
@@ -33,6 +47,7 @@ def become_realtime(earlier_grants: Sequence[realtime.Grant]) -> str:
 
 def start_links(links: Links) -> None:
     """Start the links' threads, and give them their priority."""
+    sys.setswitchinterval(switch_interval_s(links.longest_timeout_s))
     links.start()
     _raise_thread_priorities()
 
