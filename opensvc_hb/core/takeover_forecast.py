@@ -296,7 +296,9 @@ def _lease_problem(state: NodeState, peer: Peer, now: float) -> Optional[Answer]
     if not is_slot_read:
         return answer_of(f"{node} does not read the slot of {peer.node} on {link.device}")
     if is_waived(state, peer):
-        return not_ready(f"the slot of {peer.node} says that {node} was confirmed dead")
+        return not_ready(
+            f"{peer.node} may run without a lease, because {node} was away or was confirmed dead"
+        )
     if peer.liveness not in OVERDUE and not peer.ack.sequence:  # it may still hold such a confirmation
         return unknown(f"{peer.node} has not heard {node} yet")
     return None

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.core.lease import pledge
 from opensvc_hb.core.peers import duplicate_node
+from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim import schedules
@@ -84,3 +86,86 @@ def test_clone_without_the_witness_stays_silent_while_a_peer_hears_the_original(
     assert is_undisturbed(owners(CLONE_MEETS_A_BOOTING_SPARE, released=released, scene=NAMES_CHECKED))
     with broken(Edit(duplicate_node.on_duplicate, "event.hears_nobody", "True")):
         assert runs_twice(owners(CLONE_MEETS_A_BOOTING_SPARE, released=released, scene=NAMES_CHECKED))
+
+
+# -- a spare that shuts down while the witness is away -------------------------------------------
+
+SHORT_PLEDGE = "restart_within_s=4"  # a pledge then lasts 60 s
+PLEDGED = "8 disk all fails \n 11 leave SPARE \n 14 kill SPARE \n"
+BOOTS_UNHEARD = "19 cut unicast deb1<>SPARE \n 20 disk SPARE works \n 20 boot SPARE \n"
+KEPT = {
+    "the spare reboots": f"{PLEDGED} 25 boot SPARE \n 25 disk all fails \n 60 disk all fails",
+    "its store is slow": f"{PLEDGED} 10 store SPARE takes 1",
+    "it boots unheard": PLEDGED + BOOTS_UNHEARD,
+    "it hears deb1 for a moment": (
+        f"{PLEDGED} {BOOTS_UNHEARD} 21 heal unicast deb1>SPARE \n 23 cut unicast deb1>SPARE"
+    ),
+}
+MOVED = {
+    "the time is over": f"{PLEDGED} {BOOTS_UNHEARD} 70 disk deb1 fails",
+    "the owner dies in the outage": f"{PLEDGED} 15 kill deb1 \n {BOOTS_UNHEARD} 70 heal",
+    "the owner dies after the outage": f"{PLEDGED} 15 disk all works \n 17 kill deb1 \n {BOOTS_UNHEARD}",
+    "a second outage isolates it": f"{PLEDGED} 15 disk all works \n 17 disk deb1 fails \n {BOOTS_UNHEARD}",
+    "it has heard the spare again": f"{PLEDGED} 15 boot SPARE \n 18 kill deb1 \n 19 disk all works",
+    "the spare has the witness": PLEDGED.replace("all", "deb1") + BOOTS_UNHEARD,
+    "the spare cannot store": f"{PLEDGED} 10 store SPARE fails \n 15 store SPARE works \n {BOOTS_UNHEARD}",
+    # deb2 reads late, and pledges for an outage that is over. The slot of deb1 says so.
+    "the pledge answers an earlier outage": f"""
+        8     disk all fails
+        10.5  cut unicast deb1>SPARE
+        10.5  disk deb1 works
+        12    disk deb1 fails
+        13.7  leave SPARE
+        19    kill SPARE
+        {BOOTS_UNHEARD}
+        """,
+}
+
+
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", KEPT)
+def test_service_keeps_running_while_the_spare_has_pledged(case, nodes):
+    assert is_undisturbed(owners(KEPT[case], nodes, scene=SHORT_PLEDGE))
+
+
+@pytest.mark.parametrize("case", MOVED)
+def test_pledge_takes_no_takeover_away(case):
+    assert is_taken_over(owners(MOVED[case], scene=SHORT_PLEDGE))
+
+
+def test_owner_that_reboots_without_the_witness_hands_its_service_over():
+    assert is_taken_over(owners(PLEDGED.replace("SPARE", "deb1")))
+
+
+BROKEN_PLEDGES = {
+    "it boots unheard": Edit(pledge._has_slot_again, "> (peer.incarnation, terms.sequence)", "> (0, 0)"),
+    "it hears deb1 for a moment": Edit(pledge._end_given_pledge, "peer.ack.sequence > 0", "peer.heard"),
+    "the time is over": Edit(pledge._end_reliance, "turn.now >= until", "False"),
+    "a second outage isolates it": Edit(pledge._end_reliance, "turn.state.slot_lost_from is None", "False"),
+    "the spare cannot store": Edit(pledge.give_pledges, "turn.persist()", "pass"),
+    "the pledge answers an earlier outage": Edit(
+        pledge.reliable_until, " or ack.pledge.sequence < lost_from", ""
+    ),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("case", BROKEN_PLEDGES)
+def test_service_runs_twice_if_a_rule_of_the_pledge_is_broken(case):
+    with broken(BROKEN_PLEDGES[case]):
+        assert runs_twice(owners({**KEPT, **MOVED}[case], scene=SHORT_PLEDGE))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("released", ["deb1", "deb2"])
+def test_no_pledge_is_given_or_assumed_next_to_0_6(released_cores, released):
+    assert is_taken_over(owners(KEPT["it boots unheard"], released=(released,)))
+
+
+@pytest.mark.nightly
+def test_pledges_next_to_a_third_node_of_0_6_run_no_service_twice(released_cores):
+    for number in range(3):
+        spec, schedule = trial.draw_trial(Profile.CONFIRMED, 1, number, ("reboots_without_witness",), nodes=3)
+        _, starts = schedules.play(spec, schedule, (spec.node_names[number],), spec.longest_timeout_s)
+        assert starts
+        assert not runs_twice(starts), f"trial {number}: {spec.line()}"

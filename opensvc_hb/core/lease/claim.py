@@ -195,7 +195,9 @@ def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
 def _claim_obstacle(state: NodeState, peer: Peer) -> str:
     """Return why the last read of a peer's slot permits no claim; "" if it does."""
     if waiver.is_waived(state, peer):
-        return f"it says that {state.config.node} was confirmed dead, or is away in standby"
+        if peer.pledge is not None:
+            return f"this node has pledged not to claim it for {peer.pledge.terms.within_s} s after its start"
+        return f"it says that {state.config.node} was confirmed dead, or was away and could start nothing"
     return slot_problem(peer)
 
 

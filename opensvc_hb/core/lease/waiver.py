@@ -8,8 +8,9 @@ lease (row U22).
 The operator gets the answer when the waiver has been written. If it cannot reach n2, the confirmation holds
 all the same, because a failed disk is a usual reason for it. The answer and an alarm then state the risk.
 
-If n2 is in standby and its daemon has exited, n1 writes the same waiver by itself. Nobody has seen that n2 is
-off. So this waiver counts only once it is written, and it permits no start (`queries.claimants`).
+If n2 is in standby and its daemon has exited, n1 writes the same waiver by itself. n1 also does that if n2 is
+silent and all its replicas are outdated. Nobody has seen that n2 is off. So this waiver counts only once it
+is written, and it permits no start (`queries.claimants`).
 
 Called by `instance_commands` (the command), `step` (every turn), `claim` (the node that boots).
 """
@@ -123,15 +124,18 @@ def changes_at(state: NodeState) -> Iterator[float]:
 
 
 def is_waived(state: NodeState, peer: Peer) -> bool:
-    """Tell whether a peer's slot says that the peer runs services without regard to this node's claims."""
+    """Tell whether a peer may run services without regard to this node's claims."""
     # A peer with fence devices is powered off before anything starts here, so its waiver does not matter.
     return peer.node not in state.config.fenced and has_waiver_for_us(state, peer)
 
 
 def has_waiver_for_us(state: NodeState, peer: Peer) -> bool:
+    """Tell whether a peer may run services without a lease against us, by its waiver or by our pledge."""
+    if peer.pledge is not None:
+        return True
     slot = peer.slot
     if slot is None or node_tag(state.config.node) not in slot.dead_node_tags:
         return False
     # A peer that has heard this daemon has dropped its waiver, even if it could not write its slot.
-    has_newer_beat = (peer.incarnation, peer.sequence) > (slot.incarnation, slot.sequence)
+    has_newer_beat = (peer.incarnation, peer.ack.unwaived_in) > (slot.incarnation, slot.sequence)
     return not (has_newer_beat and peer.ack.sequence > 0)

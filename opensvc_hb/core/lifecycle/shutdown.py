@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.lease import pledge, renewal
 from opensvc_hb.core.lease.self_fencing import with_stop_reason
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
@@ -90,6 +90,7 @@ def _send_final_beat(turn: Turn, phase: Phase) -> None:
         if needs_slots:
             turn.effects.append(fx.DrainLinks(turn.new_id()))  # does a silent peer obey our promise?
     else:
+        pledge.give_pledges(turn)
         # The final beat takes back the waiver for a peer in standby, which would else need `confirm-dead`.
         needs_slots = any(
             turn.state.in_standby(node) for node in turn.config.lease_links if node in turn.peers

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Mapping, Optional
 
-from opensvc_hb.core.lease import poison_pill
+from opensvc_hb.core.lease import pledge, poison_pill
 from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
 from opensvc_hb.core.lifecycle.shutdown import on_stop
 from opensvc_hb.core.model.config import Service
@@ -129,6 +129,7 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
         incarnation=record.incarnation,
         stored_sequence=record.sequence,
         promise=restart_promises.counted_from(now, record.restarting_for_s),
+        pledge=pledge.stored_pledge(record.pledge, now),
         maintenance=frozenset(record.maintenance),
         failed_to_stop=frozenset(record.failed_to_stop),
         confirmed_dead=record.confirmed_dead and not event.booted,

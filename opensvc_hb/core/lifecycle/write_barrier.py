@@ -112,13 +112,15 @@ class WriteBarrier:
 def can_lose(on_disk: Stored, new_record: Stored) -> bool:
     """Tell whether it is safe to lose `new_record` in a power cut and fall back to `on_disk`."""
     # After a power cut our own instances have stopped, and the peers know their epochs. But a peer relies on
-    # three stored facts: its services in maintenance, its restart promise, and the length of its lease.
+    # four stored facts: its services in maintenance, its restart promise, its timeout, and our pledge.
     for node, peer in new_record.peers.items():
         old = on_disk.peers.get(node, StoredPeer())
         frozen, old_frozen = (set(record.maintenance) - set(record.failed_to_stop) for record in (peer, old))
         if not (frozen <= old_frozen and set(peer.maintenance) <= set(old.maintenance)):
             return False
         if peer.restarting_for_s > old.restarting_for_s or peer.longest_timeout_s > old.longest_timeout_s:
+            return False
+        if peer.pledge is not None and (peer.incarnation, peer.pledge) != (old.incarnation, old.pledge):
             return False
     return True
 

@@ -106,6 +106,14 @@ class LinkAck:
 
 
 @dataclass(frozen=True)
+class Pledge:
+    """A node that leaves claims no lease of a peer for some time (`lease/pledge.py`)."""
+
+    sequence: int  # the peer's beat that the pledge answers
+    within_s: int
+
+
+@dataclass(frozen=True)
 class Ack:
     """The sender's acknowledgement of one peer's beats, as its core has processed them."""
 
@@ -119,6 +127,8 @@ class Ack:
     lease_acquired: bool = False
     # the sender cannot read the peer's slot, so the peer's lease may still be valid
     slot_unreadable: bool = False
+    is_waived: bool = False  # whether the sender has a waiver for the peer; 0.6.0 and older do not say
+    pledge: Optional[Pledge] = None
 
 
 @dataclass(frozen=True)
@@ -151,6 +161,8 @@ class Beat:
     # the `service_tag` of each service that the sender may run without a lease; in the lease block only, too
     maintenance_tags: frozenset[int] = frozenset()
     has_lease_level: bool = False  # `Config.has_lease_level` of the sender; in the lease block only, too
+    has_lost_slot: bool = False  # whether the sender cannot write its slot, and may rely on a pledge
+    heeds_waived_acks: bool = False  # whether the sender's release reads `Ack.is_waived`
     knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
@@ -192,7 +204,7 @@ class LeaseBlock:
     claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
     # whether the lease began before the heartbeat was sent on any link, and not only at this write
     counts_from_beat: bool = False
-    # the `node_tag` of each node that is confirmed dead, or away in standby. The writer's services need no
+    # the `node_tag` of each node that has a waiver. The writer's services need no
     # lease against such a node, so that node must not claim it.
     dead_node_tags: frozenset[int] = frozenset()
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
@@ -203,6 +215,7 @@ class LeaseBlock:
     heeds_promises: bool = False
     # whether the writer has a waiver for each node that it has powered off, so that its lease is a proof too
     has_lease_level: bool = False
+    has_lost_slot: bool = False  # `Beat.has_lost_slot`
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
@@ -223,9 +236,14 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
     )
     digest = table_digest(table, announced.standby)
     acquired = {ack.node for ack in newest.acks if ack.lease_acquired}
+    waived = {ack.node for ack in (*announced.acks, *newest.acks) if ack.is_waived}
+    acks = [
+        replace(ack, lease_acquired=ack.node in acquired, is_waived=ack.node in waived)
+        for ack in announced.acks
+    ]
     return replace(
         announced,
-        acks=tuple([replace(ack, lease_acquired=ack.node in acquired) for ack in announced.acks]),
+        acks=tuple(acks),
         sequence=newest.sequence,
         table=table,
         table_digest=digest,
@@ -237,6 +255,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         # A new daemon would believe a stored confirmation, so the slot keeps it until its end is stored.
         dead_node_tags=announced.dead_node_tags | newest.dead_node_tags,
         maintenance_tags=announced.maintenance_tags | newest.maintenance_tags,
+        has_lost_slot=newest.has_lost_slot,
         node_degraded=newest.node_degraded,
         sent_at=newest.sent_at,
     )

@@ -14,7 +14,7 @@ from opensvc_hb.core.model.duplicate_check import DuplicateCheck
 from opensvc_hb.core.model.events import OpenHaBeatReceived, Order, SlotView, StandbyGiven, StopKind
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.messages import Entry, FenceTurn
+from opensvc_hb.core.model.messages import Entry, FenceTurn, Pledge
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import StandbyOrders, order_for
 from opensvc_hb.core.model.states import State
@@ -199,6 +199,16 @@ class PeerAck:
     sequence: int = 0  # the highest of our beats that the peer has processed; it only grows
     sent_at: Optional[float] = None  # the time when we made that beat, or a little earlier
     table_digest: bytes = b""  # the digest of our table as the peer holds it
+    unwaived_in: int = 0  # the peer's newest beat that has acknowledged us without a waiver
+
+
+@dataclass(frozen=True)
+class GivenPledge:
+    """Our pledge not to claim a peer's lease. Only `pledge` fills it."""
+
+    terms: Pledge
+    until: float
+    is_inherited: bool = False  # whether an earlier daemon gave the pledge; our beats then omit it
 
 
 @dataclass(frozen=True)
@@ -280,6 +290,10 @@ class Peer:
     last_writes_read: frozenset[str] = frozenset()  # the slots that gave a beat since its confirmed death
     heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
     heeds_promises: bool = False  # whether the peer's newest daemon obeys each restart promise in a slot
+    heeds_waived_acks: bool = False  # `Beat.heeds_waived_acks` of the newest beat
+    has_lost_slot: bool = False  # `Beat.has_lost_slot` of the newest beat
+    pledged_until: Optional[float] = None  # until when the peer's pledge to us renews our lease
+    pledge: Optional[GivenPledge] = None  # our pledge to the peer; stored before it is sent
     liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
     drain: Optional[DrainRequest] = None  # our request that the listeners deliver queued heartbeats
     config_digest: bytes = b""  # the digest of the peer's configuration; b"" if unknown
@@ -325,7 +339,9 @@ class Peer:
     def without_dialogue(self) -> Peer:
         """Return the peer without its table, its final beat, and all that it has acknowledged."""
         peer = replace(self, sequence=0, settled_sequence=0, table={}, table_digest=b"", left_until=None)
-        return replace(peer, ack=PeerAck(), acked_links={}, acked_at=None, trusted_until=0.0)
+        return replace(
+            peer, ack=PeerAck(), acked_links={}, acked_at=None, trusted_until=0.0, pledged_until=None
+        )
 
 
 @dataclass(frozen=True)
@@ -435,6 +451,7 @@ class NodeState:
     summary: Optional[Summary] = field(default=None, compare=False, repr=False)  # a cache of `summary_of`
     disputed: frozenset[str] = frozenset()  # the local-only services that a peer could be running anyway
     last_write: Optional[SlotWrite] = None  # the newest verified write of our slot in this incarnation
+    slot_lost_from: Optional[int] = None  # our first beat in the present row that says `has_lost_slot`
     guard_order: Optional[GuardOrder] = None  # the last order sent to the guardian, kept to send only changes
     watched: tuple[tuple[str, str], ...] = ()  # the monitored services, as last reported to the daemon
     degraded_reason: str = ""  # the reason why any start may fail on this node; "" for none

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
+from opensvc_hb.core.model.messages import Pledge
 from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder
@@ -56,6 +57,7 @@ class StoredPeer:
     acquired_incarnation: Optional[int] = None
     has_reset_us: bool = False  # this node reset itself because the peer had acquired our lease unnoticed
     failed_to_stop: tuple[str, ...] = ()
+    pledge: Optional[Pledge] = None  # our pledge to that incarnation of the peer
 
 
 @dataclass(frozen=True)

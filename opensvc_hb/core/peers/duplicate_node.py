@@ -419,6 +419,7 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
         sent_beats=(),
         longer_t_sequence=0,
         last_write=None,
+        slot_lost_from=None,
     )
     if is_duplicate:
         turn.state = replace(turn.state, duplicates=replace(turn.state.duplicates, seen_at=turn.now))
@@ -444,4 +445,4 @@ def _without_acks(peer: Peer) -> Peer:
     """Return the peer with its acknowledgements and our claim on its lease cleared."""
     # Also forget that we acquired the peer's lease: this node may have been restored from a snapshot, and the
     # peer may have acquired our lease since.
-    return replace(peer, ack=PeerAck(), trusted_until=0.0, claim=None, acquired=None)
+    return replace(peer, ack=PeerAck(), trusted_until=0.0, claim=None, acquired=None, pledged_until=None)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.core.lease import claim, poison_pill, renewal
+from opensvc_hb.core.lease import claim, pledge, poison_pill, renewal
 from opensvc_hb.core.lease.arrival import arrived_at, record_arrival
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model import events as ev
@@ -140,6 +140,7 @@ def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         links={link_id: replace(link, sequence=0) for link_id, link in peer.links.items()},
         incarnation=beat.incarnation,
         heard=True,
+        pledge=None if beat.incarnation > peer.incarnation else peer.pledge,  # only the old daemon had it
         heeds_promises=False,  # a new daemon may be of an older release
         is_replaying=False,
         heard_since=turn.now,
@@ -189,6 +190,8 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         mac_addresses=beat.macs,
         fence_turn=beat.fence_turn,
         has_left=beat.left,
+        has_lost_slot=beat.has_lost_slot,
+        heeds_waived_acks=beat.heeds_waived_acks,
     )
     if beat.sees_duplicate:
         duplicate_node.on_peer_warning(turn, peer)
@@ -287,7 +290,13 @@ def _apply_ack(turn: Turn, peer: Peer, peer_ack: Ack) -> Peer:
         turn.dirty.update(turn.summary().offering)
     acked = max(peer.ack.sequence, peer_ack.sequence)
     acked_at = None if acked == peer.ack.sequence else sent_at(state, acked)
-    ack = PeerAck(acked, peer.ack.sent_at if acked_at is None else acked_at, peer_ack.table_digest)
+    ack = PeerAck(
+        acked,
+        peer.ack.sent_at if acked_at is None else acked_at,
+        peer_ack.table_digest,
+        unwaived_in=peer.ack.unwaived_in if peer_ack.is_waived else peer.sequence,
+    )
+    peer = replace(peer, pledged_until=pledge.reliable_until(turn, peer, peer_ack))
     hears_us_at = turn.now if peer_ack.links else peer.acked_at
     return replace(peer, ack=ack, trusted_until=trusted, acked_links=acks, acked_at=hears_us_at)
 

@@ -2,14 +2,15 @@
 
 A peer reads our slot before each claim. So one write that was read back can hold it off without any
 acknowledgement: a waiver until we take it back, and a restart promise for the promised time. The peer's own
-slot shows whether its release obeys them.
+slot shows whether its release obeys them. If we cannot write, only its pledge holds it off.
 
 Pure. Called by `renewal`, `waiver`, `shutdown` and `snapshot`.
 """
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.node_state import NodeState, Peer, is_stopping
+from opensvc_hb.core.model.node_state import OVERDUE, NodeState, Peer, is_stopping
+from opensvc_hb.core.queries.owners import could_run
 from opensvc_hb.core.queries.summarise import summary_of
 
 
@@ -32,10 +33,24 @@ def needs_waiver(state: NodeState, peer: Peer) -> bool:
 def _is_dead_or_away(state: NodeState, peer: Peer) -> bool:
     if peer.confirmed_dead:
         return True
-    # A daemon that we have acknowledged takes each beat that is newer than our slot for the waiver's end. So
-    # silence is not enough: that daemon must have exited.
+    if peer.is_openha:
+        return False
     is_away = peer.has_left or not (peer.heard or peer.is_replaying)
-    return is_away and not peer.is_openha and state.in_standby(peer.node) and has_leased_services(state)
+    if is_away and state.in_standby(peer.node):
+        return has_leased_services(state)
+    # A daemon of 0.6.0 that we have acknowledged takes each beat that is newer than our slot for the waiver's
+    # end. So its silence is not enough: that daemon must have exited.
+    is_silent = peer.liveness in OVERDUE and peer.heeds_waived_acks
+    return (is_away or is_silent) and _has_only_old_replicas(state, peer) and has_leased_services(state)
+
+
+def _has_only_old_replicas(state: NodeState, peer: Peer) -> bool:
+    """Tell whether a peer could start none of our services anyway, so that a waiver costs no takeover."""
+    # This is no proof in itself, because DRBD may update a replica before any daemon notices.
+    if not state.config.replicated:
+        return False
+    shared = [each for each in state.instances.values() if could_run(state.config, peer, each.service)]
+    return bool(shared) and all(each.replica is not None and each.replica.report.is_ahead for each in shared)
 
 
 def is_waiver_written(state: NodeState, peer: Peer) -> bool:
@@ -51,7 +66,7 @@ def obeys_waiver(state: NodeState, peer: Peer) -> bool:
 def can_claim(state: NodeState, peer: Peer) -> bool:
     """Tell whether our services need a lease against a peer."""
     # The operator answers for a confirmation, even if its waiver cannot be written.
-    return not peer.confirmed_dead and not obeys_waiver(state, peer)
+    return not peer.confirmed_dead and peer.pledged_until is None and not obeys_waiver(state, peer)
 
 
 def has_no_claimant(state: NodeState) -> bool:

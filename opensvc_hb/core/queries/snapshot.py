@@ -33,6 +33,8 @@ def make_beat(state: NodeState) -> Beat:
             links=_link_acks(state, peer),
             lease_acquired=peer.acquired is not None and peer.acquired.announced,
             slot_unreadable=peer.liveness is Liveness.UNKNOWN and may_hold_lease(state, peer),
+            is_waived=needs_waiver(state, peer),
+            pledge=None if peer.pledge is None or peer.pledge.is_inherited else peer.pledge.terms,
         )
         for peer in state.peers.values()
     )
@@ -50,11 +52,11 @@ def make_beat(state: NodeState) -> Beat:
         crash_promise_s=crash_promise_s(state),
         left=state.phase is Phase.LEFT,
         claimed_node=claimed_node(state),
-        dead_node_tags=frozenset(
-            node_tag(peer.node) for peer in state.peers.values() if needs_waiver(state, peer)
-        ),
+        dead_node_tags=frozenset(node_tag(ack.node) for ack in acks if ack.is_waived),
         maintenance_tags=_maintenance_tags(state),
         has_lease_level=state.config.has_lease_level,
+        has_lost_slot=state.slot_lost_from is not None,
+        heeds_waived_acks=True,
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),
         partial=len(table) < len(state.instances) or _may_have_unmanaged_services(state),
@@ -120,6 +122,7 @@ def make_stored_state(state: NodeState) -> Stored:
             peer.acquired.incarnation if peer.acquired is not None and peer.acquired.announce else None,
             state.takeover is not None and state.takeover.will_reset and state.takeover.node == peer.node,
             tuple(sorted(peer.failed_to_stop)),
+            None if peer.pledge is None else peer.pledge.terms,
         )
         for peer in state.peers.values()
     }

@@ -97,7 +97,7 @@ class ProofState(enum.Enum):
     PENDING = "asked"
     PASSED = "passed"
     REFUSED = "refused"  # the lease cannot be acquired now; the claim is retried
-    WAIVED = "waived"  # the peer has confirmed this node dead, so its services need no lease
+    WAIVED = "waived"  # the peer's services need no lease, by its waiver or by our pledge
     FENCE = "fence"  # the lease no longer blocks the takeover: have the peer powered off now
     FENCING = "fencing"
     NOT_OFF = "not off"  # the peer is not known to be off; fencing is retried

@@ -16,6 +16,7 @@ from itertools import compress
 from operator import is_not
 from typing import Any, Iterable, Mapping, Optional, Union
 
+from opensvc_hb.core.model.messages import Pledge
 from opensvc_hb.core.model.standby import orders_from_json
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
@@ -168,6 +169,7 @@ def _encode_payload(stored: Stored, max_chars: Optional[int], record_cache: Reco
                 **({} if peer.acquired_incarnation is None else {"taken_life": peer.acquired_incarnation}),
                 **({"has_reset_us": True} if peer.has_reset_us else {}),
                 **({"unended": list(peer.failed_to_stop)} if peer.failed_to_stop else {}),
+                **({"pledge": [peer.pledge.sequence, peer.pledge.within_s]} if peer.pledge else {}),
             }
             for name, peer in stored.peers.items()
         }
@@ -223,6 +225,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 acquired_incarnation=json_fields.get("taken_life"),
                 has_reset_us=bool(json_fields.get("has_reset_us", False)),
                 failed_to_stop=tuple(json_fields.get("unended", ())),
+                pledge=Pledge(*map(int, json_fields["pledge"])) if "pledge" in json_fields else None,
             )
             for name, json_fields in payload_json["peers"].items()
         },

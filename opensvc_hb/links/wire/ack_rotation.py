@@ -60,4 +60,5 @@ class AckRotation:
 
 def _ack_content(ack: Ack) -> _AckContent:
     link_tags = tuple(link.tag for link in ack.links)
-    return ack.incarnation, ack.table_digest, ack.lease_acquired, ack.slot_unreadable, link_tags
+    lease_facts = (ack.lease_acquired, ack.slot_unreadable, ack.is_waived, ack.pledge)
+    return ack.incarnation, ack.table_digest, lease_facts, link_tags

@@ -19,7 +19,7 @@ import math
 import struct
 from typing import Any, Optional, Sequence
 
-from opensvc_hb.core.model.messages import Ack, Beat, FenceTurn, LinkAck
+from opensvc_hb.core.model.messages import Ack, Beat, FenceTurn, LinkAck, Pledge
 from opensvc_hb.core.model.replace import replace
 
 NODE_NAME_MAX_BYTES = 127
@@ -46,11 +46,16 @@ _LEASE_BITS_PSEUDO_NODE = "  "
 # incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its first link.
 _EXTRAS_NODE = " "
 # The flags byte is full. Further flags are in the tag of that first link, which older releases ignore.
-_EXTRA_FLAG_BY_FIELD = {"hears_nobody": 0x01}
+_EXTRA_FLAG_BY_FIELD = {"hears_nobody": 0x01, "has_lost_slot": 0x02, "heeds_waived_acks": 0x04}
 # A further link with this tag carries `Beat.fence_turn` as its sequence: the length in milliseconds, followed
 # by the bits of the position.
 _FENCE_TURN_TAG = 1
 _POSITION_BITS = 16
+# A further link is a note on one acknowledgement if the first byte of its tag is one of these kinds. The next
+# byte is the index of the acknowledgement. For a pledge, the rest has its seconds.
+_NOTE_TAG = struct.Struct("!BBH")
+_WAIVER_NOTE = 1
+_PLEDGE_NOTE = 2
 
 
 class MalformedError(ValueError):
@@ -93,9 +98,34 @@ def _extra_links(beat: Beat) -> list[LinkAck]:
     if beat.fence_turn is not None:
         length_ms = round(beat.fence_turn.length_s * 1000)
         further.append(LinkAck(_FENCE_TURN_TAG, length_ms << _POSITION_BITS | beat.fence_turn.position))
+    for index, ack in enumerate(beat.acks):
+        further += _notes_on(ack, index)
     if not (flags or beat.sent_at or further):
         return []
     return [LinkAck(flags, round(beat.sent_at * 1000)), *further]
+
+
+def _notes_on(ack: Ack, index: int) -> list[LinkAck]:
+    def tag(kind: int, seconds: int) -> int:
+        return int.from_bytes(_NOTE_TAG.pack(kind, index, seconds), "big")
+
+    notes = [LinkAck(tag(_WAIVER_NOTE, 0), 0)] if ack.is_waived else []
+    if ack.pledge is not None:
+        notes.append(LinkAck(tag(_PLEDGE_NOTE, ack.pledge.within_s), ack.pledge.sequence))
+    return notes
+
+
+def _with_notes(acks: Sequence[Ack], extra_links: Sequence[LinkAck]) -> tuple[Ack, ...]:
+    noted = list(acks)
+    for link in extra_links[1:]:
+        kind, index, seconds = _NOTE_TAG.unpack(link.tag.to_bytes(_NOTE_TAG.size, "big"))
+        if kind in (_WAIVER_NOTE, _PLEDGE_NOTE) and index >= len(noted):
+            raise MalformedError("a note belongs to no acknowledgement")
+        if kind == _WAIVER_NOTE:
+            noted[index] = replace(noted[index], is_waived=True)
+        elif kind == _PLEDGE_NOTE:
+            noted[index] = replace(noted[index], pledge=Pledge(link.sequence, seconds))
+    return tuple(noted)
 
 
 def _decode_fence_turn(extra_links: Sequence[LinkAck]) -> Optional[FenceTurn]:
@@ -109,7 +139,7 @@ def _decode_fence_turn(extra_links: Sequence[LinkAck]) -> Optional[FenceTurn]:
 def ack_size(ack: Ack) -> int:
     """Return the size of an encoded `Ack`, in bytes."""
     variable_bytes = 3 + len(ack.node.encode()) + len(ack.table_digest)
-    return variable_bytes + _ACK.size + _LINK_ACK_STRUCT.size * len(ack.links)
+    return variable_bytes + _ACK.size + _LINK_ACK_STRUCT.size * (len(ack.links) + len(_notes_on(ack, 0)))
 
 
 def _encode_lease_bits(beat: Beat) -> bytes:
@@ -166,7 +196,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         sequence=sequence,
         table_digest=table_digest,
         table=None,
-        acks=tuple(acks),
+        acks=_with_notes(acks, extra_links),
         config_digest=config_digest,
         longest_timeout_s=longest_timeout_s,
         restarting_for_s=restarting_for_s,

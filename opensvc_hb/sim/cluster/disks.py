@@ -386,4 +386,5 @@ class SlotReader:
             heeds_waivers=True,
             heeds_promises=True,
             has_lease_level=beat.has_lease_level,
+            has_lost_slot=beat.has_lost_slot,
         )

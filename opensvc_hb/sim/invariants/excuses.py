@@ -274,12 +274,26 @@ class Excuses:
         return self.witness.has_seen(*_CLAIM_FAULTS) or self.is_slot_stale() or self.is_waived()
 
     def is_waived(self) -> bool:
-        """Tell whether a peer's slot has a waiver for this node, and an operator has given cause."""
+        """Tell whether a peer's slot has a waiver for this node with good cause, or a pledge binds it."""
+        if any(self._is_pledge_needed(peer) for peer in self.host.stored.peers):
+            return True
         beats = [beat_in_slot(self._world, peer) for peer in self.host.config.peers]
         tag = node_tag(self.host.config.node)
         return self.may_be_waived() and any(beat and tag in beat.dead_node_tags for beat in beats)
 
+    def _is_pledge_needed(self, peer: str) -> bool:
+        """Tell whether this node has pledged, and the peer's slot does not show the end of that outage."""
+        record = self.host.stored.peers[peer]
+        if record.pledge is None:
+            return False
+        beat = beat_in_slot(self._world, peer)
+        if beat is None or beat.has_lost_slot:
+            return True
+        return (beat.incarnation, beat.sequence) <= (record.incarnation, record.pledge.sequence)
+
     def may_be_waived(self) -> bool:
+        if self.host.config.replicated or any(record.pledge for record in self.host.stored.peers.values()):
+            return True
         return self.host.config.node in self.witness.confirmed_dead or self.was_sent_to_standby()
 
     def can_lease_stand_in(self, peer: str) -> bool:

@@ -113,6 +113,37 @@ class NodeScenarios:
         boot_at_s = power_off_at_s + self._rnd_s(0.1, 3.0)
         return [f"leave {node}", f"+{power_off_at_s:.4f} kill {node}", f"+{boot_at_s:.4f} boot {node}"]
 
+    def reboots_without_witness(self, node: str) -> list[str]:
+        """A node leaves while nobody reaches the disk, and boots unheard; the disk returns node by node."""
+        survivor = self.other(node)
+        leave_at_s = self._rnd_s(0.2, 1.2)
+        off_at_s = leave_at_s + self.spec.start_s + self._rnd_s(0.0, 1.0)
+        boot_at_s = off_at_s + self._rnd_s(0.1, 2.0)
+        end_s = boot_at_s + self._rnd_s(2.0, 5.0)
+        at_s = self.random.uniform(leave_at_s - 0.2 * self.t, end_s - self.t)
+        further_faults = [
+            [],
+            [
+                f"+{at_s:.4f} disk {survivor} works",
+                f"+{at_s + self._rnd_s(0.0, 0.5):.4f} disk {survivor} fails",
+            ],
+            [f"+{at_s:.4f} kill {survivor}", f"+{end_s:.4f} boot {survivor}"],
+            self._daemon_crash_lines(self.random.choice([node, survivor]), at_s, self._rnd_s(0.0, 0.5)),
+            [f"+{boot_at_s:.4f} heal all {survivor}>{node}", f"+{at_s:.4f} cut all {survivor}>{node}"],
+            [f"store {node} takes {self._rnd_s(0.1, 1.0):.4f}", f"+{boot_at_s:.4f} store {node} works"],
+        ]
+        return [
+            f"disk all {self.random.choice(['hangs', 'fails', 'readonly'])}",
+            f"+{leave_at_s:.4f} leave {node}",
+            f"+{off_at_s:.4f} kill {node}",
+            f"+{boot_at_s:.4f} boot {node}",
+            f"+{boot_at_s:.4f} disk {node} works",
+            *self._cut_networks(node, end_s, self.random.uniform(leave_at_s, boot_at_s + self.t)),
+            *self.random.choice(further_faults),
+            f"+{end_s:.4f} disk all works",
+            f"+{end_s:.4f} heal",
+        ]
+
     def power_cut(self, node: str) -> list[str]:
         return [f"kill {node}", f"{self._offset_str(1.5, 6.0)} boot {node}"]
 

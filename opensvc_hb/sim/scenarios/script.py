@@ -241,7 +241,7 @@ class ScriptRunner:
         """Tell whether a store must be kept: its machine is on, or only it holds a promise to a peer."""
         for node, record in host.stored.peers.items():
             is_on_disk = disk_threads.has_maintenance_notice(self.world, node, record.maintenance)
-            if node in self._disk_fault_nodes and not is_on_disk:
+            if record.pledge or (node in self._disk_fault_nodes and not is_on_disk):
                 return True
         restarting_nodes = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
         bad_disk = [node for node in restarting_nodes if node in self._disk_fault_nodes]

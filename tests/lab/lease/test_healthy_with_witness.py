@@ -7,8 +7,8 @@ import signal
 import pytest
 from conftest import LABS
 
-from tests.lab.lease_scene import guardian_log, now, ready
-from tests.lab.vote_lab import VoteLab
+from tests.lab.lease_scene import decisions, guardian_log, now, places, ready, wait_for_takeover
+from tests.lab.vote_lab import WAY, VoteLab
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -49,3 +49,23 @@ def test_crash_of_the_daemon_is_a_restart(lab):
     lab.wait(lambda: hears_all(n2), "n2 hears the new daemon")
     lab.wait_state("n1", "web", "STARTED")
     assert len(lab.spans("web")) == 1
+
+
+def test_spare_that_leaves_without_the_witness_stops_nothing_and_loses_no_takeover(lab):
+    n1, n2 = lab.nodes
+    lab.hang()
+    lab.wait(lambda: not any(map(hears_all, lab.nodes)), "both miss etcd")
+    outlive_the_timeout(lab)
+    n2.hbmgr("leave").check()
+    outlive_the_timeout(lab)
+    lab.cut_between()
+    lab.cut("n1", WAY)
+    lab.go_on()
+    n2.start_daemon()
+    lab.wait(lambda: decisions(n2, "U22"), "n2 keeps its pledge")
+    assert (places(lab), len(lab.spans("web"))) == (["n1"], 1)
+    lab.heal_all()
+    lab.wait(lambda: all(map(hears_all, lab.nodes)), "every link brings beats")
+    n1.kill()
+    wait_for_takeover(lab, TIMEOUT_S)
+    assert lab.overlaps() == []
