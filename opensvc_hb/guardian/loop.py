@@ -45,6 +45,7 @@ from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 _SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
+_WAIT_POLL_S = 0.5  # how often a suspended replica is checked after the timeout
 
 
 @dataclass(frozen=True)
@@ -173,14 +174,15 @@ class GuardianLoop:
         due_times: list[Optional[float]] = []
         timeout_s: Optional[float] = None
         takeover_at: Optional[float] = None
-        self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
+        if not self._only_waits():
+            self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
         if order is not None and order.services:
             due_times.append(self._prepare_scans(order, now))
             if self._measures.kill_queue and now >= order.at(schedule.RESET_SHARE):
                 self._measures.advance(self._config, now)  # after a stall the release has not begun yet
             due_times.append(self._enforce_order(order, now))
             timeout_s = order.timeout_s
-            if self._unstopped:
+            if self._unstopped and not self._only_waits():
                 takeover_at = order.at(1.0)
         due_times += self._measures.advance(self._config, now)
         self._freeze_or_thaw(now)
@@ -190,6 +192,10 @@ class GuardianLoop:
         if not self._server.has_connections and now < self._await_daemon_until:
             due_times.append(self._await_daemon_until)
         return _earliest(due_times)
+
+    def _only_waits(self) -> bool:
+        """Tell whether services wait for their replicas, and all others have ended."""
+        return bool(self._unstopped) and self._unstopped <= self._memory.waiting.keys()
 
     def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
         """Look up what belongs to the services; return when that is due again, at the latest."""
@@ -221,10 +227,12 @@ class GuardianLoop:
         stopped_names = proven_stopped(self._memory, observations)
 
         has_daemon = self._daemon_connection is not None
+        waited_before = self._memory.waiting
         self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now, has_daemon)
         self._measures.begin(order, actions, now)
-        are_all_stopped = len(stopped_names) == len(order.services)
-        self._notice.update(order, self._observer.leftovers, are_all_stopped, now)
+        self._measures.attend_waiting(order, observations, now)
+        self._report_waits(tuple(name for name in self._memory.waiting if name not in waited_before))
+        self._update_notice(order, stopped_names, now)
         for action in actions:
             if isinstance(action, schedule.ResetNode):
                 stopped_names = self._observer.scan_before_reset(action, order, now)
@@ -235,12 +243,26 @@ class GuardianLoop:
         self._unstopped = frozenset(service for service, _ in order.services) - stopped_names
 
         if self._has_reset_failed():
-            self._measures.retry_stops(order.among(self._unstopped), now)
+            self._measures.retry_stops(order.among(self._unstopped.difference(self._memory.waiting)), now)
             return now + _LEFTOVER_POLL_S
+        if self._only_waits() and now >= order.at(1.0):
+            return now + _WAIT_POLL_S
         if next_at is not None and self._measures.stops.busy:  # the end of a stop action wakes the loop
             rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
             return max(next_at, min(rested_at, order.next_deadline(now)))
         return next_at
+
+    def _report_waits(self, names: tuple[str, ...]) -> None:
+        if names:
+            cause = f"DRBD has suspended the writes of {describe(names)}, and nothing else of it is active"
+            self._report(names, f"{cause}: the guardian waits for the other node", alarm=True)
+
+    def _update_notice(self, order: GuardOrder, stopped_names: frozenset[str], now: float) -> None:
+        waiting = self._memory.waiting
+        if waiting and len(stopped_names.union(waiting)) == len(order.services):
+            self._notice.cancel("only replicated disks are left")
+        leftovers = {name: left for name, left in self._observer.leftovers.items() if name not in waiting}
+        self._notice.update(order, leftovers, len(stopped_names) == len(order.services), now)
 
     def _freeze_or_thaw(self, now: float) -> None:
         """Keep the services frozen during a recheck. After a failed one, the kill precedes the thaw."""
@@ -265,9 +287,10 @@ class GuardianLoop:
 
     def _has_reset_failed(self) -> bool:
         """Tell whether services remain, although the last step of the escalation is past for each of them."""
-        if not self._unstopped or self._measures.kill_queue:
+        remaining = self._unstopped.difference(self._memory.waiting)
+        if not remaining or self._measures.kill_queue:
             return False
-        return all(self._memory.level_of(service) is Level.RESET for service in self._unstopped)
+        return all(self._memory.level_of(service) is Level.RESET for service in remaining)
 
     def _serve_watchdog(self, timeout_s: Optional[float], takeover_at: Optional[float], now: float) -> None:
         """Arm and feed the watchdog; `timeout_s` is None if no service is guarded."""

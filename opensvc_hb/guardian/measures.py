@@ -21,6 +21,7 @@ from opensvc_hb.linux.tracking.holdings import describe
 KILL_RETRY_S = 0.005
 # How often a stop is retried after a failed reset. A stop action ends sooner only if its service is killed.
 _STOP_RETRY_S = 15.0
+_RELEASE_RETRY_S = 2.0  # the least time between two releases after a wait for a replica
 
 
 class Report(Protocol):
@@ -54,6 +55,7 @@ class Measures:
         self._released: set[str] = set()  # services whose release has succeeded
         self._late_releases: set[str] = set()  # services whose last release may only remove addresses
         self._stop_retry_at = 0.0
+        self._release_retry_at: dict[str, float] = {}  # by service
 
     @property
     def is_busy(self) -> bool:
@@ -127,31 +129,57 @@ class Measures:
                 or self._memory().level_of(service) < Level.KILLED
             ):
                 continue
+            if service in self._memory().waiting:
+                continue  # `attend_waiting` kills
             if schedule.can_release(remains) and not self.stops.is_stopping(service):
                 svcnames.add(svcname)
         if svcnames:
             self._scanner.kill(frozenset(svcnames), with_stops=False)
 
+    def attend_waiting(
+        self, order: GuardOrder, observations: Mapping[str, schedule.Observation], now: float
+    ) -> None:
+        """Let nothing run of the services that wait for a replica; release those whose writes go on."""
+        waiting = self._memory().waiting
+        for service, svcname in order.among(waiting.keys() & observations.keys()):
+            remains = observations[service]
+            if remains.has_processes or remains.is_stopping:
+                self._scanner.kill(frozenset({svcname}))
+            if not remains.is_suspended and now >= self._release_retry_at.get(service, 0.0):
+                self._release_retry_at[service] = now + _RELEASE_RETRY_S
+                self._begin_release(service, svcname, waiting[service] + schedule.LATE_RELEASE_S)
+
     def _begin_release(self, service: str, svcname: str, deadline: float) -> None:
         if service in self._released or self.releases.is_stopping(service):
             return
         left_s = deadline - self._clock()
-        holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write=left_s > 0)
+        # On a suspended replica the release would hang, and drop the unsynced data for nothing.
+        may_write = left_s > 0 and not self._will_wait(service, svcname)
+        holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write)
         self._late_releases.discard(service)
-        if left_s <= 0:
+        if not may_write:
             self._late_releases.add(service)
             holdings = self._scanner.holdings.still_held(holdings)
         if holdings:
             release = partial(self._release_holdings, Release(svcname, holdings, deadline))
             self.releases.add_release(service, svcname, _STOP_RETRY_S + max(0.0, left_s), release)
 
+    def _will_wait(self, service: str, svcname: str) -> bool:
+        order = self._memory().order
+        return (
+            order is not None and service in order.may_wait and self._scanner.has_suspended_storage(svcname)
+        )
+
     def _on_release_finished(self, job: StopResult) -> None:
         """After a failed release, the service's own stop gets the remaining time: its drivers know more."""
         self._scanner.devices.note_end_of_job(job.svcname)
         details = f": {job.last_line}" if job.last_line else ""
         if job.status == 0:
-            self._released.add(job.service)
-            text = f"the guardian has released the resources of {job.service} in {job.took_s:.2f} s"
+            parts = "addresses"
+            if job.service not in self._late_releases:
+                parts = "resources"
+                self._released.add(job.service)
+            text = f"the guardian has released the {parts} of {job.service} in {job.took_s:.2f} s"
             self._report((job.service,), f"{text}{details}")
             return
         text = f"the guardian could not release the resources of {job.service} in {job.took_s:.1f} s"

@@ -84,7 +84,9 @@ class Observer:
         return observations
 
     def _unproven(self, order: GuardOrder, observations: Mapping[str, schedule.Observation]) -> set[str]:
-        return {service for service, _ in order.services} - proven_stopped(self._memory(), observations)
+        memory = self._memory()
+        harmless_names = proven_stopped(memory, observations).union(memory.waiting)
+        return {service for service, _ in order.services} - harmless_names
 
     def _is_fading(self, service: str, scan: Leftovers) -> bool:
         """Tell whether all that is left is a resumed daemon's late stop, or addresses that are going."""
@@ -130,4 +132,6 @@ class Observer:
                 leftovers += scan.unknown
         if leftovers:
             self.leftovers[service] = tuple(leftovers)
-        return schedule.Observation(scan.alive, is_active, is_busy, was_stopped, is_visible)
+        return schedule.Observation(
+            scan.alive, is_active, is_busy, was_stopped, is_visible, scan.is_suspended
+        )

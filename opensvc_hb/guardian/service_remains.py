@@ -10,12 +10,13 @@ Runs in: the guardian process.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
+from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import observed
@@ -38,6 +39,9 @@ class Leftovers(NamedTuple):
     has_stop_action: bool = False
     unanswered: tuple[str, ...] = ()  # devices without an answer yet; they count even after a successful stop
     unlisted: tuple[str, ...] = ()  # containers without their engine's answer yet; a successful stop suffices
+    is_suspended: bool = (
+        False  # only storage on suspended replicas is left, and processes that a kill reaches
+    )
 
 
 @dataclass(eq=False)
@@ -50,11 +54,13 @@ class LeftoverScanner:
     devices: DeviceProofs
     is_started: Callable[[str], bool]  # tells whether a service was started here
     clock: Callable[[], float]
+    replicas: SuspendedReplicas = field(default_factory=SuspendedReplicas)
 
     def __post_init__(self) -> None:
         self._holdings: HoldingsMap = {}
         self._started_rids: dict[str, frozenset[str]] = {}  # by svcname: the resources that had processes
         self._killed_at: dict[str, float] = {}
+        self._killed: dict[str, set[tuple[int, int]]] = {}  # by svcname: the last kill's pids and start times
 
     def select(self, svcnames: frozenset[str], by_svcname: HoldingsMap, query_engines: bool) -> None:
         """Look up what belongs to these services; a unit stays if a service that goes on pulls it in.
@@ -99,8 +105,12 @@ class LeftoverScanner:
         processes_by_name = self.processes.kill(svcnames, with_stops)
         self._record_rids(processes_by_name)
         for svcname, processes in processes_by_name.items():
-            if not all(process.is_stop for process in processes):
+            killed = {
+                (each.process.pid, each.process.started_ticks) for each in processes if not each.is_stop
+            }
+            if not killed <= self._killed.get(svcname, set()):  # a killed process may hang on its disk
                 self._killed_at[svcname] = self.clock()
+            self._killed[svcname] = killed
         return processes_by_name
 
     def pause(self, svcnames: frozenset[str]) -> list[Process]:
@@ -133,11 +143,17 @@ class LeftoverScanner:
             processes = processes_by_name.get(name, ())
             living = [proc for proc in processes if not proc.is_stop]
             held = [holding for holding in self.holdings_of(name) if holding in still_held]
-            active = (*held, *living, *(process for process in escaped if process.unit in units[name]))
+            outside = [process for process in escaped if process.unit in units[name]]
             unlisted = self._unlisted_texts(name, max(since, self._killed_at.get(name, since)))
             has_stop_action = len(living) < len(processes)
+            may_serve = bool(outside or unlisted or names_of(held, HoldingKind.ADDRESS))
             leftovers_by_name[name] = Leftovers(
-                active, self.invisible_parts(name), bool(living), has_stop_action, unlisted=unlisted
+                (*held, *living, *outside),
+                self.invisible_parts(name),
+                bool(living),
+                has_stop_action,
+                unlisted=unlisted,
+                is_suspended=not may_serve and self.has_suspended_storage(name),
             )
         return self._with_devices(leftovers_by_name)
 
@@ -159,6 +175,9 @@ class LeftoverScanner:
                 active = (*leftovers.active, f"a device ({'; '.join(uses)})")
                 completed[device.svcname] = leftovers._replace(active=active)
         return completed
+
+    def has_suspended_storage(self, svcname: str) -> bool:
+        return self.replicas.carry(self.holdings_of(svcname))
 
     def holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._holdings.get(svcname, _UNKNOWN)

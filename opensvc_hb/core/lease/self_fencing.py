@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Callable, Optional
 
-from opensvc_hb.core.lease import stall
+from opensvc_hb.core.lease import replica_wait, stall
 from opensvc_hb.core.lease.renewal import deadline, guarded_services, loss, uses_lease
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import GuardianActed
@@ -101,7 +101,8 @@ def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
         lease_until = now + END_SHARE * state.config.longest_timeout_s
     can_recheck = bool(guarded_pairs) and stall.can_recheck(state)
     ending = summary_of(state).ending
-    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, ending, can_recheck)
+    may_wait = replica_wait.waiting_services(state)
+    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, ending, can_recheck, may_wait)
 
 
 def deadline_before_beat(state: NodeState, guard_order: GuardOrder) -> float:

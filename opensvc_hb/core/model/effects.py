@@ -131,6 +131,7 @@ class ArmGuardian:
     can_recheck: bool = (
         False  # whether this daemon may still renew the order after a stall (`lease/stall.py`)
     )
+    may_wait: tuple[str, ...] = ()  # the services that need no reset for a suspended replica
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,9 @@ of that time for a clean stop.
 If the guardian has slept through the end of the lease, the machine was stalled. The guardian then freezes the
 services for a moment, in which the daemon may prove that nobody has taken over (`core/lease/stall.py`).
 
+If only storage on a suspended replica is left, the guardian waits instead of resetting the node, for as long
+as the daemon's order permits that (`core/lease/replica_wait.py`).
+
 Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
 """
 
@@ -43,6 +46,10 @@ CLEAN_GRACE_SHARE = 0.7  # the part of a clean stop's time after which its progr
 # half second after which a guardian that has woken is taken for hung.
 RECHECK_S = 0.3
 
+# If the writes to a suspended replica go on, the guardian has this long to release it. DRBD lets no other
+# node use the disk meanwhile.
+LATE_RELEASE_S = 20.0
+
 POLLS_PER_TIMEOUT = 50
 POLL_MAX_S = 0.2
 
@@ -66,6 +73,8 @@ class Observation(NamedTuple):
     was_stopped: bool = False  # the last stop action has reported the whole service as stopped
     # whether all parts of the service are visible: each start script left processes, and delegated nothing
     is_tracked: bool = False
+    # whether all that is left is storage on suspended replicas, and killed processes that wait for it
+    is_suspended: bool = False
 
 
 @dataclass(frozen=True)
@@ -77,6 +86,7 @@ class GuardOrder:
     services: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()
     can_recheck: bool = False
+    may_wait: tuple[str, ...] = ()
 
     @property
     def poll_s(self) -> float:
@@ -144,6 +154,8 @@ class GuardianMemory:
     clean_stop_at: Optional[float] = None  # None if the order leaves no time for a clean stop
     checked_at: Optional[float] = None  # when the guardian last checked its deadlines
     frozen_at: Optional[float] = None  # the end of a stall, for as long as the services must stay frozen
+    # the services for whose replicas the guardian waits, each with the time when they were last suspended
+    waiting: Mapping[str, float] = field(default_factory=dict)
 
     def level_of(self, service: str) -> Level:
         return self.levels.get(service, Level.NOTHING)
@@ -155,9 +167,9 @@ def apply_order(memory: GuardianMemory, order: GuardOrder, now: float) -> Guardi
     if memory.order is None or now < order.until:
         return GuardianMemory(order, clean_stop_at=_clean_stop_at(order, now), checked_at=now)
     names = {name for name, _ in order.services}
-    return replace(
-        memory, order=order, levels={name: level for name, level in memory.levels.items() if name in names}
-    )
+    levels = {name: level for name, level in memory.levels.items() if name in names}
+    waiting = {name: seen_at for name, seen_at in memory.waiting.items() if name in order.may_wait}
+    return replace(memory, order=order, levels=levels, waiting=waiting)
 
 
 def _clean_stop_at(order: GuardOrder, now: float) -> Optional[float]:
@@ -186,11 +198,12 @@ def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observatio
 
 def hung_reset_at(memory: GuardianMemory, stopped_names: frozenset[str], now: float) -> Optional[float]:
     """Return when the node must be reset if the guardian hangs; None if no reset is needed."""
-    # No reset is needed for an instance that has stopped, or for which a reset was already ordered.
+    # No reset is needed for an instance that has stopped or waits, or for which a reset was already ordered.
     guard_order = memory.order
     if guard_order is None or now < guard_order.at(STOP_SHARE):
         return None
-    live_services = [service for service, _ in guard_order.services if service not in stopped_names]
+    harmless_names = stopped_names.union(memory.waiting)
+    live_services = [service for service, _ in guard_order.services if service not in harmless_names]
     is_all_reset = all(memory.levels.get(service) is Level.RESET for service in live_services)
     return None if is_all_reset else guard_order.at(HUNG_RESET_SHARE)
 
@@ -214,9 +227,12 @@ def next_actions(
     killed_at = dict(memory.killed_at)
     poll_s = order.poll_s
     stopped_names = proven_stopped(memory, seen)
-    live_svcs = [(service, svcname) for service, svcname in order.services if service not in stopped_names]
-    for service in stopped_names:
-        # A daemon that resumes may still begin a stop. That stop is killed, and gets time to exit.
+    waiting = _waiting_services(memory, set(order.may_wait) - stopped_names, seen, now)
+    harmless_names = stopped_names.union(waiting)
+    live_svcs = [(service, svcname) for service, svcname in order.services if service not in harmless_names]
+    for service in harmless_names:
+        # A daemon that resumes may still begin a stop. That stop is killed, and gets time to exit. After a
+        # wait, the same time lets the daemon journal why the node is reset.
         killed_at.pop(service, None)
         if levels.get(service) is Level.ABORTED:
             levels[service] = Level.KILLED
@@ -241,12 +257,26 @@ def next_actions(
     if now >= order.at(RESET_SHARE) and alive:
         levels.update(dict.fromkeys(alive, Level.RESET))
         actions.append(ResetNode(alive))
-    new_memory = replace(memory, levels=levels, killed_at=killed_at)
-    if live_svcs:
+    new_memory = replace(memory, levels=levels, killed_at=killed_at, waiting=waiting)
+    if live_svcs or waiting:
         return new_memory, tuple(actions), now + poll_s
     # Everything has stopped, but a daemon that resumes may still begin a stop, which must end in time.
     abort_at = order.at(ABORT_SHARE)
     return new_memory, tuple(actions), abort_at if now < abort_at else None
+
+
+def _waiting_services(
+    memory: GuardianMemory, names: AbstractSet[str], seen: Mapping[str, Observation], now: float
+) -> dict[str, float]:
+    """Return the new value of `GuardianMemory.waiting`; only the services in `names` may wait."""
+    waiting = {}
+    for name in sorted(names):
+        remains = seen.get(name, Observation())
+        if remains.is_suspended and can_release(remains) and memory.level_of(name) >= Level.KILLED:
+            waiting[name] = now
+        elif name in memory.waiting and now < memory.waiting[name] + LATE_RELEASE_S:
+            waiting[name] = memory.waiting[name]
+    return waiting
 
 
 def _follow_stall(memory: GuardianMemory, order: GuardOrder, now: float, has_daemon: bool) -> GuardianMemory:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import enum
 from typing import Iterator, Mapping, Optional
 
-from opensvc_hb.core.lease import claim, renewal
+from opensvc_hb.core.lease import claim, renewal, replica_wait
 from opensvc_hb.core.model.events import ReplicaReported
 from opensvc_hb.core.model.instance import Instance, Replica
 from opensvc_hb.core.model.messages import COPY_IS_OLD
@@ -26,7 +26,7 @@ from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, State
 from opensvc_hb.core.queries.owners import listed_peers, rivals
-from opensvc_hb.core.rules.situation import ProofState
+from opensvc_hb.core.rules.situation import LeaseLoss, ProofState
 from opensvc_hb.core.turn import Turn
 
 _STOPPED_STATES = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
@@ -84,12 +84,14 @@ def mirror_peers(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
 
 def note_lease_gap(turn: Turn) -> None:
     """Note a gap in the lease; called before queued events can renew it."""
+    replica_wait.note_expiry(turn)
     if turn.state.lease_since is not None and not renewal.is_lease_valid(turn.state, turn.now):
         turn.state = replace(turn.state, lease_since=None)
 
 
 def update_replicas(turn: Turn) -> None:
     """Give up replicas that may be outdated; seek a proof for services that run on a disconnected one."""
+    replica_wait.advance(turn)
     if not turn.config.replicated:
         return
     if turn.state.lease_since is None and renewal.is_lease_valid(turn.current(), turn.now):
@@ -162,6 +164,9 @@ def write_permit(state: NodeState, name: str, now: float) -> MayWrite:
 
 
 def _peer_proof(state: NodeState, peer: Peer, instance: Instance, replica: Replica, now: float) -> MayWrite:
+    has_lost_lease = renewal.uses_lease(state) and renewal.loss(state, instance, now) is not LeaseLoss.NONE
+    if has_lost_lease and not replica_wait.rules_out_takeover(state, peer, instance.service):
+        return MayWrite.NONE
     if peer.confirmed_dead or peer.liveness is Liveness.LEFT:
         return MayWrite.GONE
     peer_entry = peer.table.get(instance.service)

@@ -111,7 +111,18 @@ class Runner:
         self._broken_status: dict[str, ProbeStatus] = {}
         self.hidden: set[str] = set()  # services with leftover resources that no status shows
         self.killed: set[str] = set()  # killed services with resources such as mounts still active
-        self._service_sets = (self.running, self.mixed, self.broken, self.hidden, self.killed)
+        self.suspended: set[str] = set()  # running services whose replica takes no writes
+        self.stranded: set[str] = set()  # killed services of which only the mount of a replica is left
+        self.unpromotable: set[str] = set()  # services whose replica is connected to one that is in use
+        self._service_sets = (
+            self.running,
+            self.mixed,
+            self.broken,
+            self.hidden,
+            self.killed,
+            self.suspended,
+            self.stranded,
+        )
         # services whose last action was a successful stop by the guardian
         self.stopped: set[str] = set()
         self.needs_stop: set[str] = set()  # services that were up, with no successful stop since
@@ -149,7 +160,7 @@ class Runner:
         # too.
         if (self.node, service) in self.faults.unkillable:
             return
-        frees_resources = frees_resources and not self.starts_indirectly
+        frees_resources = frees_resources and not self.starts_indirectly and service not in self.suspended
         if frees_resources:
             self._clear_service(service)
         for action in list(self.actions):
@@ -160,6 +171,17 @@ class Runner:
         elif service in self.running and not self.starts_indirectly:
             self.mixed.add(service)
             self.killed.add(service)
+
+    def remove_addresses(self, service: str) -> None:
+        """Release what can be released of a killed service whose replica is suspended."""
+        if service in self.killed and service not in self.hidden:
+            self.stranded.add(service)
+
+    def follow_replica(self, service: str, is_suspended: bool, is_used_by_peer: bool) -> None:
+        """Take the state of a service's replica, and end the actions that have waited for it."""
+        (self.suspended.add if is_suspended else self.suspended.discard)(service)
+        (self.unpromotable.add if is_used_by_peer else self.unpromotable.discard)(service)
+        self._end_delayed_actions()
 
     def set_resources(self, service: str, avail: Avail) -> None:
         if avail is Avail.DOWN:
@@ -212,7 +234,9 @@ class Runner:
 
     def occupies(self, service: str) -> bool:
         """Tell whether a service has resources up on this machine, or a start or restart running."""
-        return service in self.running or not self._running_verbs(service).isdisjoint(_STARTING_VERBS)
+        # The mount of a replica reaches no other node, and `replicas` judges its writes.
+        is_up = service in self.running and service not in self.stranded
+        return is_up or not self._running_verbs(service).isdisjoint(_STARTING_VERBS)
 
     def observe_service(self, service: str) -> Observation:
         """Return what the guardian sees of a service; it misses processes that other programs started."""
@@ -225,6 +249,7 @@ class Runner:
             is_stopping=ActionVerb.STOP in running_verbs,
             was_stopped=service in self.stopped,
             is_tracked=not self.starts_indirectly,
+            is_suspended=service in self.stranded and service in self.suspended,
         )
 
     def probe(self, service: str) -> Avail:
@@ -309,7 +334,7 @@ class Runner:
         if action.has_ended:
             return
         is_frozen = action.is_running and action.request.service in self.frozen and detail != KILLED_TEXT
-        if self._is_suspended or is_frozen:
+        if self._is_suspended or is_frozen or (outcome is ActionResult.DONE and self._awaits_replica(action)):
             self._deferred_calls.append(lambda: self._end(action, outcome, detail))
             return
         service = action.request.service
@@ -326,6 +351,10 @@ class Runner:
             if verb is ActionVerb.START and outcome is ActionResult.DONE and self._schedule_readiness(action):
                 return
         self._report(action, outcome, detail, ran)
+
+    def _awaits_replica(self, action: Action) -> bool:
+        blocked = self.suspended if action.request.verb is ActionVerb.STOP else self.unpromotable
+        return action.is_running and action.request.service in blocked
 
     def _report(self, action: Action, outcome: ActionResult, detail: str, ran: bool) -> None:
         """Remove an action that has ended, and report it with the status of its service."""
@@ -397,6 +426,7 @@ class Runner:
 
     def _mark_running(self, service: str) -> None:
         self.running.add(service)
+        self.stranded.discard(service)
         self.needs_stop.add(service)
 
     def _clear_service(self, service: str) -> None:

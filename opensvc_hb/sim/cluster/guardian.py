@@ -165,6 +165,8 @@ class Guardian:
             self.memory, observations, self.clock(), self.has_daemon()
         )
         self._freeze(frozenset(observations if self.memory.frozen_at is not None else ()))
+        for name in self.memory.waiting:  # this frees the mounts as soon as their writes go on
+            self.runner.kill_service(name, frees_resources=True)
         if next_check_at is not None and self.clock() < scan_at:
             next_check_at = min(next_check_at, scan_at)
         for action in actions:
@@ -237,6 +239,9 @@ class Guardian:
             self._deferred_calls.append(lambda: self._release_service(kill, until))
             return
         if self._is_off or order is None or order.until < until or kill.service not in self.memory.levels:
+            return
+        if kill.service in self.runner.suspended:
+            self.runner.remove_addresses(kill.service)
             return
         if self.clock() >= order.at(schedule.RESET_SHARE):
             return

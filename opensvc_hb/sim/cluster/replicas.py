@@ -4,11 +4,13 @@ Every replica counts its writes. While both are connected they count together. A
 replica only after its daemon has given a proof, as with DRBD's handler, and waits until then. A machine that
 was off does not know whether its replica is the newest, unless it wrote alone before. On reconnection the
 older replica catches up; if both have grown meanwhile, that is a violation.
+
+While the writes wait, no stop ends. No start ends while the connected replica is in use on the other node.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Optional
 
 from opensvc_hb.core.model.events import ReplicaReported
@@ -57,6 +59,8 @@ class Replicas:
 
     def on_boot(self, node: str) -> None:
         """After a boot, mark a node's replicas as possibly outdated, unless the peer's are known to be."""
+        # A power cut and its boot may fall between two polls.
+        self._connected_by_service = dict.fromkeys(self._connected_by_service, False)
         for (replica_node, _), replica in self._replicas.items():
             if replica_node == node:
                 replica.may_be_old = not replica.knows_other_old
@@ -76,7 +80,14 @@ class Replicas:
                 if host.is_on and not host.asleep:
                     self._write(node, host, name, replicas)
                     self._report_replica(node, host, name, replicas[node])
+                    self._block_actions(host, name, replicas[node])
         sim_state.timeline.after(sim_state.settings.copies_s, self._poll_replicas)
+
+    def _block_actions(self, host: Host, name: str, replica: SimReplica) -> None:
+        is_connected = self._connected_by_service[name]
+        is_suspended = name in host.running and not is_connected and not replica.knows_other_old
+        is_used = any(name in peer.running for peer in self._sim.hosts.values() if peer is not host)
+        host.runner.follow_replica(name, is_suspended, is_connected and is_used)
 
     def _connect(self, name: str, hosts: dict[str, Host], replicas: dict[str, SimReplica]) -> None:
         """Connect the copies if possible, and update the older one."""
@@ -85,6 +96,8 @@ class Replicas:
         if not can_connect or self._connected_by_service.get(name):
             self._connected_by_service[name] = can_connect
             return
+        if all(name in host.running for host in hosts.values()):
+            return  # DRBD refuses two primaries
         newest_replica = max(replicas.values(), key=lambda replica: replica.writes)
         for node, replica in replicas.items():
             if replica.writes < newest_replica.writes and name in hosts[node].running:
@@ -120,7 +133,8 @@ class Replicas:
                 replica.knows_other_old = True
                 replica.may_be_old = False
                 self._sim.log_line(node, f"writes to {name} go on without the other copy: exit {exit_rc}")
-            elif self._nodes_in_contact():
+                self._write(node, host, name, replicas)  # the pending writes count from now on
+            elif self._nodes_in_contact() and name not in host.runner.killed:
                 replica.wait_since = self._sim.now if blocked_since is None else blocked_since
                 stuck_s = self._sim.now - replica.wait_since - MARGIN_S - 2 * self._sim.settings.copies_s
                 if stuck_s > AGREE_WITHIN_BEATS * host.config.beat_interval_s:
@@ -148,10 +162,11 @@ class Replicas:
             replica.connected_at = host.clock.reading_at(self._sim.now)
         stale_text = "it is old" if replica.is_old else "it may be old" if replica.may_be_old else ""
         is_cut = not (self._connected_by_service[name] or stale_text or replica.knows_other_old)
-        last_report = replica.last_report
-        if last_report is None or (last_report.lacks, last_report.is_cut) != (stale_text, is_cut):
-            replica.last_report = ReplicaReported(name, stale_text, is_cut, connected_at=replica.connected_at)
-            self._sim.post(node, replica.last_report)
+        is_behind = not (self._connected_by_service[name] or stale_text or name in host.running)
+        report = ReplicaReported(name, stale_text, is_cut, is_behind)
+        if report != replica.last_report:
+            replica.last_report = report
+            self._sim.post(node, replace(report, connected_at=replica.connected_at))
 
 
 def _hears_all_peers(state: NodeState) -> bool:

@@ -113,6 +113,8 @@ class SimState(ABC):
         self.on_resumed: Callable[[str], None] = _no_callback
         # called with a node that wakes from a stall, before its processes run
         self.on_stall_ended: Callable[[str], None] = _no_callback
+        # called when a paused node wakes, before its guardian and its daemon run
+        self.on_awake: Callable[[], None] = _no_callback
         self.trace = hashlib.blake2b(digest_size=8)  # a hash of all steps, to compare two simulations
         self.steps_count = 0
         self.resets_count = 0

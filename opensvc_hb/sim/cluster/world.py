@@ -202,6 +202,7 @@ class World(SimState):
             self.on_stall_ended(node)
         if host.asleep:
             host.asleep = False
+            self.on_awake()
             host.runner.wake()
             host.guardian.wake()
         if host.core is not None and not host.paused:

@@ -48,6 +48,7 @@ from opensvc_hb.sim.invariants.suspend import SuspendChecker
 from opensvc_hb.sim.invariants.takeover import TakeoverChecker
 from opensvc_hb.sim.invariants.targets import RUNNING_STATES, check_targets, known_target, may_lift_freeze
 from opensvc_hb.sim.invariants.witness import Witness
+from opensvc_hb.sim.invariants.writes import WriteChecker
 
 LOG_TAIL_LINES = 60
 AWAKE_S = 1.0  # a daemon that has been awake this long has had time to act
@@ -112,6 +113,7 @@ class Checker:
         self._suspend_checker = SuspendChecker(self.witness, forbid_double_run, self.must)
         self._stall_checker = StallChecker(world, self.must)
         self.needs = NeedChecker(self.witness, self.must)  # checks the reasons for stops and resets
+        self.writes = WriteChecker(world, self.must)  # checks the writes to shared disks
         self._disk_checker = ReservationChecker(world, self.must)
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
@@ -160,7 +162,7 @@ class Checker:
         self._beat_checker.on_send(node, beat)
 
     def _on_service_up(self, node: str, service: str) -> None:
-        self.witness.on_service_up(service)
+        self.witness.on_service_up(node, service)
         host = self.world.hosts[node]
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is not None and instance.state is State.STARTING:
@@ -178,6 +180,7 @@ class Checker:
                 stops_late = peer != node and other_host.runner.is_stopping(service) and not other_host.asleep
                 if stops_late and not self._allows_double_run(node, service, [node, peer]):
                     self.must(False, f"{peer} still stops {service}, which {node} starts", "late stop")
+        self.writes.on_service_up(node, service)
 
     def _allows_double_run(self, node: str, service: str, nodes: list[str]) -> bool:
         if self._suspend_checker.allows_double_run(service, nodes):
@@ -234,6 +237,7 @@ class Checker:
     def _check_step(self, node: str, effects: tuple[fx.Effect, ...], was_performed: bool) -> None:
         if was_performed:
             self._stall_checker.check(node)
+            self.writes.check()
             return
         self.needs.observe(node)
         host = self.world.hosts[node]

@@ -4,7 +4,8 @@ A stop needs a fact that has kept the node from renewing its lease, in the time 
 are no such facts: a failed disk alone, a silent peer alone, the silence of a peer that the slot forbids to
 claim, a short restart or a supervised crash of the daemon, and a long stall of all machines together.
 
-A reset needs something that a kill and a release cannot end in time.
+A reset needs something that a kill and a release cannot end in time. A suspended replica is no reason while
+a wait can help. Each fact ends with its cause.
 
 The facts are read from the machines and the links, never from a daemon's view of its lease. Called by
 `checker`.
@@ -17,9 +18,12 @@ import math
 from collections import defaultdict
 from typing import Callable, Iterator
 
+from opensvc_hb.core.lease.replica_wait import RECONNECT_S
 from opensvc_hb.core.model.crash_notice import NOTICES_MAX
+from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.network import NO_FAULTS, Network
 from opensvc_hb.sim.invariants.witness import Witness
 
 NEEDLESS_STOP = "needless stop"
@@ -29,11 +33,6 @@ LEASE_TIMEOUTS = 1.2  # a fact counts for a lease that ends within so many timeo
 # A restart is short if it takes this share of `restart_within`, less one timeout.
 SHORT_RESTART_SHARE = 0.6
 LONG_STALL_TIMEOUTS = 1.1  # after a shorter stall the guardian may have no time for a recheck
-
-# After these commands of a schedule a node may rightly lose its services, although nothing fails on it.
-_CONFUSIONS = ("suspend", "revert", "copy-on", "timeout")
-# After these, beats may be lost or late although no link is cut.
-_BAD_NETWORKS = ("weather", "listeners", "key")
 
 
 class Fact(enum.Enum):
@@ -47,6 +46,16 @@ class Fact(enum.Enum):
     UNPROVABLE_STALL = enum.auto()  # that stall was short, has cut a recheck short, or a peer has run in it
     STUBBORN = enum.auto()  # a service has something that a kill does not end, or the guardian cannot see
     ENDING = enum.auto()  # its guardian has rightly begun to end the services
+    PILL = enum.auto()  # it reads a poison pill; `suspend` judges whether it should obey
+    DISKS_TAKEN = enum.auto()  # a service that it guards has lost its reserved disks
+    CLONED = enum.auto()  # two machines have one name
+    RETIMED = enum.auto()  # a node's timeout changes
+    WAITS_IN_VAIN = enum.auto()  # it has a suspended replica, whose writes will not go on
+
+
+# With these facts a node may rightly lose its services, although nothing fails on it.
+_TAKEOVERS = frozenset({Fact.PILL, Fact.DISKS_TAKEN, Fact.CLONED, Fact.RETIMED})
+_RESET_REASONS = frozenset({Fact.STUBBORN, Fact.STALLED, Fact.PILL, Fact.RETIMED, Fact.WAITS_IN_VAIN})
 
 
 class NeedChecker:
@@ -59,15 +68,31 @@ class NeedChecker:
         self._require = require
         self._held_at: dict[tuple[str, Fact], float] = defaultdict(lambda: -math.inf)
         self._last_facts: dict[str, tuple[float, tuple[Fact, ...]]] = {}  # by node, with their time
+        self._timeouts_s = {node: host.config.longest_timeout_s for node, host in self._world.hosts.items()}
+        self._longest_timeout_s = max(self._timeouts_s.values())  # of all nodes, at any time
+        self._slots_failed_at = -math.inf  # when a link was last cut, or a path to the slots was faulty
 
     def observe(self, node: str) -> None:
         """Note the facts of a node; one that has ended counts until now, unless it has lasted no time."""
         now = self._world.now
+        if self._world.cuts or self._world.hosts[node].path.is_faulty:
+            self._slots_failed_at = now
         seen_at, facts = self._last_facts.get(node, (now, ()))
         present = tuple(self._facts_of(self._world.hosts[node]))
         if seen_at < now:  # a present fact may have begun unobserved, as a crash inside a step does
             self._held_at.update({(node, fact): now for fact in (*facts, *present)})
         self._last_facts[node] = (now, present)
+        self._held_at[node, Fact.PILL] = self._witness.pill_read_at[node]
+        self._note_timeout(node)
+
+    def _note_timeout(self, node: str) -> None:
+        """After a change, a lease or a beat interval of the other length may last for one more timeout."""
+        timeout_s = self._world.hosts[node].config.longest_timeout_s
+        if timeout_s != self._timeouts_s.setdefault(node, timeout_s):
+            self._timeouts_s[node] = timeout_s
+            self._longest_timeout_s = max(self._longest_timeout_s, timeout_s)
+            for each in self._world.hosts:
+                self._held_at[each, Fact.RETIMED] = self._world.now + self._longest_timeout_s
 
     def observe_all(self) -> None:
         for node in self._world.hosts:
@@ -76,30 +101,23 @@ class NeedChecker:
     def check_stop(self, node: str, service: str) -> None:
         """Check that a daemon or a guardian has a reason to end a service for the lease."""
         facts = self._recent_facts(node)
-        has_reason = self._has_reason_to_stop(self._world.hosts[node], facts)
+        has_reason = self._has_reason_to_stop(facts)
         text = f"{node} ends {service} for its lease, and the only facts are: {_names(facts)}"
         self._require(has_reason, text, NEEDLESS_STOP)
         self._held_at[node, Fact.ENDING] = self._world.now
 
     def check_reset(self, node: str) -> None:
         facts = self._recent_facts(node)
-        has_reason = bool(facts & {Fact.STUBBORN, Fact.STALLED}) or self._was_taken_over(node)
+        has_reason = bool(facts & _RESET_REASONS)
         text = f"the guardian resets {node}, and the only facts are: {_names(facts)}"
         self._require(has_reason, text, NEEDLESS_RESET)
 
-    def _has_reason_to_stop(self, host: Host, facts: set[Fact]) -> bool:
-        if facts & {Fact.SILENT, Fact.UNPROVABLE_STALL, Fact.ENDING} or self._was_taken_over(host.name):
+    def _has_reason_to_stop(self, facts: set[Fact]) -> bool:
+        if facts & {Fact.SILENT, Fact.UNPROVABLE_STALL, Fact.ENDING, *_TAKEOVERS}:
             return True
         if Fact.STALLED in facts:
             return bool(facts & {Fact.UNANSWERED, Fact.RESTARTING})
         return Fact.NO_DISK in facts and bool(facts & {Fact.UNANSWERED, Fact.RESTARTING})
-
-    def _was_taken_over(self, node: str) -> bool:
-        """Tell whether the node may have lost its services to another; `suspend` judges the poison pills."""
-        has_reserved_disks = self._world.settings.watch_s > 0
-        return (
-            has_reserved_disks or node in self._witness.pill_readers or self._witness.has_seen(*_CONFUSIONS)
-        )
 
     def _recent_facts(self, node: str) -> set[Fact]:
         """Return the facts that have held since the node's last lease began."""
@@ -130,11 +148,37 @@ class NeedChecker:
             yield Fact.UNPROVABLE_STALL
         if self._is_stubborn(host):
             yield Fact.STUBBORN
+        yield from self._facts_of_takeovers(host)
+
+    def _facts_of_takeovers(self, host: Host) -> Iterator[Fact]:
+        if any(each.is_on and each.name != each.config.node for each in self._world.hosts.values()):
+            yield Fact.CLONED
+        order = host.guardian.memory.order
+        if order is None:
+            return
+        if any((host.name, name) in self._world.reservations.disks_lost_at for name, _ in order.services):
+            yield Fact.DISKS_TAKEN
+        for service in host.runner.suspended:
+            is_leaving = host.core is not None and host.core.phase in (Phase.LEAVING, Phase.LEFT)
+            is_leaving = is_leaving or (host.has_exited and not host.has_promised)
+            has_waited_long = host.guardian.clock() >= order.until + RECONNECT_S
+            is_alone = any(not self._world.hosts[node].is_on for node in self._witness.confirmed_dead)
+            if is_leaving or has_waited_long or is_alone or self._witness.last_owners[service] != host.name:
+                yield Fact.WAITS_IN_VAIN
+
+    def _is_network_bad(self) -> bool:
+        """Tell whether beats may be lost or late although no link is cut."""
+        network = self._world.on_deliver
+        if isinstance(network, Network) and network.faults != NO_FAULTS:
+            return True
+        return any(
+            host.is_deaf or host.reads_late_s or host.key != "same" for host in self._world.hosts.values()
+        )
 
     def _cannot_answer(self, host: Host, peer: Host) -> bool:
         has_network = any(not link.type.is_slot for link in host.config.links)
         is_cut = any(listener in (host.name, peer.name) for _, listener in self._world.cuts)
-        if is_cut or not has_network or self._witness.has_seen(*_BAD_NETWORKS):
+        if is_cut or not has_network or self._is_network_bad():
             return True
         return peer.core is None or _cannot_send(peer) or (peer.asleep and not host.asleep)
 
@@ -158,7 +202,7 @@ class NeedChecker:
         # Only its slot shows that a peer obeys a promise, and a new daemon needs a moment to read that.
         settled_at = host.ended_at - config.longest_timeout_s
         are_settled = all(each.is_on and each.woke_at < settled_at for each in (host, *peers))
-        return are_settled and not self._witness.has_seen("disk", "cut")
+        return are_settled and self._slots_failed_at < settled_at
 
     def _is_stall_unprovable(self, host: Host, peers: list[Host]) -> bool:
         if host.asleep:

@@ -62,7 +62,8 @@ class Witness:
         self.unreadable_at: dict[str, float] = defaultdict(lambda: -math.inf)
         # (node, its daemon's `run_id`, peer) once that daemon has been given the peer's valid slot
         self.read_slots: set[tuple[str, int, str]] = set()
-        self.pill_readers: set[str] = set()  # the nodes that have read a poison pill
+        self.pill_read_at: dict[str, float] = defaultdict(lambda: -math.inf)  # by node, of its last pill
+        self.last_owners: dict[str, str] = {}  # by service, the node that has last begun or ended a start
         # by machine and its daemon's `run_id`, the tags of the waivers that were read back and still stand
         self._waivers: dict[tuple[str, int], frozenset[int]] = defaultdict(frozenset)
         self._script_commands: set[str] = set()
@@ -79,7 +80,8 @@ class Witness:
             service, _status, _on, node = words
             self.damaged.add((node, service))
 
-    def on_service_up(self, service: str) -> None:
+    def on_service_up(self, node: str, service: str) -> None:
+        self.last_owners[service] = node
         if len(self.world.nodes_running(service)) > 1:
             self.double_runs.add(service)
 
@@ -133,7 +135,7 @@ class Witness:
         self.heard_at[node] = self.world.now
         self.unread_slots.discard((node, beat.sender))
         if any(ack.lease_acquired and ack.node == node for ack in beat.acks):
-            self.pill_readers.add(node)
+            self.pill_read_at[node] = self.world.now
         own_beat = self._last_beat(node)
         if own_beat is None or (node, beat.sender) in self.acquainted:
             return

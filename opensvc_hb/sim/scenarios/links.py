@@ -249,6 +249,23 @@ class LinkScenarios(NodeScenarios):
             script_lines += self._daemon_crash_lines(node, self._rnd_s(0.0, 2.0), self._rnd_s(0.0, 3.0))
         return script_lines
 
+    def network_away(self, node: str) -> list[str]:
+        """The one network fails for a node or for all; the peer may end its takeover before it is back."""
+        peer = self.other(node)
+        back_at_s = self._rnd_s(0.7, 5.0)
+        script_lines = ["copies apart", f"+{back_at_s + self._rnd_s(0.0, 3.0):.4f} copies together"]
+        script_lines += self._cut_networks(node, back_at_s + self._rnd_s(0.0, 1.0))
+        for each in self.random.choice([(node,), (node, peer)]):
+            script_lines += self._disk_fails(each, back_at_s)
+        event_at_s = self.random.uniform(0.5, 1.0) * back_at_s
+        events = [
+            [],
+            [f"+{event_at_s:.4f} freeze-stop {self._service()} on {peer}"],
+            [f"+{event_at_s:.4f} kill {peer}", f"+{back_at_s + self._rnd_s(0.0, 4.0):.4f} boot {peer}"],
+            self._daemon_crash_lines(self.random.choice([node, peer]), event_at_s, self._rnd_s(0.0, 1.0)),
+        ]
+        return script_lines + self.random.choice(events)
+
     def copy_left_behind(self, node: str) -> list[str]:
         """n1 is silent while n2 writes to its own replica; n2 dies just as n1 returns."""
         other_node = self.other(node)

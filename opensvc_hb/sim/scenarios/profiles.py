@@ -346,7 +346,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.copies_apart, 6.0), (cases.copy_left_behind, 2.0), (cases.isolated, 1.5)]
         pool += [(cases.cut, 1.0), (cases.machine_paused, 1.5), (cases.daemon_killed, 1.0)]
         pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0), (cases.disk, 1.0)]
-        return pool
+        return [*pool, (cases.network_away, 4.0)]
     if profile is Profile.SILENCES:
         pool = [(cases.nothing, 6.0), (cases.operator, 0.5), (cases.restart, 0.3), (cases.action, 0.5)]
         return (

@@ -76,7 +76,7 @@ def test_resources_that_cannot_be_checked_do_not_count_as_released():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
     assert after_kill(Processes("app#1")).unknown
     assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
-    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, (), ())
+    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, (), (), False)
     assert after_kill(Processes(), ROOT).active == (ROOT,)
 
 

@@ -1,0 +1,82 @@
+"""Does all storage of a service lie on replicas whose writes DRBD has suspended?
+
+Such storage cannot be released, and reaches no other node (`core/lease/replica_wait.py`). Only /proc, /sys
+and names in /dev are read. If anything is unknown, the answer is no, and the node is reset. That includes
+DRBD 9, whose /proc/drbd lists no devices.
+
+Runs in: the guardian process.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import AbstractSet, Iterator, Optional, Sequence
+
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.storage.disk_names import disk_name
+from opensvc_hb.linux.storage.disks import Disk, active_volumes, disk_named, mounted_disk
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+
+# The flags follow the protocol, which is blank without a network configuration. `s` means suspended.
+_SUSPENDED_MINOR = re.compile(
+    r"^ *(\d+): cs:\S+ ro:Primary/Unknown ds:UpToDate/DUnknown [C ] s", re.MULTILINE
+)
+_UNTRACED_KINDS = (HoldingKind.POOL, HoldingKind.ARRAY, HoldingKind.LOOP_FILE)
+
+
+@dataclass(frozen=True)
+class SuspendedReplicas:
+    """Asks the kernel at each call."""
+
+    top: Path = Path("/")  # the root of /proc, /sys and /dev
+
+    def carry(self, holdings: Sequence[Holding]) -> bool:
+        """Tell whether these holdings have replicas, all are suspended, and all other storage is on them."""
+        try:
+            replicas = self._replica_devices(holdings)
+            minors = _SUSPENDED_MINOR.findall(text_of(self.top / "proc/drbd")) if replicas else []
+            if not replicas or not replicas <= {f"drbd{minor}" for minor in minors}:
+                return False
+            return all(disk is not None and _lies_on(disk, replicas) for disk in self._disks_of(holdings))
+        except OSError:
+            return False
+
+    def _replica_devices(self, holdings: Sequence[Holding]) -> set[str]:
+        """Return the kernel's names of the replicas; raises OSError if udev has no link for one."""
+        devices = set()
+        for resource in names_of(holdings, HoldingKind.REPLICATED_DISK):
+            path = self.top / "dev/drbd/by-res" / resource
+            for link in [path / volume for volume in names_in(path)] or [path]:
+                devices.add(link.resolve(strict=True).name)
+        return devices
+
+    def _disks_of(self, holdings: Sequence[Holding]) -> Iterator[Optional[Disk]]:
+        """Yield the block devices that the holdings use, and None for storage without a known one."""
+        sys_path = self.top / "sys"
+        mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
+        for mount in read_mounts(self.top / "proc"):
+            if mount.mount_point in mount_points and mount.fs_type != "tmpfs":
+                yield mounted_disk(mount, sys_path)
+        for holding in holdings:
+            if holding.kind is HoldingKind.DEVICE:  # an unmount that hangs has left the mount table
+                yield self._disk_of_file_system(holding.name)
+            elif holding.kind is HoldingKind.VOLUME_GROUP:
+                yield from active_volumes(holding.name, sys_path)
+            elif holding.kind in _UNTRACED_KINDS:
+                yield None
+
+    def _disk_of_file_system(self, dev: str) -> Optional[Disk]:
+        name = disk_name(dev)
+        path = dev if name is None else name.link
+        if not path.startswith("/dev/"):  # an image file, whose path may hang
+            return None
+        return disk_named((self.top / path.lstrip("/")).resolve().name, self.top / "sys")
+
+
+def _lies_on(disk: Disk, replicas: AbstractSet[str]) -> bool:
+    if disk.name in replicas:
+        return True
+    return bool(disk.below) and all(_lies_on(lower, replicas) for lower in disk.below)
