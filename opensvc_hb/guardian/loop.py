@@ -155,6 +155,8 @@ class GuardianLoop:
         awaits_daemon = now < self._await_daemon_until
         if awaits_daemon or self._server.has_connections or self._measures.is_busy or self._freezer.is_frozen:
             return False
+        if self._resetter.has_unstoppable_watchdog:
+            return False
         if order is not None and order.services:
             if now < order.at(STOP_SHARE):
                 return False
@@ -164,7 +166,7 @@ class GuardianLoop:
         self._hang_reset_timer.schedule(None)  # on a busy node, the exit may take longer than the timer
         self._resetter.guard(None, now)
         self._notice.cancel("nothing is held here any more")
-        return True
+        return not self._resetter.has_unstoppable_watchdog
 
     # -- deadlines ----------------------------------------------------------------------------------
 

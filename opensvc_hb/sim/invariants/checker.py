@@ -162,7 +162,7 @@ class Checker:
         self._beat_checker.on_send(node, beat)
 
     def _on_service_up(self, node: str, service: str) -> None:
-        self.witness.on_service_up(node, service)
+        self.witness.on_service_up(service)
         host = self.world.hosts[node]
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is not None and instance.state is State.STARTING:

@@ -159,12 +159,19 @@ class NeedChecker:
         if any((host.name, name) in self._world.reservations.disks_lost_at for name, _ in order.services):
             yield Fact.DISKS_TAKEN
         for service in host.runner.suspended:
-            is_leaving = host.core is not None and host.core.phase in (Phase.LEAVING, Phase.LEFT)
-            is_leaving = is_leaving or (host.has_exited and not host.has_promised)
             has_waited_long = host.guardian.clock() >= order.until + RECONNECT_S
             is_alone = any(not self._world.hosts[node].is_on for node in self._witness.confirmed_dead)
-            if is_leaving or has_waited_long or is_alone or self._witness.last_owners[service] != host.name:
+            if has_waited_long or is_alone or _shuts_down(host) or self._has_later_start(host, service):
                 yield Fact.WAITS_IN_VAIN
+
+    def _has_later_start(self, host: Host, service: str) -> bool:
+        """Tell whether another machine has stored a start since this one; it may have died just after."""
+        epochs = {}
+        for node, each in self._world.hosts.items():
+            if service in each.stored.instances:
+                epochs[node] = each.stored.instances[service].epoch
+        own_epoch = epochs.pop(host.name, 0)
+        return any(epoch >= own_epoch for epoch in epochs.values())
 
     def _is_network_bad(self) -> bool:
         """Tell whether beats may be lost or late although no link is cut."""
@@ -220,6 +227,12 @@ class NeedChecker:
             if (host.name, service) in faults.unkillable or stop in faults.hanging or stop in faults.action_s:
                 return True
         return False
+
+
+def _shuts_down(host: Host) -> bool:
+    if host.core is None:
+        return host.has_exited and not host.has_promised
+    return host.core.phase in (Phase.LEAVING, Phase.LEFT)
 
 
 def _cannot_send(host: Host) -> bool:

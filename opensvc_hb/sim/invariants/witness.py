@@ -63,7 +63,6 @@ class Witness:
         # (node, its daemon's `run_id`, peer) once that daemon has been given the peer's valid slot
         self.read_slots: set[tuple[str, int, str]] = set()
         self.pill_read_at: dict[str, float] = defaultdict(lambda: -math.inf)  # by node, of its last pill
-        self.last_owners: dict[str, str] = {}  # by service, the node that has last begun or ended a start
         # by machine and its daemon's `run_id`, the tags of the waivers that were read back and still stand
         self._waivers: dict[tuple[str, int], frozenset[int]] = defaultdict(frozenset)
         self._script_commands: set[str] = set()
@@ -80,8 +79,7 @@ class Witness:
             service, _status, _on, node = words
             self.damaged.add((node, service))
 
-    def on_service_up(self, node: str, service: str) -> None:
-        self.last_owners[service] = node
+    def on_service_up(self, service: str) -> None:
         if len(self.world.nodes_running(service)) > 1:
             self.double_runs.add(service)
 
