@@ -285,7 +285,7 @@ def apply_verdict(turn: Turn, name: str) -> None:
         is_paused = turn.now < instance.next_start.paused_until
         if is_paused and rule.verdict in _START_VERDICTS:
             return
-        if not is_paused or rule.when.peer != OFFERING:  # the peer may still withdraw its offer
+        if not is_paused or not _gives_way(turn, instance, rule):  # the peer may still withdraw its offer
             instance = turn.put_quiet(next_start.pause(instance, None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
@@ -313,9 +313,21 @@ def _withdraw(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Withdraw an offer. If it gives way to a peer's offer, the next one waits for a beat."""
     # While our store is slow, the peer reads our offer as UNKNOWN, and withdraws too. Without the pause both
     # nodes would offer and withdraw as fast as the network allows, and neither would start.
-    if rule.when.peer == OFFERING:
+    if _gives_way(turn, instance, rule):
         instance = next_start.pause(instance, turn.now + turn.config.beat_interval_s)
     change_state(turn, instance, State.STOPPED, rule.sentence, rule.id)
+
+
+def _gives_way(turn: Turn, instance: Instance, rule: Rule) -> bool:
+    """Tell whether a peer that goes first has made an offer, or may be storing one."""
+    if rule.when.peer == OFFERING:
+        return True
+    state = turn.current()
+    for peer in rivals(state, instance):
+        may_be_storing = peer.liveness is Liveness.ALIVE and peer.state_of(instance.service) is State.UNKNOWN
+        if may_be_storing and make_situation(state, instance, peer, turn.now).role is Role.SECONDARY:
+            return True
+    return False
 
 
 def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:

@@ -11,6 +11,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.guardian_schedule import GuardianMemory
 from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.sim.cluster.hosts import Host
 
@@ -29,6 +30,7 @@ class Snapshot:
     guardian: GuardianMemory
     clock_reading: float  # the machine's clock at the snapshot
     forced_stops: frozenset[str]
+    permit: StartPermit  # it names actions by the IDs of `core`
 
 
 def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
@@ -44,13 +46,15 @@ def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
     memory = host.guardian.memory
     clock_s = host.clock.reading_at(now)
     stops = frozenset(host.force_stopped)
-    return Snapshot(core, host.stored, host.timer, dict(host.newest_beat_ids), sets, memory, clock_s, stops)
+    newest_beats = dict(host.newest_beat_ids)
+    return Snapshot(core, host.stored, host.timer, newest_beats, sets, memory, clock_s, stops, host.permit)
 
 
 def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
     """Load a snapshot's memory and store into a machine, which stays paused."""
     runner = host.runner
     host.core = snapshot.core
+    host.permit = snapshot.permit
     host.stored = snapshot.stored
     host.timer = snapshot.timer
     host.config = snapshot.core.config  # the node's configuration files are reverted too

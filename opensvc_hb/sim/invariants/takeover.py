@@ -71,7 +71,8 @@ class TakeoverChecker:
             if not others or not others <= off or not _is_idle(core, name):
                 continue
             excuses = Excuses(self._witness, host, name)
-            overdue_s = waited_s - max(self._limit_s(excuses, core.peers[other]) for other in others)
+            awaited = [peer for peer in core.peers.values() if peer.node in others or _may_return(peer)]
+            overdue_s = waited_s - max(self._limit_s(excuses, peer) for peer in awaited)
             if overdue_s >= 0 and not self._is_excused(excuses, core, others):
                 self._require(False, f"{node} has not taken {name} {overdue_s:.1f} s too late", NO_TAKEOVER)
 
@@ -152,6 +153,11 @@ def _is_idle(core: NodeState, name: str) -> bool:
         return False
     is_stopped = instance.state is State.STOPPED and instance.verified and instance.action is None
     return is_stopped and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
+
+
+def _may_return(peer: Peer) -> bool:
+    """Tell whether a peer has promised a restart, and may run any service because its table is unknown."""
+    return peer.services is None and peer.promise.until is not None
 
 
 def _has_failed_claim(peer: Peer) -> bool:
