@@ -25,6 +25,7 @@ from opensvc_hb.linux.clock import boottime
 log = logging.getLogger("daemon")
 
 FEED_PAUSE_MAX_S = 1.0
+WATCHDOG_MARGIN_S = 10.0  # by how much systemd's watchdog outlasts the heartbeat timeout, at least
 STATUS_MIN_GAP_S = 5.0
 # While nothing changes, the status line is refreshed only this often, because that reads every service.
 STATUS_REFRESH_S = 60.0
@@ -78,6 +79,10 @@ class Notifier:
     def extend_timeout(self, seconds: float) -> None:
         self._send_lines(f"EXTEND_TIMEOUT_USEC={seconds * 1e6:.0f}")
 
+    def set_watchdog(self, seconds: float) -> None:
+        """Replace the unit's `WatchdogSec` until this daemon ends; that feeds the watchdog too."""
+        self._send_lines(f"WATCHDOG_USEC={seconds * 1e6:.0f}", "WATCHDOG=1")
+
     def feed_watchdog(self) -> None:
         """Report that the event loop runs; do nothing without a watchdog."""
         if self.watchdog_s is not None:
@@ -104,12 +109,14 @@ class SystemdStatus:
         self.notifier = notifier
         self.is_ready = False  # READY=1 has been sent
         self._watchdog_fed_at = 0.0
+        self._watchdog_limit_s: Optional[float] = None  # None while the unit's own limit has been enough
         self._status_sent_at = 0.0
         self._reported_state: tuple[object, ...] = ()
 
     def report(self, state: NodeState) -> None:
         """Report to systemd that the daemon is ready, and its status from time to time."""
         now = boottime()
+        self._follow_timeout(state.config.longest_timeout_s)
         if state.phase is Phase.LEAVING:  # stopping the services may take longer than TimeoutStopSec
             self.notifier.extend_timeout(STATUS_REFRESH_S)
         if not self.is_ready and state.phase is Phase.RUNNING:
@@ -125,6 +132,15 @@ class SystemdStatus:
             self._reported_state = state_snapshot
             self.notifier.status(_status_summary(state, now))
 
+    def _follow_timeout(self, timeout_s: float) -> None:
+        """The services outlast a pause below the timeout only if systemd does not kill the daemon for it."""
+        unit_limit_s = self.notifier.watchdog_s
+        if unit_limit_s is None:
+            return
+        limit_s = max(unit_limit_s, timeout_s + WATCHDOG_MARGIN_S)
+        if limit_s != (self._watchdog_limit_s or unit_limit_s):
+            self._watchdog_limit_s = limit_s
+
     def feed(self) -> None:
         """Feed systemd's watchdog if that is due."""
         feed_interval_s = self.notifier.watchdog_interval_s
@@ -134,7 +150,10 @@ class SystemdStatus:
         # A stall of the machine may take all the time that the watchdog has left.
         if now - self._watchdog_fed_at >= min(feed_interval_s / 2, FEED_PAUSE_MAX_S):
             self._watchdog_fed_at = now
-            self.notifier.feed_watchdog()
+            if self._watchdog_limit_s is None:
+                self.notifier.feed_watchdog()
+            else:  # each time, because a message may be dropped
+                self.notifier.set_watchdog(self._watchdog_limit_s)
 
 
 def _status_summary(state: NodeState, now: float) -> str:

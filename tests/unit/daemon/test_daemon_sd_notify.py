@@ -34,6 +34,22 @@ def received(receiver):
     return receiver.recv(65536).decode().splitlines()
 
 
+@pytest.mark.parametrize(
+    ("timeouts_s", "limit_lines"),
+    [([5.0], []), ([5.0, 60.0], ["WATCHDOG_USEC=70000000"]), ([60.0, 5.0], ["WATCHDOG_USEC=30000000"])],
+)
+def test_watchdog_of_systemd_outlasts_the_timeout_in_force(manager, timeouts_s, limit_lines):
+    receiver, address = manager
+    systemd = SystemdStatus(Notifier(address, watchdog_s=30.0))
+    for timeout_s in timeouts_s:
+        systemd.report(make_node(make_config(timeout_s=timeout_s)))
+    systemd.feed()
+    lines = received(receiver)
+    while "WATCHDOG=1" not in lines:
+        lines = received(receiver)
+    assert lines == [*limit_lines, "WATCHDOG=1"]
+
+
 def test_systemd_is_notified_of_each_lifecycle_step(manager):
     receiver, address = manager
     notifier = Notifier(address, watchdog_s=10.0)
