@@ -53,7 +53,6 @@ from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Protection
 from opensvc_hb.daemon.versions.catch_up import FileCatchUp, run_transfer
-from opensvc_hb.daemon.versions.follower import ServiceFollower
 from opensvc_hb.daemon.versions.keeper import ProvenFileKeeper
 from opensvc_hb.daemon.watchers.agent_screens import AgentScreens
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
@@ -66,10 +65,12 @@ from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.daemon.watchers.node_health import NodeHealth, unwritable_dir_error
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
 from opensvc_hb.daemon.watchers.silence_history import Silence, SilenceTracker, add_silence, silences_path
+from opensvc_hb.daemon.watchers.stale_mounts import StaleMountWatch
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
 from opensvc_hb.daemon.watchers.writes import WriteWatch
 from opensvc_hb.daemon.workers.errands import Errands
+from opensvc_hb.daemon.workers.follower import ServiceFollower
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.fencing.tried import FenceLog
 from opensvc_hb.guardian.client import GuardianUpdate
@@ -82,6 +83,8 @@ from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.linux.tracking.main_processes import MainProcesses, run_query
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
+from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
+from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
@@ -207,6 +210,12 @@ class Components:
             self._on_stray_holdings,
             lambda svcname: mounting_node(root, svcname) == node,
         )
+        self._stale_mounts = StaleMountWatch(
+            lambda: self.board.state,
+            StaleMounts(str(root.run)),
+            partial(is_started, root),
+            self._on_stray_holdings,
+        )
         self._hangs = HangWatch(
             root,
             lambda: self.board.state,
@@ -279,7 +288,7 @@ class Components:
             self._root.namespace_folders,
         )
         self._drop_in_watch = drop_in_watch(
-            self._root.top / "etc/systemd/system",
+            self._root.top,
             lambda: self.configuration.loaded.holdings,
             lambda: self.configuration.reload(only_services=True),
         )
@@ -333,6 +342,7 @@ class Components:
             self._fences,
             self._reservations,
             self._strays,
+            self._stale_mounts,
             self._hangs,
             self._awaited_programs,
             self._comparisons,
@@ -372,6 +382,7 @@ class Components:
         self._screens.follow(state, self._protection_of)
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
+        self._stale_mounts.follow(state)
         self._fences.follow(state)
         self._comparisons.follow(state)
         self._reports.follow(state)
@@ -460,6 +471,7 @@ class Components:
 
     def _on_stray_holdings(self, name: str) -> None:
         self._status_cache.probe_next(self.board.svcname_of(name))
+        self._stale_mounts.wake()  # no unmount must be advised for a stale mount
         self._reports.wake()
 
     def _guardian_problem(self) -> str:
@@ -563,6 +575,7 @@ class Components:
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),
             strays=self._strays.found,
+            stale_mounts=self._stale_mounts.found,
             unplugged=self._interfaces.unplugged,
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,

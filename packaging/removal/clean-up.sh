@@ -7,7 +7,10 @@ units=
 for drop_in in /etc/systemd/system/*.d/zz-opensvc-hb.conf; do
     [ -e "$drop_in" ] || continue
     folder=$(dirname "$drop_in")
-    units="$units $(basename "$folder" .d)"
+    case $folder in
+        *mount.d | */systemd-fsck@*) ;; # these have only kept systemd from a service's disk
+        *) units="$units $(basename "$folder" .d)" ;;
+    esac
     rm -f "$drop_in"
     rmdir "$folder" 2>/dev/null || true
 done

@@ -43,7 +43,9 @@ from opensvc_hb.linux.storage.disks import (
 )
 from opensvc_hb.linux.storage.loop_devices import is_backed_by, loop_devices_of
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
+from opensvc_hb.linux.storage.system_mounts import SystemMount, system_mounts
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
+from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 
 from .._commands import run_logged
 from .._findings import findings_of
@@ -51,7 +53,6 @@ from .._path_mounts import hidden_files_warning, sibling_mounts_of
 from .._reservation_check import disks_of_arrays
 from ._activation import activation_findings
 from ._answers import allows_reset, is_unreadable, stuck_requests
-from ._boot_mounts import system_mounts
 from ._file_system import PROBE_TIMEOUT_S, FileSystem
 from ._last_disk import DiskMemory
 
@@ -238,6 +239,10 @@ class DeviceFileSystem(FileSystem):
             yield from findings_of(Severity.ERROR, [self._other_disk_warning()], "dev")
         if occasion.wants_dangers:
             yield from findings_of(Severity.DANGER, self._danger_texts())
+        if occasion is Occasion.CHECK and not self.context.has_disk_on_each_node(self.rid):
+            for mount in self._system_mounts(is_on_demand=True):  # the daemon keeps systemd from using them
+                cause = f"{mount.location} lets others than the cluster mount {mount.mount_point}"
+                yield Finding(f"{cause}: {mount.remedy}", severity=Severity.ADVICE, is_advisory=True)
         if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
             warning = hidden_files_warning(self.mnt)
             if warning:
@@ -302,16 +307,23 @@ class DeviceFileSystem(FileSystem):
 
     def _danger_texts(self) -> tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, hidden uses, and an ambiguous name."""
-        boot_mounts = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
         messages = [
             f"{mount.location} has this node mount {mount.source} on {mount.mount_point} by itself, "
             f"also while another node has the service: {mount.remedy}"
-            for mount in boot_mounts
-            if self._is_our_mount_point(mount.mount_point) or self._is_our_disk(mount.source)
+            for mount in self._system_mounts(is_on_demand=False)
         ]
         messages += self._hidden_use_warnings()
         clone_warning = self._clone_warning()
         return (*messages, clone_warning) if clone_warning else tuple(messages)
+
+    def _system_mounts(self, is_on_demand: bool) -> Iterator[SystemMount]:
+        if len(self.context.nodes) < 2:
+            return
+        for mount in system_mounts(self.machine_path):
+            if mount.is_on_demand != is_on_demand:
+                continue
+            if self._is_our_mount_point(mount.mount_point) or self._is_our_disk(mount.source):
+                yield mount
 
     def _is_our_mount_point(self, path: str) -> bool:
         mount_points = mount_points_of(self.proc_path, os.getpid())
@@ -423,7 +435,9 @@ class DeviceFileSystem(FileSystem):
             return []
         if self.own_mounts(self.mounts()):  # a start has mounted it meanwhile
             return []
-        return [f"{self.mnt} is not mounted, but {use}: end that use" for use in uses]
+        stale = StaleMounts(self.context.runtime, self.proc_path, self.sys_path).find(self.context.svcname)
+        advice = "end that use" if stale is None else stale.text  # the end of the last use is an unmount
+        return [f"{self.mnt} is not mounted, but {use}: {advice}" for use in uses]
 
     def _hang_message(self, mount: Mount) -> str:
         """Return a message if the device has pending requests and completes none for `hung_s`."""

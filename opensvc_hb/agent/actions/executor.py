@@ -31,6 +31,7 @@ from opensvc_hb.agent.support.tagging import set_action_tag
 from opensvc_hb.errors import NEEDS_A_PERSON
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags, started_flag
+from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 from opensvc_hb.node.services_table import may_list, services_path
 
 # The share of an action's time limit in which programs may exit by themselves. The remainder is for killing
@@ -143,7 +144,7 @@ class ActionExecutor:
         return exit_code
 
     def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
-        refusal = self._refusal(action, verb, groups)
+        refusal = self._stale_mount_refusal(action, verb, groups) or self._refusal(action, verb, groups)
         if refusal:
             self.log.error(refusal)
             return False
@@ -153,6 +154,16 @@ class ActionExecutor:
         if verb == START:
             return self._start(action, groups, is_whole and action != "startstandby")
         return self._stop(action, groups, is_whole)
+
+    def _stale_mount_refusal(self, action: str, verb: str, groups: Sequence[str]) -> str:
+        """Return why an action must neither use nor unmount a file system; "" if it may."""
+        if "fs" not in self._kinds or action == "startstandby" or self.options.dry_run:
+            return ""
+        notes = StaleMounts(str(self.loader.root.run))
+        if verb == START:
+            return notes.admit_start(self.service.name)
+        unmounts = "fs" in groups and self._members_of(action, verb, "fs")
+        return notes.stop_refusal(self.service.name) if unmounts else ""
 
     def _refusal(self, action: str, verb: str, groups: Sequence[str]) -> str:
         """Return how an action would take the data from a running application; "" if it would not."""

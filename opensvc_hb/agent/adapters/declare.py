@@ -33,6 +33,7 @@ from opensvc_hb.agent.service.holdings import (
     belongings_of,
     file_holdings,
     run_limited,
+    shared_mounts,
 )
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, can_prefetch, replica_names, with_removed
@@ -210,6 +211,7 @@ def _with_resources(declaration: Declaration, service: Optional[Service], proble
         reserves=service is not None and bool(service.reservations),
         replicates=replica_names(service),
         asks_ahead=can_prefetch(service),
+        shared_mounts=shared_mounts(service),
     )
 
 
@@ -241,6 +243,7 @@ def _query_managers(
         full_decl = replace(declaration, holds=holds, monitoring=monitoring, self_restarting=units_of_systemd)
         claims = tuple(container_claims(config.file, service))
         if service is not checked_service:
+            full_decl = replace(full_decl, shared_mounts=shared_mounts(service))
             claims += make_claimant(config.file, svcname, service, None).claims
         return full_decl, claims
 
@@ -354,6 +357,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         reserves=service is not None and bool(service.reservations),
         replicates=replica_names(service),
         asks_ahead=can_prefetch(service),
+        shared_mounts=shared_mounts(service),
         copy_limit_s=copy_limit_s(config),
         needs_write_guard=needs_write_guard(config),
     )

@@ -45,12 +45,16 @@ from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_drop_ins import DiskBlock, DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.disks import multipath_devices
+from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.storage.queueing import Queues, maps_of
+from opensvc_hb.linux.storage.system_mounts import system_mounts
 from opensvc_hb.linux.tracking import busy, started_flag
 from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.mount_blocks import blocking_conditions
+from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 from opensvc_hb.node.finding.file_errors import (
     concerned_services,
     file_error,
@@ -177,14 +181,25 @@ class NodeAdapter:
             for held, name in owners.items()
             if held.kind is HoldingKind.UNIT or held.name not in units
         }
-
+        blocks = self._disk_blocks(declarations)
         try:
             are_units_known = partial(self.are_units_known, declarations)
-            DropIns(str(self._root.run), run_tool).sync(owners, are_units_known, self_restarting)
+            DropIns(str(self._root.run), run_tool).sync(owners, are_units_known, self_restarting, blocks)
         except (HbError, OSError) as error:
-            subject = f"others than the cluster may start {', '.join(sorted(units_of(owners)))}"
+            names = {*units_of(owners), *(block.unit for block in blocks)}
+            subject = f"others than the cluster may start {', '.join(sorted(names))}"
             return (Finding.of("configuration-error/service", ERROR, subject=subject, reason=error),)
         return ()
+
+    def _disk_blocks(self, declarations: Declarations) -> list[DiskBlock]:
+        system = list(system_mounts(self._root.top))
+        mount_points = frozenset(mount.mount_point for mount in read_mounts())
+        blocks = []
+        for service in declarations.services:
+            for dev, mnt in service.shared_mounts:
+                for unit, condition in blocking_conditions(dev, mnt, system, mount_points).items():
+                    blocks.append(DiskBlock(unit, service.svcname, condition))
+        return blocks
 
     def are_units_known(self, declarations: Declarations, svcname: str) -> bool:
         """Tell whether the declarations list all units of a service; a removed service has none."""
@@ -205,6 +220,10 @@ class NodeAdapter:
         line = find_script_service(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
+        refusal = StaleMounts(str(self._root.run)).admit_start(svcname)
+        if refusal:
+            self._loader.log(svcname).error(refusal)
+            return 1
         forget_last_copy(self._root, self._node, svcname)
         may_fence = self._agent.leaves_fencing_to_daemon
         check_script = find_check_script(self._root, self._node, svcname, may_fence)
@@ -236,6 +255,10 @@ class NodeAdapter:
         line = find_script_service(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("stop", at_once=at_once)
+        refusal = StaleMounts(str(self._root.run)).stop_refusal(svcname)
+        if refusal:
+            self._loader.log(svcname).error(refusal)
+            return 1
         is_urgent = at_once or grace_s is not None
         # Any other stop waits for the paths: no node would gain by the loss of the queued data.
         maps = maps_of(self.holdings(svcname)) if (is_urgent or gives_notice) and multipath_devices() else []

@@ -35,6 +35,7 @@ from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import plain_text
+from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import comparable_names
 
@@ -84,7 +85,10 @@ def complete_status(
     shared: Optional[SharedResults] = None,
 ) -> None:
     """Add what no agent's own status has: what a start would lack, the hangs, and the checks."""
-    if is_idle:
+    stale = StaleMounts(str(loader.root.run)).find(service.name)
+    if stale is not None:
+        document.update(DaemonKeys(lacks=stale.cause))
+    elif is_idle:
         document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
     mark_hung_resources(document, loader.root, service)
     if not is_idle:

@@ -48,6 +48,21 @@ def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None
     return tuple(holding for holding in holds if holding not in staying)
 
 
+def shared_mounts(service: Optional[Service]) -> tuple[tuple[str, str], ...]:
+    """Return `dev` and `mnt` of the file systems that only the node with the service may mount."""
+    holdings = file_holdings(service) if service is not None and service.of_group("fs") else ()
+    mounts = []
+    for member in _movable_resources(service):
+        context = member.resource.context
+        dev = str(member.resource.options.get("dev"))
+        mnt = member.resource.options.get("mnt")
+        if not mnt or Holding(HoldingKind.DEVICE, dev) not in holdings or "noaction" in member.tags:
+            continue
+        if len(context.nodes) > 1 and not context.has_disk_on_each_node(member.rid):
+            mounts.append((dev, str(mnt)))
+    return tuple(mounts)
+
+
 def _standby_devices(service: Optional[Service]) -> list[Holding]:
     """Return the devices that a stop leaves in use; one device may have several btrfs subvolumes."""
     members = () if service is None else service.enabled

@@ -18,6 +18,7 @@ from typing import Iterator, Mapping, Union
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
@@ -27,6 +28,7 @@ from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.client import is_locked
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.started_flag import started_services
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, has_package, query_status
@@ -166,7 +168,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
             raise InstallRefused(f"{options.command} needs root")
         os.umask(0o022)
         os.chdir("/")  # in a clone, `python -m` would run the clone's program
-        service_units = sorted(path.parent.stem for path in (root.top / UNITS).glob(_SERVICE_DROP_INS))
+        service_units = sorted(DropIns(str(root.run), run_tool, root.top / UNITS).installed())
         terminal.run_local_steps(
             root, [*(installation.install_steps() if is_install else installation.removal_steps())]
         )

@@ -191,6 +191,7 @@ class Service:
     # then refuses the daemon's actions
     is_disabled: bool = False
     asks_ahead: bool = False  # whether a resource driver has slow checks that can run before a start
+    shared_mounts: tuple[tuple[str, str], ...] = ()  # `dev` and `mnt` of each disk that moves with it
     required_checks: tuple[str, ...] = ()  # the IDs of the checks that are not optional
     check_timeout_s: float = 0.0  # the longest timeout of a check; 0 without checks
     failback_s: float = 0.0  # how long a preferred node must be ready before a failback; 0: no failback

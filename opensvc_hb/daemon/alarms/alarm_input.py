@@ -16,6 +16,7 @@ from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.daemon.workers.health import WorkerHealth
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.linux.hangs.finder import Stall
+from opensvc_hb.linux.tracking.stale_mounts import StaleMount
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.status_types import NotifyStatus
 
@@ -74,6 +75,7 @@ class DaemonProblems:
     # the alarms that resource drivers report, whether the resource is up or down
     resources: Sequence[Finding] = ()
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
+    stale_mounts: Mapping[str, StaleMount] = field(default_factory=dict)  # by service name
     stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
     workers: Sequence[WorkerHealth] = ()  # the daemon's threads
     # for each interface without a link, the svcnames that have an address on it

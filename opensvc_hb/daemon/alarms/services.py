@@ -31,6 +31,7 @@ from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
+from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND
 from opensvc_hb.node.finding.edge import failure_cause
 from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
@@ -259,7 +260,13 @@ def stopped_but_up_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     for name, instance in inputs.state.instances.items():
         is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED_STATES
         stray = inputs.problems.strays.get(name)
-        if stray is not None and stray.stopped_at == instance.since:
+        stale = inputs.problems.stale_mounts.get(name)
+        if stale is not None and stale.is_writable:
+            fix = command(*RESET_COMMAND)
+            yield Finding.of(
+                "up-though-stopped/stale", ERROR, fix, service=name, place=stale.place, owner=stale.node
+            )
+        elif stray is not None and stray.stopped_at == instance.since:
             svcname = inputs.state.config.services[name].svcname
             fix = command("svcmgr", "-s", svcname, "--cluster", "stop")
             yield Finding.of(
@@ -311,6 +318,8 @@ def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[F
 def prerequisite_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services that this node could not take over, because something is missing here."""
     for name, instance in inputs.state.instances.items():
+        if name in inputs.problems.stale_mounts:  # it has an alarm of its own
+            continue
         prerequisite = instance.health.missing_prerequisite
         if prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
             yield Finding.of("cannot-start/status", ERROR, service=name, reason=prerequisite)

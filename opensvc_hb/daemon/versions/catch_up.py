@@ -20,7 +20,7 @@ from opensvc_hb.core.queries.file_versions import running_versions, version_on
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.daemon.alarms.service_files import missing_services
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.versions.follower import ServiceFollower
+from opensvc_hb.daemon.workers.follower import ServiceFollower
 from opensvc_hb.daemon.workers.worker import AGE_MAX_S
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program

@@ -16,8 +16,8 @@ from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries.file_versions import running_versions
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.versions.follower import ServiceFollower
 from opensvc_hb.daemon.watchers.inotify import DirectoryState
+from opensvc_hb.daemon.workers.follower import ServiceFollower
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S
 from opensvc_hb.node import proven_files
 from opensvc_hb.node.atomic_file import WriteError

@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Collection, Mapping, Optional, Sequence
+from typing import Callable, Collection, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.managers import unit_groups
@@ -51,6 +51,21 @@ _MOUNTS_DROP_IN = """\
 # on an empty or outdated directory. Delete this file if you have put the data on the node's own disk.
 [Unit]
 """
+_BLOCK_HEADER = "# Made by opensvc-hb for a disk of the service "
+_BLOCK_TEMPLATE = """\
+{head}{svcname}, which only the cluster checks and mounts.
+# A mount on a second node would destroy the data. For maintenance: hbmgr mount {svcname}
+[Unit]
+{condition}
+"""
+
+
+class DiskBlock(NamedTuple):
+    """What keeps a unit from mounting or checking a service's disk (`linux/tracking/mount_blocks`)."""
+
+    unit: str
+    svcname: str
+    condition: str
 
 
 def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
@@ -86,20 +101,28 @@ class DropIns:
         self.reload()
 
     def installed(self) -> dict[str, str]:
-        """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
+        """Map each application's unit that has our drop-in to its service; "" if the drop-in names none."""
         service_of = {}
+        for unit, header in self._headers().items():
+            if not header.startswith(_BLOCK_HEADER):
+                service_of[unit] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
+        return service_of
+
+    def _headers(self) -> dict[str, str]:
+        """Return the beginning of each unit's drop-in, which ends with the name of the service."""
+        headers = {}
         for path in self._unit_dir.glob(f"*.d/{DROP_IN_NAME}"):
             with contextlib.suppress(OSError):
                 header = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
-                unit = path.parent.name[:-2]
-                service_of[unit] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
-        return service_of
+                headers[path.parent.stem] = header
+        return headers
 
     def sync(
         self,
         svc_by_holding: Mapping[Holding, str],
         are_units_known: Callable[[str], bool],
         self_restarting: Collection[str] = (),  # the named units that keep their `Restart=`
+        blocks: Sequence[DiskBlock] = (),
     ) -> None:
         """Write drop-ins for the units in `svc_by_holding`, and remove all others; raises HbError, OSError.
 
@@ -107,7 +130,7 @@ class DropIns:
         service; if not, that service's drop-ins stay. So does the drop-in of a named unit that a start has
         permitted to run.
         """
-        was_changed = []
+        was_changed = [self._sync_blocks(blocks, are_units_known)]
         for holding, svcname in svc_by_holding.items():
             keeps_restart = holding.name in self_restarting
             if not keeps_restart and not are_units_known(svcname):  # a slow manager must cause no reloads
@@ -118,12 +141,31 @@ class DropIns:
             is_declared_unit = kind_of_drop_in(unit, self._unit_dir) is HoldingKind.UNIT
             may_be_running = is_declared_unit and unit_groups.is_permitted(self._runtime_dir, unit)
             if unit not in unit_names and not may_be_running and are_units_known(svcname):
-                self.path_of(unit).unlink()
-                with contextlib.suppress(OSError):  # the folder may have other drop-ins
-                    self.path_of(unit).parent.rmdir()
+                self._remove(unit)
                 was_changed.append(True)
         if any(was_changed):
             self.reload()
+
+    def _sync_blocks(self, blocks: Sequence[DiskBlock], are_units_known: Callable[[str], bool]) -> bool:
+        """Write these blocks, and remove all others; tell whether a file has changed."""
+        by_unit = {block.unit: block for block in blocks}
+        was_changed = []
+        for unit, block in by_unit.items():
+            text = _BLOCK_TEMPLATE.format(
+                head=_BLOCK_HEADER, svcname=block.svcname, condition=block.condition
+            )
+            was_changed.append(self._put(unit, os.fsencode(text)))
+        for unit, header in self._headers().items():
+            is_unwanted = header.startswith(_BLOCK_HEADER) and unit not in by_unit
+            if is_unwanted and are_units_known(header.removeprefix(_BLOCK_HEADER)):
+                self._remove(unit)
+                was_changed.append(True)
+        return any(was_changed)
+
+    def _remove(self, unit: str) -> None:
+        self.path_of(unit).unlink()
+        with contextlib.suppress(OSError):  # the folder may have other drop-ins
+            self.path_of(unit).parent.rmdir()
 
     def ensure(self, holdings: Sequence[Holding], svcname: str, properties: Mapping[str, str]) -> None:
         """Before a start, write missing drop-ins and reload; `properties` are the first unit's."""
@@ -150,6 +192,9 @@ class DropIns:
             behind=HANDOVER_UNIT,
             permit=permit,
         ).encode()
+        return self._put(unit, drop_in_bytes)
+
+    def _put(self, unit: str, drop_in_bytes: bytes) -> bool:
         path = self.path_of(unit)
         if bytes_of(path) == drop_in_bytes:
             return False

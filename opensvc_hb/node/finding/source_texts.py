@@ -29,6 +29,7 @@ SOURCE_EFFECTS = {
     "state-files": "OpenHA's state files are out of date",
     "statuses": "resources are not monitored",
     "store": "states are not stored, and nothing starts here",
+    "stale-mounts": "a service may start on a mount that has outdated data",
     "stray-holdings": "a mount or an address of a stopped service is not noticed",
     "writes": "data outside the services' disks may not be noticed",
 }

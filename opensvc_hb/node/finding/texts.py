@@ -359,6 +359,10 @@ _SERVICES = {
         "it is stopped here, but {extent} of it is up: if the other node runs it, both write to its data; "
         "svcmgr -s {svcname} print status shows what is up; to stop it here:"
     ),
+    "up-though-stopped/stale": (
+        "{place} was mounted here while {owner} had the service, which cannot start here now. An unmount or "
+        "a normal reboot would write outdated blocks to the disk. Reset this node, with all that runs on it:"
+    ),
     "up-though-stopped/stray": (
         "it is stopped here, but a part of it is up ({parts}): if the other node runs it, both use that "
         "part; release it by hand, or stop the service here:"

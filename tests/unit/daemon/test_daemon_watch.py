@@ -9,7 +9,7 @@ import pytest
 from opensvc_hb.daemon.watchers import inotify as watch_module
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
-from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_drop_ins import DiskBlock, DropIns
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from tests.unit.fake_systemd import FakeSystemd
@@ -90,16 +90,17 @@ def test_a_directory_that_cannot_be_watched_is_a_failure_until_it_can(tmp_path, 
     watch.close()
 
 
-@pytest.mark.parametrize("removed", ["the file", "its folder"])
+@pytest.mark.parametrize("removed", ["the file", "its folder", "that of a mount", "none, but fstab is new"])
 def test_removed_drop_in_is_noticed_at_once(tmp_path, removed):
     """Without it anybody could start the unit. The change of another unit causes no reload."""
     unit = Holding(HoldingKind.UNIT, "web.service")
-    drop_ins = DropIns("/run/opensvc", FakeSystemd(tmp_path, {}).run, tmp_path)
-    drop_ins.sync({unit: "web"}, bool)
+    folder = tmp_path / "etc/systemd/system"
+    drop_ins = DropIns("/run/opensvc", FakeSystemd(tmp_path, {}).run, folder)
+    drop_ins.sync({unit: "web"}, bool, blocks=[DiskBlock("srv.mount", "web", "")])
     restored = threading.Event()
     ready = threading.Event()
     watch = drop_in_watch(tmp_path, lambda: {"web": [unit]}, restored.set)
-    (tmp_path / "cron.service.d").mkdir()
+    (folder / "cron.service.d").mkdir()
     watch.on_change()
     assert not restored.is_set()
     watch.on_ready = ready.set
@@ -107,6 +108,10 @@ def test_removed_drop_in_is_noticed_at_once(tmp_path, removed):
     assert ready.wait(LIMIT_S)
     if removed == "the file":
         drop_ins.path_of(unit.name).unlink()
+    elif removed == "that of a mount":
+        drop_ins.path_of("srv.mount").unlink()
+    elif removed == "none, but fstab is new":
+        (tmp_path / "etc/fstab").write_text("/dev/sdc /srv ext4 noauto 0 2\n")
     else:
         shutil.rmtree(drop_ins.path_of(unit.name).parent)
     assert restored.wait(LIMIT_S)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.resource import ActionError, CommandResult, Occasion, Status
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage import disk_names, disks, mount_users, mounts
 from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
@@ -752,10 +752,10 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
 @pytest.mark.parametrize(
     ("line", "remedy"),
     [
-        ("{image} /elsewhere ext4 defaults 0 2", "add noauto to its options, or delete the line"),
-        ("{link} /elsewhere ext4", "add noauto to its options, or delete the line"),
-        ("LABEL=other /m/ ext4 rw", "add noauto to its options, or delete the line"),
-        ("{image} /m ext4 noauto,x-systemd.automount", "take x-systemd.automount out of its options"),
+        ("{image} /elsewhere ext4 defaults 0 2", "delete the line"),
+        ("{link} /elsewhere ext4", "delete the line"),
+        ("LABEL=other /m/ ext4 rw", "delete the line"),
+        ("{image} /m ext4 noauto,x-systemd.automount", "delete the line"),
         ("{image} /m ext4 noauto,rw", ""),
         ("# {image} /m ext4 rw", ""),
         ("LABEL=other /elsewhere ext4 rw", ""),
@@ -771,6 +771,16 @@ def test_shared_disk_also_listed_in_fstab_gives_warning(machine, image, line, re
     message = "".join(alarms_of(made))
     assert message.startswith(f"{machine.tmp_path}/etc/fstab:2 has this node mount ") is bool(remedy)
     assert remedy in message
+
+
+def test_fstab_line_with_noauto_gets_advice_that_fails_no_check(machine, image):
+    (machine.tmp_path / "etc").mkdir()
+    (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4 noauto\n")
+    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    made.context = made.context._replace(run=lambda *_: CommandResult((), 0, "", ""))
+    [finding] = [finding for finding in made.findings(Occasion.CHECK) if "fstab:1" in finding.cause]
+    assert finding.is_advisory
+    assert "delete the line" in finding.cause
 
 
 def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
