@@ -28,6 +28,7 @@ from opensvc_hb.admin.cluster.requests import (
     TakeFilesBack,
     WriteFiles,
 )
+from opensvc_hb.admin.cluster.revoking import ListLogins, RevokeLogins
 from opensvc_hb.admin.cluster.routes import TryHeartbeat
 from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, PackService, UnpackService
 from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
@@ -41,6 +42,7 @@ from opensvc_hb.admin.data.application import (
 from opensvc_hb.admin.data.contents import FindDiskUse, MeasureDirectories, RenameAside, RenameBack
 from opensvc_hb.admin.data.maintenance import ClaimDisks, MountDisks, ReleaseDisks, UnmountDisks
 from opensvc_hb.admin.data.parts import FindParts
+from opensvc_hb.admin.data.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.data.service_file import ApplyFile, ReadFile, RemoveFile, ReplaceFile, WriteFile
 from opensvc_hb.admin.data.survey import FindData
 from opensvc_hb.admin.errors import Refused
@@ -68,7 +70,6 @@ from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.admin.services.protect import WriteProtection
 from opensvc_hb.admin.services.protection_choice import AskBeforeTakeover, DescribeMachine
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
-from opensvc_hb.admin.services.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.offer import MakeOffer
 from opensvc_hb.admin.sync.requests import (
@@ -93,7 +94,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (DescribeNode, ReadDisk, ProbeDisk, JudgeFiles, WriteFiles, TakeFilesBack, AdmitNode),
     (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
-    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog),
+    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins),
     # the survey of a service
     (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
     (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools),

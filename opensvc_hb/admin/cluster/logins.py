@@ -17,7 +17,7 @@ import subprocess
 from dataclasses import dataclass
 from itertools import permutations, product
 from pathlib import Path
-from typing import Mapping, Optional, Sequence
+from typing import Mapping, Optional
 
 from opensvc_hb.admin.cluster.files import shared_nets
 from opensvc_hb.admin.cluster.joining import parse_rows
@@ -40,13 +40,14 @@ OWN_HOME = f"/var/lib/{OWN_USER}"
 SUDO_RULE = f"{OWN_USER} ALL=(root) NOPASSWD: ALL"
 SUDO_FILE = Path("/etc/sudoers.d", OWN_USER)
 HOST_KEYS = Path("/etc/ssh")
-_KEYS_FILE = ".ssh/authorized_keys"
+KEYS_FILE = ".ssh/authorized_keys"
+ACCOUNTS_SUFFIX = ".accounts"
 _CONNECT_LIMIT_S = 5.0
 _PUBLIC_KEY = re.compile(r"[\w@.-]+ [A-Za-z0-9+/=]+")
 # These run as the user, who may have put a link in the file's place.
-_READ_KEYS = f"cd; test ! -e {_KEYS_FILE} || cat {_KEYS_FILE}"
-_APPEND_KEYS = f"cd; umask 077; mkdir -p .ssh; cat >>{_KEYS_FILE}; sync {_KEYS_FILE}"
-_REPLACE_KEYS = f'cd; umask 077; f=$(realpath {_KEYS_FILE}); cat >"$f.new"; sync "$f.new"; mv "$f.new" "$f"'
+_READ_KEYS = f"cd; test ! -e {KEYS_FILE} || cat {KEYS_FILE}"
+_APPEND_KEYS = f"cd; umask 077; mkdir -p .ssh; cat >>{KEYS_FILE}; sync {KEYS_FILE}"
+_REPLACE_KEYS = f'cd; umask 077; f=$(realpath {KEYS_FILE}); cat >"$f.new"; sync "$f.new"; mv "$f.new" "$f"'
 
 
 @dataclass(frozen=True)
@@ -60,6 +61,7 @@ class LoginFacts:
     host_keys: tuple[str, ...]
     has_key: bool
     reached: tuple[str, ...]  # the nodes to which this node's login works
+    bound_addresses: tuple[str, ...] = ()  # the addresses that the settings of sshd name
 
 
 @dataclass(frozen=True)
@@ -78,11 +80,13 @@ class DescribeLogins(SetupRequest[LoginFacts]):
         accounts = filter(None, map(_account_with_free_sudo, (OWN_USER, self.user)))
         account = next(accounts, None)
         host_keys = [_public_key(path) for path in sorted(HOST_KEYS.glob("ssh_host_*_key.pub"))]
+        sockets = _ssh_sockets()
         return LoginFacts(
             user=OWN_USER if account is None else account.pw_name,
             home=OWN_HOME if account is None else account.pw_dir,
             is_user_ready=account is not None,
-            ports=_ssh_ports(),
+            ports=tuple(dict.fromkeys(port for _, port in sockets)) or (22,),
+            bound_addresses=tuple(address for address, _ in sockets),
             host_keys=tuple(filter(None, host_keys)),
             has_key=bool(_public_key(_key_path(root).with_suffix(".pub"))),
             reached=tuple(peer for peer in self.peers if _login_problem(root, peer) is None),
@@ -161,7 +165,7 @@ class SetOwnUser(SetupRequest[None]):
     is_wanted: bool
 
     def answer(self, root: Root, node: str) -> None:
-        exists = _account(OWN_USER) is not None
+        exists = account_of(OWN_USER) is not None
         if not self.is_wanted:
             SUDO_FILE.unlink(missing_ok=True)
             if exists:
@@ -188,21 +192,36 @@ class AcceptKey(SetupRequest[None]):
         old_lines = old_text.splitlines(keepends=True)
         text = "".join(line for line in old_lines if line.split()[-1:] != [_comment(self.peer)])
         if self.line is not None:
+            self._record_user(root, has_line=True)
             text += "\n" if text and not text.endswith("\n") else ""
             text += f"{self.line}\n"
         if not text.startswith(old_text):
             self._run_as_user(_REPLACE_KEYS, text)
         elif text != old_text:
             self._run_as_user(_APPEND_KEYS, text.removeprefix(old_text))
+        if self.line is None:
+            self._record_user(root, has_line=False)
+
+    def _record_user(self, root: Root, has_line: bool) -> None:
+        """The line must be found again at its removal, and a directory service may not list its users."""
+        path = accounts_file(root, self.peer)
+        users = [user for user in text_of(path).splitlines() if user != self.user]
+        if has_line:
+            users.append(self.user)
+        if not users:
+            path.unlink(missing_ok=True)
+            return
+        path.parent.mkdir(0o755, parents=True, exist_ok=True)
+        replace_file(path, "".join(f"{user}\n" for user in users).encode(), 0o644)
 
     def _run_as_user(self, script: str, input_text: str) -> str:
-        account = _account(self.user)
+        account = account_of(self.user)
         if account is None:
             raise StepFailed(f"there is no user {self.user}")
         result = as_user(account, Program(["sh", "-ec", script], input_text=input_text)).run(QUERY_LIMIT_S)
         if result.status != 0:
             reason = remote.reason_of(result.stderr, status=result.status)
-            raise StepFailed(f"{account.pw_dir}/{_KEYS_FILE}: {reason}")
+            raise StepFailed(f"{account.pw_dir}/{KEYS_FILE}: {reason}")
         return result.stdout
 
 
@@ -295,22 +314,23 @@ def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], mo
             text = f"on {node}, create the user {OWN_USER}, and write into {SUDO_FILE}: {SUDO_RULE}"
             steps.append(Step(text, On(node, SetOwnUser(True)), On(node, SetOwnUser(False))))
     for client, server in pairs:
-        found = _find_server(session, nodes[client], nodes[server], facts[server].ports, monitor)
+        found = _find_server(session, nodes[client], nodes[server], facts[server], monitor)
         steps += _pair_steps(session.root, nodes[client], server, facts[server], found)
     return steps
 
 
 def _find_server(
-    session: Session, client: SetupFacts, server: SetupFacts, ports: tuple[int, ...], monitor: str
+    session: Session, client: SetupFacts, server: SetupFacts, facts: LoginFacts, monitor: str
 ) -> SshServer:
     """The addresses of the heartbeats come first: they are the node's own, and need no name server."""
     listening = {row[3] for row in parse_rows(monitor) if row[1] == "unicast"}
     addresses = [entry.address for entry in server.addresses if entry.address in listening]
     addresses += [network.there.address for network in shared_nets(client.addresses, server.addresses)]
-    request = FindSshServer(tuple(dict.fromkeys(addresses)), ports)
+    addresses += [entry.address for entry in server.addresses if entry.address in facts.bound_addresses]
+    request = FindSshServer(tuple(dict.fromkeys(addresses)), facts.ports)
     found = session.nodes.send(client.node, request)
     if found.address is None:
-        place = f"{' or '.join(request.addresses) or 'any address'}, TCP port {ports[0]}"
+        place = f"{' or '.join(request.addresses) or 'any address'}, TCP port {facts.ports[0]}"
         remedy = "copies go in both directions, so start its sshd, or open that port"
         raise Refused(f"{client.node} reaches no sshd of {server.node} at {place}: {remedy}")
     return found
@@ -322,7 +342,7 @@ def _pair_steps(
     node = client.node
     sources = ",".join(entry.address for entry in client.addresses)
     authorize = Authorize(server, facts.user, node, f'restrict,from="{sources}"')
-    addition = f"add to {facts.home}/{_KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
+    addition = f"add to {facts.home}/{KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
     accept_text = f"on {server}, let root of {node} run any command as root, by sudo; {addition}"
     remember = RememberLogin(server, facts.user, found, facts.host_keys)
     login = f"{facts.user}@{found.address} with sudo"
@@ -344,6 +364,11 @@ def _login_files(root: Root, peer: str) -> tuple[Path, Path]:
     return root.logins / f"{peer}{remote.LOGIN_SUFFIX}", root.logins / f"{peer}.host-keys"
 
 
+def accounts_file(root: Root, peer: str) -> Path:
+    """Return the file that lists the users who have accepted a node's key."""
+    return _login_files(root, peer)[0].with_suffix(ACCOUNTS_SUFFIX)
+
+
 def _comment(node: str) -> str:
     return f"opensvc-hb@{node}"
 
@@ -352,7 +377,7 @@ def _public_key(path: Path) -> str:
     return " ".join(text_of(path).split()[:2])
 
 
-def _account(user: str) -> Optional[pwd.struct_passwd]:
+def account_of(user: str) -> Optional[pwd.struct_passwd]:
     with contextlib.suppress(KeyError):
         return pwd.getpwnam(user)
     return None
@@ -360,7 +385,7 @@ def _account(user: str) -> Optional[pwd.struct_passwd]:
 
 def _account_with_free_sudo(user: str) -> Optional[pwd.struct_passwd]:
     """With -k, a password that was typed a moment ago does not count."""
-    account = _account(user)
+    account = account_of(user)
     if account is None:
         return None
     sudo = as_user(account, Program(["sudo", "-n", "-k", "true"], has_own_session=True))
@@ -369,14 +394,13 @@ def _account_with_free_sudo(user: str) -> Optional[pwd.struct_passwd]:
     return None
 
 
-def _ssh_ports() -> tuple[int, ...]:
-    """If a socket unit starts sshd, that unit has the port."""
+def _ssh_sockets() -> list[tuple[str, int]]:
+    """Return the addresses and ports of sshd. If a socket unit starts sshd, that unit has them."""
     listening = stdout_of("systemctl", "show", "--property=Listen", "ssh.socket", "sshd.socket")
-    ports: Sequence[str] = [
-        *re.findall(r"(?m)^port (\d+)$", stdout_of("sshd", "-T")),
-        *re.findall(r"(?m):(\d+) \(Stream\)$", listening),
-    ]
-    return tuple(dict.fromkeys(map(int, ports))) or (22,)
+    # sshd shows each address with its port, also if that comes from `Port`.
+    sockets = re.findall(r"(?m)^listenaddress (\S+):(\d+)", stdout_of("sshd", "-T"))
+    sockets += re.findall(r"(?m)^Listen=(\S+):(\d+) \(Stream\)$", listening)
+    return [(address.strip("[]"), int(port)) for address, port in sockets]
 
 
 def _login_problem(root: Root, peer: str) -> Optional[str]:

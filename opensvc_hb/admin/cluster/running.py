@@ -21,6 +21,7 @@ from opensvc_hb.admin.cluster.watchdog import (
     shortest_timeout_s,
     softdog_steps,
 )
+from opensvc_hb.admin.data.replica_settings import retiming_steps
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
@@ -53,14 +54,14 @@ def timeout_steps(session: Session, timeout_s: float) -> list[Step]:
 
 def checked_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOptions) -> SettingsChange:
     """Return the change, after each node has judged its new files; raises Refused."""
-    change = plan_change(nodes, options)
+    change = plan_change(session, nodes, options)
     judge_files(session, change.files, queries_etcd=False)
     if options.watchdog and change.steps:
         session.report(describe_watchdogs(nodes))
     return change
 
 
-def plan_change(nodes: Sequence[SetupFacts], options: SetupOptions) -> SettingsChange:
+def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOptions) -> SettingsChange:
     """Return what the options change; the first node comes last, so it shows whether all is done."""
     _require_set_up(nodes)
     watched = [facts for facts in nodes if options.watchdog or names_watchdog(facts.files)]
@@ -73,9 +74,11 @@ def plan_change(nodes: Sequence[SetupFacts], options: SetupOptions) -> SettingsC
         steps += softdog_steps(nodes)
     require_fitting_timeout(watched, options.timeout)
     files = {}
+    new_s = options.timeout
+    if new_s is None:
+        new_s = max(shortest_timeout_s(watched), *map(_longest_timeout_s, nodes))
     for facts in reversed(nodes):
         old_s = _longest_timeout_s(facts)
-        new_s = max(old_s, shortest_timeout_s(watched)) if options.timeout is None else options.timeout
         changes = {}  # the new files, by the words for them
         if options.watchdog and not names_watchdog(facts.files):
             changes[f"write {WATCHDOG_FILE.name}"] = WATCHDOG_FILE
@@ -86,6 +89,8 @@ def plan_change(nodes: Sequence[SetupFacts], options: SetupOptions) -> SettingsC
             files[facts.node] = tuple(changes.values())
             text = f"on {facts.node}, {', '.join(changes)}, and reload; no service stops"
             steps.append(Step(text, On(facts.node, AdmitNode(files[facts.node])), is_final=True))
+    if all(facts.takes_watchdog for facts in nodes):  # release 0.6.0 cannot change the times of DRBD either
+        steps += retiming_steps(session, new_s)
     return SettingsChange(files, steps)
 
 

@@ -59,11 +59,11 @@ from opensvc_hb.admin.cluster.watchdog import (
 )
 from opensvc_hb.admin.cluster.witness import etcd_urls, files_with_witness, plan_witness
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.nodes.login import Login, user_of
+from opensvc_hb.admin.nodes.login import Login, Place, user_of
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import cluster_nodes
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.clock import boottime
@@ -140,6 +140,11 @@ class Setup:
     def execute(self, host: str) -> ExitCode:
         """Find what each node lacks, show it, and set it up; ssh knows the other node as `host`."""
         session = self._session
+        if user_of(host) is None and Place.parse(host).port is not None:
+            raise WrongInvocation(
+                f"setup: later commands use root's own ssh, which would not know the port of {host}: "
+                "write Port into /root/.ssh/config on each node, or name a user with sudo as USER@HOST:PORT"
+            )
         with_disks = session.operator.is_interactive and not self._options.has_guard
         own = self._discover(session.node, with_disks)
         peer = self._discover(host, with_disks)
@@ -246,7 +251,7 @@ class Setup:
         peer = self._facts[peer_node]
         if not self._options.settings_words or peer_node not in own.members or own.members != peer.members:
             return []
-        if not plan_change((own, peer), self._options).steps:
+        if not plan_change(self._session, (own, peer), self._options).steps:
             return []  # these two nodes are changed last, so no other node has to be up
         for node in own.members:
             if node not in self._facts:

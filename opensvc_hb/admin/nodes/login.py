@@ -9,15 +9,17 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import re
 import shlex
 import socket
 import subprocess
 import tempfile
 from dataclasses import dataclass, field, replace
-from typing import Callable, Mapping, Optional, Sequence
+from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.support import remote
+from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Account, Program
@@ -26,6 +28,9 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH
 ANSWER_BYTES_MAX = 32 << 20
 _NOT_FOUND = 127  # a shell's exit status for a missing program
 _CONNECTION_KEPT_S = 1800  # how long a connection for which a person has typed a password may be idle
+# sudo-rs reads 8 KiB for its password, and drops the rest of them. Blank lines mean nothing in JSON or to sh.
+_PASSWORD_PADDING = "\n" * 16384
+_WITH_PORT = re.compile(r"(?P<user>.*@)?(?P<machine>\[.+\]|[^:]+):(?P<port>[^:]*)")
 
 # What ssh prints.
 _CHANGED_KEY = "IDENTIFICATION HAS CHANGED"
@@ -34,7 +39,7 @@ _DENIED = "Permission denied"
 _NO_NAME = "Could not resolve"
 
 _ROOT_REMEDIES = (
-    (_CHANGED_KEY, "if it was reinstalled, run ssh-keygen -R {host}, and log in once: ssh {host}"),
+    (_CHANGED_KEY, "if it was reinstalled, run ssh-keygen -R {machine}, and log in once: ssh {host}"),
     (_UNKNOWN_KEY, "log in once, and accept its host key: ssh {host}"),
     (_DENIED, "let root log in without a password: ssh-copy-id {host}"),
     (_NO_NAME, "correct the name, or write it into /etc/hosts"),
@@ -47,6 +52,37 @@ _USER_REMEDIES = (
     (_NO_NAME, "correct the name, or write its address in place of it"),
     ("", "start that machine, or fix its network or its sshd, until ssh {host} works for {caller}"),
 )
+
+
+class Place(NamedTuple):
+    """`[USER@]HOST[:PORT]` as ssh takes it. Before a port, an IPv6 address stands in brackets."""
+
+    destination: str
+    port: Optional[int] = None
+
+    @classmethod
+    def parse(cls, host: str) -> Place:
+        found = _WITH_PORT.fullmatch(host)
+        if found is None or "://" in host:
+            return cls(host)
+        if not re.fullmatch(r"[0-9]{1,5}", found["port"]) or not 0 < int(found["port"]) < 1 << 16:
+            raise WrongInvocation(f"{host}: after the colon, give a TCP port from 1 to 65535")
+        return cls((found["user"] or "") + found["machine"].strip("[]"), int(found["port"]))
+
+    @property
+    def port_options(self) -> tuple[str, ...]:
+        return () if self.port is None else ("-p", str(self.port))
+
+    @property
+    def ssh_words(self) -> tuple[str, ...]:
+        return *self.port_options, "--", self.destination
+
+    def fill(self, remedy: str, **more: str) -> str:
+        """Return a remedy with this place as ssh and ssh-keygen take it."""
+        machine = self.destination.rpartition("@")[2]
+        if self.port not in (None, 22):
+            machine = shlex.quote(f"[{machine}]:{self.port}")
+        return remedy.format(host=" ".join((*self.port_options, self.destination)), machine=machine, **more)
 
 
 def user_of(host: str) -> Optional[str]:
@@ -77,11 +113,17 @@ class Login:
 
     host: str
 
+    @property
+    def place(self) -> Place:
+        return Place.parse(self.host)
+
     def program(self, words: Sequence[str], input_text: str) -> Program:
+        if self.place.port is not None:
+            return Program([*remote.SSH, *self.place.ssh_words, shlex.join(words)], input_text=input_text)
         return Program(remote.ssh_argv(self.host, words), input_text=input_text)
 
     def ssh_settings(self) -> Program:
-        return Program(["ssh", "-G", "--", self.host])
+        return Program(["ssh", "-G", *self.place.ssh_words])
 
     def remedy(self, stderr: str) -> str:
         """Return what to do if ssh has failed with this output."""
@@ -90,7 +132,7 @@ class Login:
         user = "USER" if caller is None else caller.pw_name
         if is_refusal and remote.login_file(self.host) is not None:
             return f"if it was reinstalled, renew the login: hbmgr setup {user}@{self.host}"
-        remedy = next(text for symptom, text in _ROOT_REMEDIES if symptom in stderr).format(host=self.host)
+        remedy = self.place.fill(next(text for symptom, text in _ROOT_REMEDIES if symptom in stderr))
         if is_refusal and caller is not None and "@" not in self.host:
             return f"to use your own login, name it {user}@{self.host} in hbmgr setup; for root's, {remedy}"
         return remedy
@@ -138,17 +180,18 @@ class SudoLogin(Login):
     def program(self, words: Sequence[str], input_text: str) -> Program:
         if self.password is None:
             return self._ssh([*remote.SUDO, *words])._replace(input_text=input_text)
-        # sudo reads only the first line. With -k it reads that line each time.
-        sudo = ["sudo", "-S", "-k", "-p", "", "--"]
-        return self._ssh([*sudo, *words])._replace(input_text=f"{self.password}\n{input_text}")
+        # The test of a password has no input: after a wrong one, sudo would try each blank line.
+        padding = _PASSWORD_PADDING if input_text else ""
+        sudo = ["sudo", "-S", "-k", "-p", "", "--"]  # with -k it reads the password each time
+        return self._ssh([*sudo, *words])._replace(input_text=f"{self.password}\n{padding}{input_text}")
 
     def ssh_settings(self) -> Program:
-        return self._by_caller(["ssh", "-G", "--", self.host])
+        return self._by_caller(["ssh", "-G", *self.place.ssh_words])
 
     def remedy(self, stderr: str) -> str:
         caller = "root" if self.caller is None else self.caller.pw_name
         remedy = next(text for symptom, text in _USER_REMEDIES if symptom in stderr)
-        return remedy.format(host=self.host, machine=self.host.rpartition("@")[2], caller=caller)
+        return self.place.fill(remedy, caller=caller)
 
     def needs_a_person(self) -> bool:
         """Tell whether ssh would ask about a new host, or for a password."""
@@ -163,9 +206,9 @@ class SudoLogin(Login):
             os.chown(folder, self.caller.pw_uid, self.caller.pw_gid)
         path = ("-o", f"ControlPath={folder}/socket")
         master = ("-o", "ControlMaster=yes", "-o", f"ControlPersist={_CONNECTION_KEPT_S}")
-        closing = self._by_caller(["ssh", *path, "-O", "exit", "--", self.host])
+        closing = self._by_caller(["ssh", *path, "-O", "exit", *self.place.ssh_words])
         cleanup.callback(self._attempt, closing, remote.ANSWER_LIMIT_S)
-        self._by_caller(["ssh", *path, *master, "--", self.host, "true"]).run(NO_TIME_LIMIT)
+        self._by_caller(["ssh", *path, *master, *self.place.ssh_words, "true"]).run(NO_TIME_LIMIT)
         return replace(self, ssh_options=path)
 
     def with_sudo(self, read_password: Optional[Callable[[str], str]]) -> SudoLogin:
@@ -186,7 +229,7 @@ class SudoLogin(Login):
         raise Refused(f"{self.host} does not become root ({reason}): {remedy}")
 
     def _ssh(self, words: Sequence[str]) -> Program:
-        return self._by_caller([*remote.SSH, *self.ssh_options, "--", self.host, shlex.join(words)])
+        return self._by_caller([*remote.SSH, *self.ssh_options, *self.place.ssh_words, shlex.join(words)])
 
     def _by_caller(self, argv: Sequence[str]) -> Program:
         if self.caller is None:

@@ -8,6 +8,7 @@ from typing import ClassVar, Iterator, Mapping, Sequence
 from opensvc_hb.admin.daemon import give_order, nodes_running
 from opensvc_hb.admin.data.disk import copies_file
 from opensvc_hb.admin.data.parts import FindParts, Parts
+from opensvc_hb.admin.data.replica_settings import release_steps
 from opensvc_hb.admin.data.run import data_lock, run_change
 from opensvc_hb.admin.data.service_file import RemoveFile
 from opensvc_hb.admin.errors import Refused
@@ -15,7 +16,6 @@ from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
 from opensvc_hb.admin.services.docker_back import WayBack, way_back
-from opensvc_hb.admin.services.replica_settings import release_steps
 from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name

@@ -15,6 +15,7 @@ import sys
 from typing import Callable, Sequence
 
 from opensvc_hb.admin.cluster.files import SharedNet
+from opensvc_hb.admin.cluster.revoking import revoke_logins
 from opensvc_hb.admin.cluster.running import change_settings
 from opensvc_hb.admin.cluster.setup import Setup
 from opensvc_hb.admin.cluster.wanted import SetupOptions
@@ -107,6 +108,11 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     terminal.result["written"] = {}
 
     def set_up() -> ExitCode:
+        if options.revoke is not None:
+            if options.node or wanted.has_guard or wanted.settings_words:
+                raise WrongInvocation("setup: --revoke NODE goes with no other node, and with no setting")
+            revoke_logins(terminal.session(root, own_node(root)), options.revoke.lower())
+            return ExitCode.DONE
         has_only_settings = wanted.settings_words and not (
             options.node or wanted.has_guard or wanted.networks
         )
@@ -151,7 +157,13 @@ def _interrupt_if_abandoned(*_signal: object) -> None:
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
-    add_value(parser, "node", "[USER@]NODE", "the other node, as ssh reaches it; USER needs sudo", nargs="?")
+    add_value(
+        parser,
+        "node",
+        "[USER@]NODE",
+        "the other node, as ssh reaches it; USER needs sudo, and may add :PORT",
+        nargs="?",
+    )
     add_single(parser, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
     add_single(parser, "--disk", "DEVICE", "an empty disk that all nodes see")
     add_single(parser, "--witness", "[USER@]HOST", "a third machine, on which an etcd is set up")
@@ -171,10 +183,11 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         parser,
         "--timeout",
         "SECONDS",
-        "of silence before a takeover (5); 10 for machines that are moved or snapshotted running, or "
-        "services that take longer than a second to stop",
+        "of silence before a takeover (5); 10 for virtual machines, 15 with a witness. Like --watchdog, "
+        "it also changes a cluster that runs",
         type=as_seconds,
     )
+    add_single(parser, "--revoke", "NODE", "remove the logins to and from a former node")
     add_plan_options(parser)
     add_flag(parser, "--told", argparse.SUPPRESS)
 

@@ -156,6 +156,7 @@ class _ConfigChecker:
         self._add(permission_warnings(self._root, files.settings, files.service_lines))
         self._add(notify_findings(files.settings))
         self._add(sources.missing_metrics_directory(files.settings))
+        self._add(sources.former_logins(self._root, files.nodes))
         self._check_etcd(files)
         self._add(sources.faults("disks", disk_obstacles(self._root, files, self._node)))
         self._check_fences(files.settings, services, config)

@@ -64,6 +64,20 @@ def installation_findings(root: Root) -> list[Finding]:
     return list(outdated_installation(root)) or list(incomplete_units(root))
 
 
+def former_logins(root: Root, members: Sequence[str]) -> list[Finding]:
+    """Report each removed node that the logins of `hbmgr setup` still let in."""
+    if not root.logins.exists():
+        return []
+    from opensvc_hb.admin.cluster.revoking import login_peers
+
+    texts = [
+        f"{peer} is no longer a member, but can still become root here: hbmgr setup --revoke {peer}"
+        for peer in login_peers(root)
+        if peer not in members
+    ]
+    return [finding.as_advisory() for finding in faults("logins", texts)]
+
+
 def stop_obstacles(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[Finding]:
     """Report each service that runs here, and cannot stop."""
     from opensvc_hb.agent.adapters.node import NodeAdapter

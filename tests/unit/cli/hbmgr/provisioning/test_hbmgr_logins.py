@@ -13,12 +13,15 @@ from opensvc_hb.admin.cluster import logins
 from opensvc_hb.admin.cluster.joining import joined_files, parse_rows
 from opensvc_hb.admin.cluster.logins import AcceptKey, LoginFacts, SshServer, login_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
+from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins
 from opensvc_hb.admin.cluster.routes import Answered, heartbeat_nets, routed_nets
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.network import Address, FindRoutes, Routes
 from opensvc_hb.admin.nodes import login
 from opensvc_hb.admin.nodes.login import Login, SudoLogin
 from opensvc_hb.agent.support import remote
+from opensvc_hb.cli.hbmgr.check.sources import former_logins
+from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.paths import Root
 
@@ -54,7 +57,9 @@ def test_user_of_sudo_is_not_sent_to_root_s_keys(remembered, monkeypatch, host, 
 def test_ssh_runs_as_the_caller_and_the_password_of_sudo_is_in_no_command_line():
     program = SudoLogin("admin@n2", ADMIN, password="s3cret").program(["hbmgr"], "{}")
     assert (program.account.uid, program.environment["HOME"]) == (1000, "/srv/admin")
-    assert program.input_text == "s3cret\n{}"
+    assert program.input_text.startswith("s3cret\n")
+    for read_by_sudo in (len("s3cret\n"), 8192):  # sudo, and sudo-rs
+        assert program.input_text[read_by_sudo:].lstrip("\n") == "{}"
     assert "s3cret" not in " ".join(program.argv)
 
 
@@ -69,7 +74,7 @@ def test_sudo_that_fails_has_its_own_remedy(monkeypatch, status, remedy):
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can set the groups of a program")
 def test_line_of_a_node_is_added_replaced_and_removed_beside_the_user_s_keys(tmp_path, monkeypatch):
     user = pwd.struct_passwd(("root", "x", 0, 0, "", str(tmp_path), "/bin/sh"))
-    monkeypatch.setattr(logins, "_account", lambda _name: user)
+    monkeypatch.setattr(logins, "account_of", lambda _name: user)
     keys = tmp_path / ".ssh/authorized_keys"
     keys.parent.mkdir()
     keys.write_text("mine laptop")
@@ -147,3 +152,72 @@ def test_third_node_joins_by_its_routes():
     _, monitor = joined_files({"nodes": "n1\nn2\n", "monitor": MONITOR}, "n1", "n3", addresses, routes_from)
     paths = [(row[0], row[3][-1]) for row in parse_rows(monitor.text)[2:]]
     assert sorted(paths) == [("n1", "3"), ("n2", "3"), ("n3", "1"), ("n3", "2")]
+
+
+@pytest.mark.parametrize(
+    ("host", "words"),
+    [
+        ("admin@n2:2222", "-p 2222 -- admin@n2"),
+        ("admin@[2001:db8::2]:2222", "-p 2222 -- admin@2001:db8::2"),
+        ("admin@2001:db8::2", "-- admin@2001:db8::2"),
+    ],
+)
+def test_port_after_a_host_becomes_an_option_of_ssh(host, words):
+    for way in (SudoLogin(host), Login(host)):
+        assert list(way.program(["true"], "").argv[:-1]) == [*remote.SSH, *words.split()]
+
+
+@pytest.mark.parametrize("port", ["", "0", "65536", "ssh"])
+def test_wrong_port_is_refused(port):
+    with pytest.raises(WrongInvocation, match="TCP port"):
+        SudoLogin(f"admin@n2:{port}").program(["true"], "")
+
+
+def test_remedies_have_the_port_as_their_commands_take_it():
+    way = SudoLogin("admin@n2:2222")
+    assert way.remedy("Permission denied").endswith("ssh-copy-id -p 2222 admin@n2")
+    assert way.remedy("IDENTIFICATION HAS CHANGED").endswith("ssh-keygen -R '[n2]:2222'")
+
+
+def test_check_advises_to_revoke_only_the_login_of_a_former_node(remembered, tmp_path):
+    assert former_logins(Root(tmp_path), ("n1", "n2")) == []
+    (finding,) = former_logins(Root(tmp_path), ("n1",))
+    assert finding.is_advisory
+    assert finding.line.endswith("hbmgr setup --revoke n2")
+
+
+def planned_revocation(tmp_path, known):
+    """Return the nodes that lose logins, and those that lose their keys; a node not in `known` is dead."""
+
+    def send(node, _request):
+        if node not in known:
+            raise Refused(f"{node} cannot be reached")
+        return KnownLogins(*(tuple(names.split()) for names in known[node]))
+
+    root = Root(tmp_path)
+    root.hb.mkdir(parents=True)
+    (root.hb / "nodes").write_text("n1\nn2\n")
+    operator = SimpleNamespace(result={})
+    nodes = SimpleNamespace(send=send)
+    revoke_logins(
+        SimpleNamespace(node="n1", root=root, nodes=nodes, operator=operator, report=print, is_dry_run=True),
+        "n3",
+    )
+    plan = operator.result["plan"]
+    return [step[3:5] for step in plan], [step[3:5] for step in plan if "ssh key" in step]
+
+
+REMAINING = {"n1": ("n2 n3", "n1 n2"), "n2": ("n1 n3", "n1 n2")}
+
+
+def test_former_node_loses_its_key_and_the_members_keep_theirs(tmp_path):
+    assert planned_revocation(tmp_path, {**REMAINING, "n3": ("n1 n2", "")}) == (["n3", "n2", "n1"], ["n3"])
+
+
+def test_login_of_a_dead_node_is_revoked_on_the_members(tmp_path):
+    assert planned_revocation(tmp_path, REMAINING) == (["n2", "n1"], [])
+
+
+def test_logins_stay_while_any_member_still_lists_the_node(tmp_path):
+    with pytest.raises(Refused, match="still a member in the files of n2"):
+        planned_revocation(tmp_path, {**REMAINING, "n2": ("n1 n3", "n1 n2 n3")})

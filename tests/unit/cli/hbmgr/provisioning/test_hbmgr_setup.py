@@ -565,14 +565,14 @@ def test_step_sent_to_node_of_older_release_names_both_versions(
     hbmgr.chmod(0o755)
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
-    problem = rf"^n2 has opensvc-hb 0\.[1-5]\.0, and this node has {__version__}: upgrade the older one$"
+    problem = rf"^n2 has opensvc-hb 0\.[1-6]\.0, and this node has {__version__}: upgrade the older one$"
     with pytest.raises(Refused, match=problem):
         ssh_client("n2")(step("web"))
 
 
 OLD_NODE = """
 import json, pathlib, sys
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import run_step
+from {module} import {function} as run_step
 from opensvc_hb.node.paths import Root
 
 for line in sys.stdin:
@@ -581,9 +581,17 @@ for line in sys.stdin:
 
 
 @pytest.mark.slow
-def test_node_of_the_last_release_is_set_up_with_its_services(rebuilt, source_of):
-    argv = [sys.executable, "-c", OLD_NODE, str(rebuilt.roots["n2"].top)]
-    source = source_of(released.LAST)
+@pytest.mark.parametrize(
+    ("commit", "module", "function"),
+    [
+        ("47421736", "opensvc_hb.cli.hbmgr.provisioning.node_steps", "run_step"),
+        ("52bba97a", "opensvc_hb.admin.requests", "answer_other_node"),
+    ],
+)
+def test_node_of_a_release_is_set_up_with_its_services(rebuilt, source_of, commit, module, function):
+    program = OLD_NODE.format(module=module, function=function)
+    argv = [sys.executable, "-c", program, str(rebuilt.roots["n2"].top)]
+    source = source_of(commit)
     environment = {**os.environ, "PYTHONPATH": str(source)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(argv, cwd=source, env=environment, **pipes) as old:

@@ -49,6 +49,7 @@ class RetimeResource(Request[Adjusted]):
     """Derive the times of a resource that `hbmgr add` has written from another timeout."""
 
     verb = "replica times"
+    needs_same_release = False  # `setup` sends it, and may know a node only by its address
 
     resource: str
     timeout_s: float

@@ -1,0 +1,146 @@
+"""`hbmgr setup --revoke NODE`: how do the logins end that `logins.py` has made, when a node leaves?
+
+With its last login, a node also loses its key, the user of the logins, and that user's rule for sudo. A purge
+does the same in `debian/opensvc-hb.postrm`, when this code is gone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import pwd
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Sequence
+
+from opensvc_hb.admin.cluster.logins import (
+    ACCOUNTS_SUFFIX,
+    KEYS_FILE,
+    OWN_USER,
+    AcceptKey,
+    ForgetLogin,
+    RemoveKey,
+    SetOwnUser,
+    account_of,
+    accounts_file,
+)
+from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupRequest
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.agent.support.remote import LOGIN_SUFFIX
+from opensvc_hb.client import is_locked
+from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.paths import Root
+
+
+@dataclass(frozen=True)
+class KnownLogins:
+    """The reply to `ListLogins`."""
+
+    peers: tuple[str, ...]  # the nodes to or from which this node has a login
+    needed: tuple[str, ...]  # the members of its cluster; none if its daemon cannot run
+
+
+@dataclass(frozen=True)
+class ListLogins(SetupRequest[KnownLogins]):
+    """Tell with which nodes a node has logins."""
+
+    verb = "login list"
+
+    def answer(self, root: Root, node: str) -> KnownLogins:
+        is_member = (root.hb / "key").exists() or is_locked(str(root.lock))
+        return KnownLogins(login_peers(root), tuple(cluster_nodes(root)) if is_member else ())
+
+
+@dataclass(frozen=True)
+class RevokeLogins(SetupRequest[None]):
+    """Remove a node's logins to and from these nodes."""
+
+    verb = "login revoke"
+
+    peers: tuple[str, ...]
+
+    def answer(self, root: Root, node: str) -> None:
+        for peer in self.peers:
+            for user in _accepting_users(root, peer):
+                AcceptKey(user, peer).answer(root, node)
+        if set(login_peers(root)) <= set(self.peers):
+            RemoveKey().answer(root, node)
+            SetOwnUser(False).answer(root, node)
+        for peer in self.peers:  # these files go last, so that a repeated command finds the rest
+            ForgetLogin(peer).answer(root, node)
+            accounts_file(root, peer).unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # other logins remain
+            root.logins.rmdir()
+
+
+def login_peers(root: Root) -> tuple[str, ...]:
+    suffixes = (LOGIN_SUFFIX, ACCOUNTS_SUFFIX)
+    return tuple(sorted({path.stem for path in root.logins.glob("*") if path.suffix in suffixes}))
+
+
+def _accepting_users(root: Root, peer: str) -> list[str]:
+    """Return the users who may accept a node's key. Release 0.6.0 has not recorded them."""
+    recorded = filter(account_of, text_of(accounts_file(root, peer)).splitlines())
+    listed = (account.pw_name for account in pwd.getpwall() if _owns_keys(account))
+    return sorted({*recorded, *listed})
+
+
+def _owns_keys(account: pwd.struct_passwd) -> bool:
+    try:
+        return Path(account.pw_dir, KEYS_FILE).stat().st_uid == account.pw_uid
+    except OSError:
+        return False
+
+
+def revoke_logins(session: Session, leaver: str) -> None:
+    """Remove the logins between a former node and the cluster. At first the session has only this node."""
+    if not NODE_PATTERN.fullmatch(leaver):
+        raise WrongInvocation(
+            f"setup --revoke: {leaver!r} is no node's name: give it as the file nodes had it"
+        )
+    own = _logins_of(session, session.node, leaver)
+    if leaver == session.node:
+        steps = _revoking_steps(leaver, own.peers, own)
+    else:
+        steps = _leaver_steps(session, leaver) if leaver in own.peers else []
+        for node in sorted(set(own.needed) - {session.node}):
+            steps += _revoking_steps(node, (leaver,), _logins_of(session, node, leaver))
+        steps += _revoking_steps(session.node, (leaver,), own)
+    if not steps:
+        mark_finished(session, "setup", leaver)
+        session.report(f"there is no login of {leaver}: nothing was changed")
+    elif approve(session, steps, "Do that?", "nothing was removed"):
+        run_plan(session, Plan(["setup", "--revoke", leaver], [leaver], steps))
+        session.report(f"the logins of {leaver} are removed")
+
+
+def _logins_of(session: Session, node: str, leaver: str) -> KnownLogins:
+    known = session.nodes.send(node, ListLogins())
+    if leaver in known.needed:
+        remedy = "remove the node first, as docs/more-nodes.md describes"
+        raise Refused(f"{leaver} is still a member in the files of {node}, and needs its logins: {remedy}")
+    return known
+
+
+def _leaver_steps(session: Session, leaver: str) -> list[Step]:
+    """The former node may be dead, and that must not keep its key valid on the others."""
+    try:
+        known = session.nodes.send(leaver, ListLogins())
+    except Refused:
+        remedy = f"if it still has the package, run there: hbmgr setup --revoke {leaver}"
+        session.report(f"warning: {leaver} does not answer, so it keeps its own files; {remedy}")
+        return []
+    return _revoking_steps(leaver, (session.node, *cluster_nodes(session.root)), known)
+
+
+def _revoking_steps(node: str, unwanted: Sequence[str], known: KnownLogins) -> list[Step]:
+    peers = tuple(peer for peer in known.peers if peer in unwanted)
+    if not peers:
+        return []
+    text = f"on {node}, remove the logins to and from {' and '.join(peers)}"
+    if peers == known.peers:
+        text += f", the node's ssh key, and any user {OWN_USER} with its rule for sudo"
+    return [Step(text, On(node, RevokeLogins(peers)), is_final=True)]
