@@ -16,7 +16,6 @@ from typing import Callable, NamedTuple, Optional
 from opensvc_hb.core.model import crash_notice
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.errors import plain_text
-from opensvc_hb.guardian.etcd_write import put_and_verify
 from opensvc_hb.guardian.queries import ChildQuery
 from opensvc_hb.guardian.wire import CrashNotice
 from opensvc_hb.linux.storage.prepared_write import write_and_verify
@@ -44,6 +43,9 @@ def write_notice(crash: Crash) -> str:
             _await_exit(notice.writer_pid, limit_s)
             write_and_verify(notice.write)
         if notice.put is not None:
+            # Only this child loads TLS and HTTP, which would take 3 MiB of each guardian's locked memory.
+            from opensvc_hb.links.etcd.notice_write import put_and_verify
+
             put_and_verify(notice.put, limit_s)
     except OSError as error:
         return plain_text(error)

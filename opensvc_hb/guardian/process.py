@@ -32,12 +32,15 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.locks import lock_singleton, pid_in
 from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.kept_code import KEPT_CODE
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.started_flag import is_started, set_terminated, was_proven_stopped
+from opensvc_hb.node import atomic_file  # noqa: F401  # the kept modules import it
 from opensvc_hb.node.paths import Root
 
 PRIORITY = realtime.PRIORITY + 1  # higher than the daemon's, so that a busy daemon cannot starve it
+KEPT_FOLDERS = ("links/etcd", "parsing")  # for the child that writes a crash notice
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
@@ -62,6 +65,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         return 1
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(signum, signal.SIG_IGN)
+    KEPT_CODE.keep(KEPT_FOLDERS)
     selector = selectors.DefaultSelector()
     log = Log(selector, str(root.log / "guardian.log"), boottime)
     guardian_loop = GuardianLoop(listener, selector, _build_dependencies(root, log, selector), boottime)

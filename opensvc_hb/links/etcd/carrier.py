@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import base64
 import errno
+from dataclasses import astuple
 from typing import Any, Optional, Sequence
 
 from opensvc_hb.core.model.config import Link
@@ -129,7 +130,14 @@ class EtcdCarrier(SlotCarrier):
         cluster_id, revision = last_write
         value = _encode_slot(slot_content)
         return PreparedPut(
-            self.link.device, self._access, self._key, value, cluster_id, revision, mark.start, mark.stop
+            self.link.device,
+            astuple(self._access),
+            self._key,
+            value,
+            cluster_id,
+            revision,
+            mark.start,
+            mark.stop,
         )
 
     def check_writable(self) -> None:

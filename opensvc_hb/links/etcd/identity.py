@@ -19,11 +19,13 @@ import logging
 import threading
 import time
 from pathlib import Path
-from typing import Callable, Optional, Sequence
+from typing import TYPE_CHECKING, Callable, Optional, Sequence
 
-from opensvc_hb.core.model.config import Link
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.atomic_file import WriteError, replace_file
+
+if TYPE_CHECKING:  # the guardian does not have this module
+    from opensvc_hb.core.model.config import Link
 
 LOG = logging.getLogger("links")
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from opensvc_hb.links.etcd.credentials import Access
-
 
 @dataclass(frozen=True)
 class PreparedPut:
     """A value for one key."""
 
     device: str  # etcd's URLs, as in the monitor file
-    access: Access
+    access: tuple[str, ...]  # the fields of `Access`, whose module the guardian does not load
     key: str  # in base 64, like `value`
     value: str
     cluster_id: str  # the etcd that has taken the daemon's last write

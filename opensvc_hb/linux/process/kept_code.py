@@ -4,7 +4,7 @@ Until the daemon is restarted, a late import would mix a new module with the old
 reads the files of such modules at its start, and later imports use those. To import them all at once would
 take ten times as long, at each start of the daemon.
 
-Runs in: the daemon; the runner process, and its workers.
+Runs in: the daemon; the guardian; the runner process, and its workers.
 """
 
 from __future__ import annotations

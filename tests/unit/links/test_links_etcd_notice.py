@@ -8,11 +8,12 @@ from dataclasses import replace
 import pytest
 
 from opensvc_hb.core.model.config import LinkType
-from opensvc_hb.guardian import etcd_write, wire
-from opensvc_hb.guardian.etcd_write import put_and_verify
+from opensvc_hb.guardian import wire
 from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.etcd import notice_write
 from opensvc_hb.links.etcd.carrier import EtcdCarrier
 from opensvc_hb.links.etcd.identity import EtcdIdentity
+from opensvc_hb.links.etcd.notice_write import put_and_verify
 from opensvc_hb.links.threads.factory import WRITER_MARK
 from tests import etcd_bed
 from tests.links_builders import KEYRING, make_link, make_slot
@@ -52,7 +53,7 @@ def test_notice_is_written_and_no_delayed_write_of_the_daemon_undoes_it(daemon, 
 
 
 def write_after_first_read(monkeypatch, daemon, slot):
-    read = etcd_write._read
+    read = notice_write._read
 
     def read_and_write(client, put):
         found = read(client, put)
@@ -60,7 +61,7 @@ def write_after_first_read(monkeypatch, daemon, slot):
         daemon.write(slot)
         return found
 
-    monkeypatch.setattr(etcd_write, "_read", read_and_write)
+    monkeypatch.setattr(notice_write, "_read", read_and_write)
 
 
 def test_notice_replaces_a_write_of_the_daemon_that_arrives_meanwhile(daemon, notice, monkeypatch):

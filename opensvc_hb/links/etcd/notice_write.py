@@ -14,6 +14,7 @@ import contextlib
 import errno
 
 from opensvc_hb.links.etcd.client import EtcdClient, expect_etcd_reply
+from opensvc_hb.links.etcd.credentials import Access
 from opensvc_hb.links.etcd.prepared_put import PreparedPut
 
 WRITES_MAX = 2  # the daemon's last write may arrive between our read and our write
@@ -22,7 +23,7 @@ WRITES_MAX = 2  # the daemon's last write may arrive between our read and our wr
 @expect_etcd_reply()
 def put_and_verify(put: PreparedPut, limit_s: float) -> None:
     """Write the value, and read it back; each request may take `limit_s`. Raises OSError."""
-    with contextlib.closing(EtcdClient(put.device.split(","), put.access, limit_s)) as client:
+    with contextlib.closing(EtcdClient(put.device.split(","), Access(*put.access), limit_s)) as client:
         _, revision = _read(client, put)
         for _attempt in range(WRITES_MAX):
             is_unchanged = {"key": put.key, "target": "MOD", "result": "EQUAL", "mod_revision": str(revision)}
