@@ -24,6 +24,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_triggers import bound_triggers
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import query_status
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import read
 from opensvc_hb.parsing.values import Kind
@@ -85,6 +86,8 @@ class FindParts(Request[Parts]):
 
 
 def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
+    if choose_agent(root).active is not None:  # its keys are not ours
+        return None
     with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
         if reserves_disks(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)):
             return own_file_text(root, name)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Iterable, Iterator, Optional
+from typing import Any, Iterable, Iterator, Optional, Sequence
 
 from opensvc_hb.admin.host.disks import device_of
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import service_configs, values_in
 from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.agent.service.model import SCSIRESERV_TYPE
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.write_guards import write_guard
 from opensvc_hb.errors import ActionError, HbError
@@ -112,13 +113,16 @@ def _reservable(service: NewService) -> tuple[Any, list[str]]:
     drivers: list[Any] = [member.resource for member in service.service.reservations]
     if not drivers:
         raise ActionError("the service's file says scsireserv = false")
+    for member in service.service.enabled:
+        if member.standby and member.resource.type_name == SCSIRESERV_TYPE:
+            raise ActionError(f"each node uses {member.rid.removesuffix('pr')}: give it scsireserv = false")
     devices: list[str] = []
     for driver in drivers:
         devices += driver.guarded_resource.reservable_disks()
     return drivers[0], devices
 
 
-def _other_uses(service: NewService, files: ClusterFiles, devices: Iterable[str]) -> Iterator[str]:
+def _other_uses(service: NewService, files: ClusterFiles, devices: Sequence[str]) -> Iterator[str]:
     """A reservation covers a whole LUN, so it would refuse the other nodes' writes to anything else there."""
     own_layers = _layers_of(devices)
     node = service.loader.node
@@ -130,10 +134,13 @@ def _other_uses(service: NewService, files: ClusterFiles, devices: Iterable[str]
     for user, other_devices in devices_by_user.items():
         for disk in own_layers & _layers_of(map(device_of, other_devices)):
             yield f"{user} uses {disk.path} too"
+    named_disks = set(map(disk_at, devices))  # a group that names its disk moves with all its volumes
     for disk in own_layers:
-        for part in disk.above():
-            if part.kind is DiskKind.PARTITION and part not in own_layers:
-                yield f"{disk.path} has the further partition {part.path}"
+        if disk.kind is DiskKind.VOLUME or through_multipath(disk) != disk:
+            continue  # a snapshot, or a partition as one path shows it, is no further use
+        for part in set(disk.above()) - own_layers:
+            if part.kind is DiskKind.PARTITION or disk not in named_disks:
+                yield f"{disk.path} has the further {part.kind.value} {part.path}"
 
 
 def _layers_of(devices: Iterable[str]) -> set[Disk]:

@@ -173,7 +173,7 @@ class RemoveKeys:
     def __call__(self, session: Session) -> None:
         session = session.on_nodes(config_of(session, self.service, self.text).nodes)
         trial = Trial.survey(session, self.service, self.text)
-        if not trial.has_keys:
+        if not trial.has_keys and trial.obstacle is None:
             return
         problem = f"{trial.users[0]} uses it" if trial.users else trial.obstacle
         if problem is None:
@@ -182,7 +182,7 @@ class RemoveKeys:
             except DiskRefused as error:
                 problem = str(error)
         if problem is not None:
-            session.report(f"warning: the disk keeps its reservation keys: {problem}")
+            session.report(f"warning: the disk may still have reservation keys: {problem}")
 
 
 def config_of(session: Session, service: str, text: str) -> ResolvedConfig:

@@ -131,7 +131,7 @@ def test_disk_that_fails_the_trial_keeps_no_key_and_yes_accepts_no_risk(site, fa
     assert (site.disk.keys, site.having("true"), site.run.changed) == ([], [], False)
 
 
-@pytest.mark.parametrize("user", ["another host", "the heartbeat", "shop", "further partition"])
+@pytest.mark.parametrize("user", ["another host", "the heartbeat", "shop", "each node", "further partition"])
 def test_disk_with_another_user_is_not_tried(site, user):
     if user == "another host":
         start(Node(site.disk, "backup"))
@@ -139,6 +139,8 @@ def test_disk_with_another_user_is_not_tried(site, user):
         site.links = [
             replace(link, device="/dev/sda") for link in make_config("n1", ("dio",), nodes=tuple(NODES)).links
         ]
+    elif user == "each node":
+        (site.roots["n2"].etc / "web.env").write_text(f"{FILE}[vg#2]\nvgname = vg2\nalways_on = nodes\n")
     elif user == "shop":
         (site.roots["n1"].etc / "shop.env").write_text("[fs#1]\ndev = /dev/sda\n")
     else:
