@@ -17,7 +17,7 @@ import os
 import selectors
 import socket
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Callable, Optional, Sequence
 
@@ -39,6 +39,7 @@ from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
+from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
@@ -64,6 +65,7 @@ class GuardianDependencies:
     was_proven_stopped: Callable[[str], bool]  # tells whether an earlier guardian recorded a clean stop
     runtime: str  # the directory of the files that do not outlive a boot
     release_holdings: Callable[[Release], bool]  # runs in a child; returns True if nothing is left
+    replicas: SuspendedReplicas = field(default_factory=SuspendedReplicas)
 
 
 class GuardianLoop:
@@ -85,7 +87,13 @@ class GuardianLoop:
         )
         devices = DeviceProofs(device_query, clock)
         self._scanner = LeftoverScanner(
-            dependencies.processes, dependencies.holdings, containers, devices, dependencies.is_started, clock
+            dependencies.processes,
+            dependencies.holdings,
+            containers,
+            devices,
+            dependencies.is_started,
+            clock,
+            dependencies.replicas,
         )
         self._resetter = dependencies.resetter
         self._hang_reset_timer = HungGuardianReset(dependencies.resetter, clock)

@@ -17,6 +17,7 @@ from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.guardian.wire import Know
 from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.node.ownership import HoldingKind
 
 KILL_RETRY_S = 0.005
 # How often a stop is retried after a failed reset. A stop action ends sooner only if its service is killed.
@@ -49,6 +50,7 @@ class Measures:
         self._report = report
         self.stops = make_stops(self._on_stop_finished)
         self.releases = make_stops(self._on_release_finished)
+        self._shutdowns = make_stops(self._on_shutdown_finished)
         self.clean_stops: set[str] = set()  # services whose stop action has succeeded
         self.kill_queue: dict[str, schedule.KillInstance] = {}
         self._kill_deadline = 0.0
@@ -59,7 +61,7 @@ class Measures:
 
     @property
     def is_busy(self) -> bool:
-        return self.stops.busy or self.releases.busy or bool(self.kill_queue)
+        return self.stops.busy or self.releases.busy or self._shutdowns.busy or bool(self.kill_queue)
 
     def advance(self, config: Optional[Know], now: float) -> list[Optional[float]]:
         """Kill, and start the queued stops and releases; return the times at which more is due."""
@@ -68,9 +70,10 @@ class Measures:
             self._kill_queued(order, now)
         if config is not None:
             self.releases.advance(config)
+            self._shutdowns.advance(config)
             self.stops.advance(config)
         next_kill_at = now + KILL_RETRY_S if self.kill_queue else None  # some processes have survived
-        return [next_kill_at, self.stops.next_at(), self.releases.next_at()]
+        return [next_kill_at, self.stops.next_at(), self.releases.next_at(), self._shutdowns.next_at()]
 
     def forget_others(self, services: set[str]) -> None:
         """Forget the clean stops, the kills and the queued stops of all other services."""
@@ -79,6 +82,7 @@ class Measures:
         for service in self.kill_queue.keys() - services:
             del self.kill_queue[service]
         self.stops.drop_queued_stops(services)
+        self._shutdowns.keep_only(services)
 
     def begin(self, order: GuardOrder, actions: Sequence[object], now: float) -> None:
         stop_actions = [action for action in actions if isinstance(action, schedule.StopInstance)]
@@ -189,13 +193,31 @@ class Measures:
             self.stops.add(job.service, job.svcname, _STOP_RETRY_S)
 
     def retry_stops(self, still_running: Sequence[tuple[str, str]], now: float) -> None:
-        """Keep stopping services after a reset has failed to happen."""
+        """Keep stopping services after a reset has failed to happen; their caches are dropped first."""
         self._scanner.kill(frozenset(svcname for _, svcname in still_running), with_stops=False)
         if now < self._stop_retry_at or self.stops.busy:
             return
         self._stop_retry_at = now + _STOP_RETRY_S
         for service, svcname in still_running:
-            self.stops.add(service, svcname, _STOP_RETRY_S)
+            holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write=True)
+            has_cache = any(holding.kind in (HoldingKind.DEVICE, HoldingKind.POOL) for holding in holdings)
+            if has_cache and not self._shutdowns.is_stopping(service):
+                job = partial(self._release_holdings, Release(svcname, holdings, now, only_shuts_down=True))
+                self._shutdowns.add_release(service, svcname, _STOP_RETRY_S, job)
+            # A program that only its stop ends does more harm than an unmount, and the shutdown may hang.
+            if not has_cache or self._scanner.invisible_parts(svcname):
+                self.stops.add(service, svcname, _STOP_RETRY_S)
+
+    def _on_shutdown_finished(self, job: StopResult) -> None:
+        if job.status != 0:
+            text = (
+                f"the guardian cannot drop the cached data of {job.service} ({job.last_line or 'no answer'})"
+            )
+            self._report((job.service,), f"{text}: unmount nothing, and cut this node's power", alarm=True)
+            return
+        self._report((job.service,), f"the guardian has dropped the cached data of {job.service}")
+        if not self.stops.is_stopping(job.service):
+            self.stops.add(job.service, job.svcname, _STOP_RETRY_S)
 
     def _on_stop_finished(self, job: StopResult) -> None:
         self._scanner.devices.note_end_of_job(job.svcname)

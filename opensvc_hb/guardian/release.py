@@ -7,6 +7,9 @@ Volume groups, arrays, pools, DRBD and loop devices go by their tools, which sta
 An unmount writes to the disk. So no step on storage begins after the deadline, when another node may have the
 disk. The result proves nothing: `service_remains` looks again.
 
+If the reset is refused, the file systems are shut down, so that no later unmount writes their stale cache.
+That is no fence: the shutdown itself may write a few blocks.
+
 Runs in: a child of the guardian. Its last line of output goes into the guardian's report.
 """
 
@@ -62,6 +65,7 @@ class Release(NamedTuple):
     svcname: str
     holdings: tuple[Holding, ...]
     deadline: float  # from then on, nothing may be written to the service's disks
+    only_shuts_down: bool = False  # whether the file systems are to drop their cached data, and stay mounted
 
 
 def worth_releasing(holdings: Sequence[Holding], may_write: bool) -> tuple[Holding, ...]:
@@ -74,7 +78,7 @@ def release_holdings(release: Release, runtime: str) -> bool:
     """Release all holdings, and print what an operator must know; return False if something is left."""
     releaser = Releaser(release, runtime, NodeHoldings(runtime=runtime), run_tool)
     try:
-        left = releaser.release_all()
+        left = releaser.shut_down() if release.only_shuts_down else releaser.release_all()
     except (ActionError, OSError) as error:
         left = [str(error)]
     notes = [f"still here: {describe(left)}"] if left else []
@@ -117,6 +121,12 @@ class Releaser:
             now = boottime()
             self._unmounting().flush(until=now + FLUSH_SHARE * (self.release.deadline - now))
             return self._release_storage()
+
+    def shut_down(self) -> list[str]:
+        """Return the storage whose stop would still write its cached data."""
+        self._remove_addresses()
+        pools = self.node.still_held(each for each in self._holdings if each.kind is HoldingKind.POOL)
+        return [*self._unmounting().shut_down(), *map(str, pools)]
 
     def _may_write(self) -> bool:
         return boottime() < self.release.deadline

@@ -86,6 +86,19 @@ class Unmounting:
                 if thread.is_alive() and self._try_request(mount_fd, _SHUT_DOWN, _WITHOUT_FLUSH):
                     self.note(f"the unsynced data of {mount.mount_point} were dropped: its disk was too slow")
 
+    def shut_down(self) -> list[str]:
+        """Have the devices' file systems drop their cached data; return the mount points that still write."""
+        mounts = list(read_mounts())
+        for namespace in other_namespaces(_PROC):
+            root = f"/proc/{namespace.pid}/root"
+            mounts += [mount._replace(mount_point=root + mount.mount_point) for mount in namespace.mounts]
+        writable = [mount for mount in mounts if self._is_of_device(mount) and "rw" in mount.options]
+        done_devices: set[str] = set()
+        for mount in writable:
+            if mount.device not in done_devices and _shut_down(mount):
+                done_devices.add(mount.device)
+        return [mount.mount_point for mount in writable if mount.device not in done_devices]
+
     def _thaw_and_sync(self, own_fd: int) -> None:
         """Both can hang: even a thaw waits for a lock that any `sync` holds until the disk answers."""
         try:
@@ -208,6 +221,30 @@ def _may_kill(holder: Holder) -> bool:
     """Spare the guardian's other children: one of them may release a mount that lies on this one."""
     process = read_pid(holder.pid)
     return holder.may_kill and process is not None and process.parent != os.getppid()
+
+
+def _shut_down(mount: Mount) -> bool:
+    if mount.fs_type not in _TYPES_WITH_SHUTDOWN:
+        return False
+    mount_fd = _open_mount(mount)
+    if mount_fd is None:
+        return _is_shut_down(mount)
+    try:
+        fcntl.ioctl(mount_fd, _SHUT_DOWN, _WITHOUT_FLUSH)
+    except OSError:
+        return False
+    finally:
+        os.close(mount_fd)
+    return True
+
+
+def _is_shut_down(mount: Mount) -> bool:
+    """After its shutdown, XFS refuses even a look at its top directory."""
+    try:
+        Path(mount.mount_point).stat()
+    except OSError as error:
+        return error.errno == errno.EIO
+    return False
 
 
 def _open_mount(mount: Mount) -> Optional[int]:

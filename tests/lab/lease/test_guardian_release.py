@@ -49,10 +49,10 @@ def mount_new(device, folder, fs_type="ext4"):
 
 
 @contextlib.contextmanager
-def lease_ends(work, holdings, timeout_s=T, share=KILL_SHARE):
+def lease_ends(work, holdings, timeout_s=T, share=KILL_SHARE, stop="exit 1"):
     """Have a real guardian reach a deadline for svc1; yield the daemon's side of it."""
     with contextlib.closing(Site(work / "node")) as site:
-        site.stop("exit 1")
+        site.stop(stop)
         site.held = {"svc1": tuple(holdings)}
         daemon = site.daemon()
         daemon.site = site
@@ -181,6 +181,29 @@ def scenario_after_the_deadline(work):
             assert f"mount point {work}/data" in daemon.event("something is still held here").text
             wait_for(lambda: "192.0.2.10" not in addresses(), "the end of the address")
         assert not release_holdings(Release("svc1", holdings, boottime()), str(work))
+        sh("umount", str(work / "data"))
+
+
+def scenario_refused_reset(work):
+    """The stop unmounts, but the cached data never reach the disk."""
+    path = image(work)
+    with disk(path) as device:
+        holdings = mount_new(device, work / "data")
+        (work / "data/rows").write_text("a stale row")
+        with lease_ends(work, holdings, share=1.0, stop=f"umount {work}/data") as daemon:
+            daemon.event("the node is not reset")
+            daemon.event("the guardian has stopped svc1")
+        assert not is_mounted(work / "data")
+    assert b"a stale row" not in Path(path).read_bytes()
+
+
+def scenario_refused_reset_without_a_shutdown(work):
+    """The guardian knows no shutdown for ext2, so it runs no stop."""
+    with disk(image(work)) as device:
+        holdings = mount_new(device, work / "data", "ext2")
+        with lease_ends(work, holdings, share=1.0) as daemon:
+            assert f"{work}/data" in daemon.event("cannot drop the cached data").text
+            assert daemon.site.stops() == []
         sh("umount", str(work / "data"))
 
 

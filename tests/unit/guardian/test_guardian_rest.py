@@ -113,6 +113,7 @@ def guard(
     was_shown_gone=False,
     stop=("/bin/true",),
     messages=None,
+    **other_parts,
 ):
     """Have a guardian obey an order until its daemon is gone, and nothing is left; return its messages.
 
@@ -142,7 +143,9 @@ def guard(
             str(folder),
             lambda _release: False,  # the tests name mounts of this machine
         )
-        loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
+        loop = GuardianLoop(
+            listener, selector, replace(parts, **other_parts), processor.clock, processor.rest
+        )
         daemon.connect(address)
         for message in (wire.Hello(), wire.Know(1, stop, "/", {}, "none", held=held), order):
             send(message)
