@@ -213,7 +213,7 @@ class Measures:
             text = (
                 f"the guardian cannot drop the cached data of {job.service} ({job.last_line or 'no answer'})"
             )
-            self._report((job.service,), f"{text}: unmount nothing, and cut this node's power", alarm=True)
+            self._report((job.service,), f"{text}: unmount nothing, and run: reboot -nf", alarm=True)
             return
         self._report((job.service,), f"the guardian has dropped the cached data of {job.service}")
         if not self.stops.is_stopping(job.service):

@@ -116,6 +116,9 @@ class Causes:
         if alarm.id == "witness-on-node" and alarm.variant == "peer":
             hosts = [each for each in self._found("", [alarm.id]) if each.variant != "peer"]
             return [each for each in hosts if each.subject == alarm.subject]
+        if alarm.id == "stop-failed":  # nothing can unmount a replica whose writes wait
+            waits = self._found(alarm.service, ["replica-writes-wait"])
+            return [wait for wait in waits if wait.node == alarm.node]
         if alarm.id == "peer-degraded":
             return [fault for fault in self._found("", _NODE_FAULT_IDS) if fault.node == alarm.subject]
         if alarm.id == "cannot-start" and alarm.subject == "file":
