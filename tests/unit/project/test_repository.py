@@ -520,6 +520,7 @@ EDGE_MODULES = (
     "opensvc_hb/node/finding/edge.py",
 )
 NO_MESSAGES_OF_OURS = {
+    "# Made by opensvc-hb for a disk of the service ": "the mark of our drop-in files for mounts",
     "# Made by opensvc-hb for the service ": "the mark of our drop-in files",
     "#!/bin/sh\n# Made by hbmgr agent install.\n": "the mark of our allupservices",
     "hbmgr replica": "a command in DRBD's configuration",
