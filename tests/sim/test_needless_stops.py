@@ -347,7 +347,7 @@ def test_service_ends_after_a_stall_in_which_a_peer_has_taken_over(case, nodes, 
 
 @pytest.mark.slow
 def test_slot_that_shows_no_claim_is_no_proof_after_a_stall(released):
-    trusting = Edit(stall._has_written_nothing, " and slot.unchanged_since <= expired_at", "")
+    trusting = Edit(stall._has_written_nothing, " and is_old", "")
     mutant = Mutant("each slot is trusted", "", Profile.STALLS, (trusting,))
     with applied(mutant), pytest.raises(AssertionError, match="deb1 lets svc1 go on"):
         owners(CLAIM_IS_NOT_IN_THE_SLOT, **released)

@@ -23,7 +23,12 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import OVERDUE, Claim, DrainRequest, NodeState, Peer, SlotWrite
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import START_VERBS
-from opensvc_hb.core.queries.silence_times import claimable_at, slot_problem, takeover_timeout_s
+from opensvc_hb.core.queries.silence_times import (
+    SLOT_WRITE_VALID_SHARE,
+    claimable_at,
+    slot_problem,
+    takeover_timeout_s,
+)
 from opensvc_hb.core.queries.summarise import IDLE
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.core.turn import Turn
@@ -32,9 +37,6 @@ from opensvc_hb.errors import ExitCode
 
 # A read of the peer's slot is usable for a claim for this fraction of the timeout; then it is read again.
 SLOT_READ_VALID_SHARE = 0.1
-
-# A write of our own slot counts as a claim for this fraction of the timeout, which leaves time for a start.
-SLOT_WRITE_VALID_SHARE = 0.3
 
 CLAIM_RETRY_MAX_S = 30.0
 # A claim fails if the disk does not answer within this fraction of the timeout, or the minimum if longer.

@@ -1,7 +1,7 @@
 """May the services go on after a stall in which the lease has expired? Only if no peer has taken over.
 
 After a stall of the whole machine, the guardian freezes the services for `RECHECK_S` instead of killing them.
-Meanwhile the daemon decides nothing, and looks for one of two proofs for each peer.
+Meanwhile the daemon decides nothing, and looks for a proof for each peer.
 
 The peer answers. Its daemon is the one from before the stall, and acknowledges a beat from after the stall.
 It would have sent a poison pill with that answer if it had acquired the lease.
@@ -9,8 +9,11 @@ It would have sent a poison pill with that answer if it had acquired the lease.
 The peer has written nothing. We have written our slot since the stall, and have then found the peer's slot as
 it was while our lease was valid. A claim needs a later write than that, and each new claim sees ours.
 
-A slot that has changed proves nothing, even if it shows no claim: an ordinary beat serves as a claim, and the
-peer may start a service before it writes again.
+If the peer has stalled a moment after us, we read its last write only now. The peer's clock dates that write.
+A later write proves nothing, even if it shows no claim: an ordinary beat serves as a claim, and the peer may
+start a service before it writes again.
+
+A peer that has stayed away needs no proof, if a `waiver` or a `pledge` has forbidden its claim all the time.
 
 With all proofs the lease is renewed, and the guardian thaws the services. Otherwise it stays expired.
 
@@ -22,16 +25,27 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.core.lease import renewal, waiver
+from opensvc_hb.core.lease.arrival import BACKDATE_MAX_S
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.guardian_schedule import RECHECK_S
 from opensvc_hb.core.model.node_state import NodeState, Peer, Phase, Recheck
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNS_OR_CHANGES
-from opensvc_hb.core.queries.claimants import is_in_slot
-from opensvc_hb.core.queries.silence_times import slot_problem
+from opensvc_hb.core.queries.claimants import is_in_slot, obeys_waiver
+from opensvc_hb.core.queries.silence_times import SLOT_WRITE_VALID_SHARE, last_readable_at, slot_problem
 from opensvc_hb.core.turn import Turn
 
 READ_PAUSE_S = 0.05  # between two reads of the peers' slots; their listeners poll too slowly for a recheck
+
+# The daemon counts as stalled if the gap between two steps exceeds STALL_INTERVALS heartbeat intervals
+# (capped at STALL_MAX_S) plus STALL_SLACK_S. The peers rely on that cap.
+STALL_INTERVALS = 4.0
+STALL_MAX_S = 2.0
+STALL_SLACK_S = 0.1
+
+
+def gap_limit_s(state: NodeState) -> float:
+    return min(STALL_INTERVALS * state.config.beat_interval_s, STALL_MAX_S) + STALL_SLACK_S
 
 
 def can_recheck(state: NodeState) -> bool:
@@ -48,8 +62,9 @@ def begin_recheck(turn: Turn, before: NodeState) -> None:
     """Begin a recheck if the lease has expired in the stall; `before` is the state before the stall."""
     lease = turn.state.lease
     if lease.is_expired and not before.lease.is_expired and can_recheck(before):
-        incarnations = {peer.node: peer.incarnation for peer in before.peers.values() if peer.heard}
-        recheck = Recheck(turn.now, turn.next_sequence, incarnations, next_read_at=turn.now)
+        heard = {peer.node: peer for peer in before.peers.values() if peer.heard}
+        waived = frozenset(peer.node for peer in before.peers.values() if _must_not_claim(before, peer))
+        recheck = Recheck(turn.now, turn.next_sequence, heard, waived, next_read_at=turn.now)
         turn.state = replace(turn.state, lease=replace(lease, recheck=recheck))
 
 
@@ -62,7 +77,7 @@ def advance_recheck(turn: Turn) -> None:
         recheck = replace(recheck, written_at=turn.now, next_read_at=turn.now)
     state = turn.current()
     takers = [peer.node for peer in turn.peers.values() if _shows_takeover(state, peer)]
-    unproven = [peer.node for peer in turn.peers.values() if not _is_proven(state, peer, recheck)]
+    unproven = [peer.node for peer in turn.peers.values() if not _is_proven(state, peer, recheck, turn.now)]
     if takers:
         give_up(turn, f"{' and '.join(takers)} has started a service of this node")
     elif not can_recheck(state):
@@ -105,12 +120,27 @@ def _shows_takeover(state: NodeState, peer: Peer) -> bool:
     return False
 
 
-def _is_proven(state: NodeState, peer: Peer, recheck: Recheck) -> bool:
-    return _has_answered(peer, recheck) or _has_written_nothing(state, peer, recheck)
+def _is_proven(state: NodeState, peer: Peer, recheck: Recheck, now: float) -> bool:
+    if _has_answered(peer, recheck) or _has_written_nothing(state, peer, recheck):
+        return True
+    # A peer that has booted in the stall may have got a person's order to start. So its beats are read first.
+    return now >= recheck.began_at + READ_PAUSE_S and _has_stayed_away(state, peer, recheck)
+
+
+def _has_stayed_away(state: NodeState, peer: Peer, recheck: Recheck) -> bool:
+    has_new_daemon = peer.slot is not None and peer.slot.incarnation > peer.incarnation
+    if has_new_daemon or peer.last_writes_read or waiver.has_waiver_for_us(state, peer):
+        return False
+    return peer.node in recheck.waived and _must_not_claim(state, peer)
+
+
+def _must_not_claim(state: NodeState, peer: Peer) -> bool:
+    """A confirmation that is not in our slot does not count: the peer may boot and claim during the stall."""
+    return obeys_waiver(state, peer) or peer.pledged_until is not None
 
 
 def _has_answered(peer: Peer, recheck: Recheck) -> bool:
-    is_same_daemon = recheck.incarnations.get(peer.node) == peer.incarnation
+    is_same_daemon = peer.node in recheck.peers and recheck.peers[peer.node].incarnation == peer.incarnation
     return is_same_daemon and peer.ack.sequence >= recheck.sequence and peer.table_current
 
 
@@ -121,7 +151,28 @@ def _has_written_nothing(state: NodeState, peer: Peer, recheck: Recheck) -> bool
         return False
     if slot_problem(peer) or waiver.has_waiver_for_us(state, peer):
         return False
-    return slot.read_at >= recheck.written_at and slot.unchanged_since <= expired_at
+    is_old = slot.unchanged_since <= expired_at or _is_too_early_for_claim(state, peer, recheck)
+    return slot.read_at >= recheck.written_at and is_old
+
+
+def _is_too_early_for_claim(state: NodeState, peer: Peer, recheck: Recheck) -> bool:
+    """Tell whether the peer made the beat in its slot so soon after our renewal that it served no claim."""
+    before = recheck.peers.get(peer.node)
+    slot = peer.slot
+    renewed_at = state.lease.renewed_at
+    if before is None or slot is None or renewed_at is None:
+        return False
+    is_one_daemon = before.incarnation == slot.incarnation == peer.incarnation
+    is_dated = 0 < slot.sequence == peer.sequence and 0 < before.beat_made_at <= peer.beat_made_at
+    if not is_one_daemon or not is_dated:
+        return False
+    # The peer's clock may have stood still before our renewal, so no earlier time is subtracted.
+    heard_after_s = max(last_readable_at(before) - renewed_at, 0.0)
+    made_after_s = heard_after_s + peer.beat_made_at - before.beat_made_at
+    # A write counts from the end of its step. After a longer step than this, the peer counts silence again.
+    written_after_s = made_after_s + STALL_MAX_S + STALL_SLACK_S
+    timeout_s = min(state.lease.timeout_s, state.config.longest_timeout_s)
+    return written_after_s + BACKDATE_MAX_S < (1 - SLOT_WRITE_VALID_SHARE) * timeout_s
 
 
 def changes_at(state: NodeState) -> Iterator[float]:

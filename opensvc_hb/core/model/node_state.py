@@ -155,7 +155,8 @@ class Recheck:
 
     began_at: float  # the end of the stall
     sequence: int  # our first beat after the stall
-    incarnations: Mapping[str, int]  # by peer, the daemon that was heard before the stall
+    peers: Mapping[str, Peer]  # the peers as they were before the stall; only those that were heard
+    waived: frozenset[str]  # the peers that a waiver or a pledge kept from claiming before the stall
     next_read_at: float  # when the peers' slots are read again
     written_at: Optional[float] = None  # when the core learned that our slot has a beat from after the stall
 
@@ -256,6 +257,7 @@ class Peer:
     heard: bool = False  # whether this daemon has read any beat of the peer
     heard_since: float = 0.0  # the time since which at least one link has been up without a break
     sequence: int = 0  # the sequence of the newest beat of that incarnation
+    beat_made_at: float = 0.0  # when the peer made that beat, by its own clock; 0 if it does not say
     settled_sequence: int = 0  # the newest heartbeat whose service table we hold; we acknowledge this one
     stored_sequence: int = 0  # the highest sequence of that incarnation that an earlier daemon has stored
     is_replaying: bool = False  # whether only already seen sequences arrive: a replay, or a lost store

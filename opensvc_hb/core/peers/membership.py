@@ -178,6 +178,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     peer = replace(
         peer,
         sequence=beat.sequence,
+        beat_made_at=beat.sent_at,
         settled_sequence=beat.sequence if is_current else peer.settled_sequence,
         found_table={} if is_current else peer.found_table,
         table_current=is_current,

@@ -9,6 +9,10 @@ from __future__ import annotations
 from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
 from opensvc_hb.core.model.node_state import NodeState, Peer
 
+# A write of our own slot counts as a claim for this fraction of the timeout, which leaves time for a start.
+# A peer that has stalled relies on that limit.
+SLOT_WRITE_VALID_SHARE = 0.3
+
 
 def takeover_timeout_s(state: NodeState, peer: Peer) -> float:
     """Return the timeout T for a takeover from this peer: the longer of ours and the peer's."""
