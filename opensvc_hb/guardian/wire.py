@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Mapping, Optional, Union
 
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
-from opensvc_hb.links.etcd.prepared_put import PreparedPut
+from opensvc_hb.links.wire.prepared_put import PreparedPut
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 from opensvc_hb.node.ownership import Holding, HoldingKind

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Optional, Union
 
 from opensvc_hb.core.model.config import Link
-from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES
+from opensvc_hb.links.wire.prepared_put import PreparedPut
 from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BLOCKS, SLOT_DATA_BYTES
 from opensvc_hb.linux.storage.prepared_write import PreparedWrite

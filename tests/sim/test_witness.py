@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.lease import pledge
+from opensvc_hb.core.lease import pledge, waiver
 from opensvc_hb.core.peers import duplicate_node
+from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -169,3 +170,50 @@ def test_pledges_next_to_a_third_node_of_0_6_run_no_service_twice(released_cores
         _, starts = schedules.play(spec, schedule, (spec.node_names[number],), spec.longest_timeout_s)
         assert starts
         assert not runs_twice(starts), f"trial {number}: {spec.line()}"
+
+
+# -- a spare whose replica is outdated -----------------------------------------------------------
+
+REPLICATED = "copies_s=0.2"
+SHUT_DOWN = "10 leave deb2 \n 11 kill deb2 \n 20 disk all fails"
+CRASHED = "10 kill deb2 \n 20 disk all fails"
+# deb2 hears beats that are newer than the slot with the waiver. Later DRBD updates its replica unheard.
+UPDATED_UNHEARD = """
+    10  copies apart
+    10  cut unicast deb1<>deb2
+    10  disk deb2 fails
+    20  disk deb1 fails
+    21  disk deb2 works
+    21  heal unicast deb1>deb2
+    22  cut unicast deb1>deb2
+    35  copies together
+    """
+
+
+@pytest.mark.parametrize("text", [SHUT_DOWN, CRASHED], ids=["shut down", "crashed"])
+def test_service_needs_no_witness_while_the_other_replica_is_outdated(text):
+    assert is_undisturbed(owners(text, scene=REPLICATED))
+
+
+def test_spare_takes_over_again_once_its_replica_is_up_to_date():
+    text = f"{CRASHED} \n 25 boot deb2 \n 30 kill deb1 \n 30 disk all works"
+    assert is_taken_over(owners(text, scene=REPLICATED))
+
+
+def test_spare_without_replicas_takes_over_if_the_witness_fails_after_its_shutdown():
+    """So the owner must stop: it cannot tell a witness that is away from its own isolation."""
+    assert is_taken_over(owners(f"10 leave deb2 \n 11 kill deb2 \n 15 disk deb1 fails \n {BOOTS_UNHEARD}"))
+
+
+def test_outdated_replica_alone_is_no_proof():
+    assert not runs_twice(owners(UPDATED_UNHEARD, scene=REPLICATED))
+    with broken(Edit(waiver.has_waiver_for_us, "peer.ack.unwaived_in", "peer.sequence")):
+        assert runs_twice(owners(UPDATED_UNHEARD, scene=REPLICATED))
+
+
+@pytest.mark.nightly
+def test_outdated_spare_of_0_6_gets_a_waiver_only_after_its_exit(released_cores):
+    assert is_undisturbed(owners(SHUT_DOWN, released=("deb2",), scene=REPLICATED))
+    assert not runs_twice(owners(UPDATED_UNHEARD, released=("deb2",), scene=REPLICATED))
+    with broken(Edit(claimants._is_dead_or_away, " and peer.heeds_waived_acks", "")):
+        assert runs_twice(owners(UPDATED_UNHEARD, released=("deb2",), scene=REPLICATED))

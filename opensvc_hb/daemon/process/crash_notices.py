@@ -10,8 +10,8 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.model.messages import Beat, notice_after
 from opensvc_hb.guardian.wire import CrashNotice
-from opensvc_hb.links.etcd.prepared_put import PreparedPut
 from opensvc_hb.links.manager import Links
+from opensvc_hb.links.wire.prepared_put import PreparedPut
 
 
 @dataclass(eq=False)

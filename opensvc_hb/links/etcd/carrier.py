@@ -21,7 +21,7 @@ from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, Slo
 from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError, expect_etcd_reply
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.links.etcd.identity import EtcdIdentity
-from opensvc_hb.links.etcd.prepared_put import PreparedPut
+from opensvc_hb.links.wire.prepared_put import PreparedPut
 from opensvc_hb.links.wire.slot_format import SlotProblem, decode_slot
 
 # The time limit of a request is this fraction of the link's timeout, but at most `REQUEST_MAX_S`.

@@ -15,7 +15,7 @@ import errno
 
 from opensvc_hb.links.etcd.client import EtcdClient, expect_etcd_reply
 from opensvc_hb.links.etcd.credentials import Access
-from opensvc_hb.links.etcd.prepared_put import PreparedPut
+from opensvc_hb.links.wire.prepared_put import PreparedPut
 
 WRITES_MAX = 2  # the daemon's last write may arrive between our read and our write
 

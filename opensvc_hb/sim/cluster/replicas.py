@@ -163,7 +163,7 @@ class Replicas:
         stale_text = "it is old" if replica.is_old else "it may be old" if replica.may_be_old else ""
         is_cut = not (self._connected_by_service[name] or stale_text or replica.knows_other_old)
         is_behind = not (self._connected_by_service[name] or stale_text or name in host.running)
-        report = ReplicaReported(name, stale_text, is_cut, is_behind)
+        report = ReplicaReported(name, stale_text, is_cut, is_behind, is_ahead=replica.knows_other_old)
         if report != replica.last_report:
             replica.last_report = report
             self._sim.post(node, replace(report, connected_at=replica.connected_at))

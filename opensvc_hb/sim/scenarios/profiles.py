@@ -325,6 +325,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.confirmed_and_back, 6.0), (cases.isolated, 1.0), (cases.crash, 1.0)]
         pool += [(cases.daemon_paused, 1.0), (cases.store, 0.7), (cases.slow_store, 1.0)]
         pool += [(cases.away_in_standby, 4.0), (cases.restarts_unheard, 3.0)]
+        pool += [(cases.reboots_without_witness, 3.0)]
         return pool
     if profile is Profile.CRASHES:
         pool += [(cases.crashes_unheard, 6.0), (cases.daemon_killed, 2.0), (cases.crash, 2.0)]
