@@ -63,6 +63,31 @@ _PLAYS: Mapping[Failure, tuple[str, ...]] = {
     Failure.ONE_BACK: (f"kill {_FIRST}", f"kill {_SECOND}", "run 30", f"boot {_SECOND}"),
     Failure.BOTH_BACK: (f"kill {_FIRST}", f"kill {_SECOND}", "run 30", *(f"boot {node}" for node in NODES)),
 }
+
+# Rented servers: one network without multicast, and a witness. Only the first node runs a service.
+_RENTED = replace(
+    _USUAL, links=f"unicast:{TIMEOUT_S:g},etcd:{TIMEOUT_S:g}", services="svc1", is_supervised=True
+)
+WITNESS_SET_UPS: Mapping[str, Spec] = {
+    "witness": _RENTED,
+    "witness and DRBD": replace(_RENTED, copies_s=COPIES_S),
+}
+_NO_WITNESS = ("disk all fails", "run 10")
+_SPARE_OFF = (f"leave {_SECOND}", "run 1", f"kill {_SECOND}", "run 20")
+_SPARE_CRASHES = (f"kill {_SECOND}", "run 20")
+WITNESS_PLAYS: Mapping[str, tuple[str, ...]] = {
+    "the daemon crashes, and is back after 20 s": (
+        f"daemon-kill {_FIRST}",
+        "run 20",
+        f"daemon-start {_FIRST}",
+    ),
+    "the witness fails, then the spare reboots cleanly": (*_NO_WITNESS, *_SPARE_OFF, f"boot {_SECOND}"),
+    "the witness fails, then the spare crashes and boots": (*_NO_WITNESS, *_SPARE_CRASHES, f"boot {_SECOND}"),
+    "the witness fails, then both lose power and boot": (*_NO_WITNESS, *_PLAYS[Failure.BOTH_BACK]),
+    "the spare is shut down, then the witness fails": (*_SPARE_OFF, *_NO_WITNESS),
+    "the spare crashes, then the witness fails": (*_SPARE_CRASHES, *_NO_WITNESS),
+}
+
 _WORST = tuple(FailureOutcome)
 _SAYS_OFF = re.compile(r"\[fence U16\] \w+ is off")
 
@@ -88,6 +113,11 @@ def fate(scene: Spec, failure: Failure) -> Fate:
     """Simulate a failure, and return the worst result for a service."""
     if failure is Failure.WATCHED_HANG:
         scene = replace(scene, watchdog_s=WATCHDOG_SHARE * scene.timeout_s)
+    return fate_after(scene, _PLAYS[failure], _settled_s(scene, failure))
+
+
+def fate_after(scene: Spec, play: tuple[str, ...], rest_s: float = 20.0) -> Fate:
+    """Simulate some deeds, and return the worst result for a service `rest_s` later."""
     world, network = scene.world()
     hands = ScriptRunner(world, network, scene.all_services())
     homes = _begin(world, hands, scene)
@@ -98,14 +128,14 @@ def fate(scene: Spec, failure: Failure) -> Fate:
 
     world.on_occupied = occupied
     since = world.now
-    for line in _PLAYS[failure]:
+    for line in play:
         word, _, rest = line.partition(" ")
         if word == "run":
             world.run(float(rest))
         else:
             hands.do(line)
         since = world.now if word == "boot" else since
-    world.run(_settled_s(scene, failure))
+    world.run(rest_s)
     found = [
         _fate(world, since, service, home, [start for start in starts if start.service == service])
         for service, home in homes.items()

@@ -51,7 +51,8 @@ def test_failure_outcomes_in_safety_documentation_match_simulation():
 
 def test_failure_outcomes_in_safety_documentation_match_output_of_check_command():
     pages: dict[str, dict[str, str]] = {}
-    for line in PAGE.read_text(encoding="utf-8").splitlines():
+    forecast_part, _, _ = PAGE.read_text(encoding="utf-8").partition("\n## ")  # `check` has no later table
+    for line in forecast_part.splitlines():
         if not line.startswith("| "):
             continue
         what, *cells = (cell.strip(" *") for cell in line.strip("|").split("|"))
