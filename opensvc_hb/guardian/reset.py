@@ -37,6 +37,7 @@ HOST_PID_NS_INODE = 0xEFFFFFFC
 PROCESS1_OPT_IN = b"OPENSVC_HB_RESET=process1"
 
 _REBOOT_RESTART = 0x01234567
+_OPEN_RETRY_S = 5.0  # a missing driver may be loaded while the services run
 _UNSTOPPABLE_TEXT = "the watchdog does not stop, so it is fed until a reboot: load its driver with nowayout=0"
 
 
@@ -74,7 +75,7 @@ class Resetter:
         self._record = record
         self._recorded_paths = text_of(record).splitlines() if record is not None else []
         self._inherited_paths = list(self._recorded_paths)
-        self._may_open_watchdog = True
+        self._next_open_at = 0.0  # the time before which a device that has failed is not tried again
         self._last_watchdog_message: Optional[Message] = None
 
     def configure(self, reset_kind: ResetKind, watchdog_path: str) -> None:
@@ -111,7 +112,7 @@ class Resetter:
         if timeout_s is None or not uses_watchdog:
             self._close_watchdog()
             return None
-        if not self._may_open_watchdog:
+        if now < self._next_open_at:
             return None
         refusal = "" if self._watchdog.is_open else self._machine_refusal()
         try:
@@ -119,7 +120,7 @@ class Resetter:
         except OSError as error:
             refusal = error.strerror or str(error)
         if refusal:
-            self._may_open_watchdog = False
+            self._next_open_at = now + _OPEN_RETRY_S
             message = Message(f"the watchdog {self._watchdog.path} is not used: {refusal}", alarm=True)
         if message is None or message == self._last_watchdog_message:
             return None
@@ -154,7 +155,7 @@ class Resetter:
 
     def _close_watchdog(self) -> None:
         self._watchdog.close()
-        self._may_open_watchdog = True
+        self._next_open_at = 0.0
 
     # -- the reset ----------------------------------------------------------------------------------
 

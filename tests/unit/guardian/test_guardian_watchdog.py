@@ -161,6 +161,17 @@ def resetter_of(fake, record=None, path=PATH):
     return resetter
 
 
+def test_watchdog_that_becomes_available_is_used_without_a_stop_of_the_services():
+    fake = FakeWatchdog()
+    fake.is_taken = True
+    resetter = resetter_of(fake)
+    assert resetter.guard(10.0, 0.0).alarm
+    assert resetter.guard(10.0, 6.0) is None
+    fake.is_taken = False
+    assert not resetter.guard(10.0, 12.0).alarm
+    assert fake.left_s == 5
+
+
 def survives_idle_hour(fake, resetter):
     while fake.now < 3600:
         resetter.guard(None, fake.now)
