@@ -797,3 +797,19 @@ def test_in_fips_mode_a_command_is_refused_in_one_line(tmp_path, command):
     assert "cannot run in FIPS mode" in line
     assert result.returncode == ExitCode.CONFIGURATION
     assert not (tmp_path / "root").exists()
+
+
+@pytest.mark.nightly
+def test_real_fence_agent_accepts_the_cards_of_a_cluster_with_watchdogs(pair, disk, tmp_path):
+    """The other tests of cards skip the nodes' judgement. The agent only validates, and sends nothing."""
+    (tmp_path / "card").write_text("s3cret\n")
+    access = ["--card-user", "admin", "--card-password-file", str(tmp_path / "card")]
+    pair.watchdogs = dict.fromkeys(ALL, INTEL)
+    for root in pair.roots.values():
+        root.shares_machine = False
+    cards = ["--card", "n1=127.0.0.101", "--card", "n2=127.0.0.102"]
+    pair.set_up("--disk", str(disk), "--watchdog", *cards, *access)
+    pair.set_up("--card", "n3=127.0.0.103", *access, other="n3")
+    settings = read_cluster_files(pair.roots["n3"], "n3").settings
+    assert sorted(device.node for device in settings.fences) == list(ALL)
+    assert settings.watchdog_in_use == "/dev/watchdog"
