@@ -15,7 +15,6 @@ from opensvc_hb.core.model.duplicate_check import make_name_query
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import (
     URGENT_PURPOSES,
-    CopyNeed,
     Instance,
     Purpose,
     RunningAction,
@@ -39,7 +38,7 @@ from opensvc_hb.core.model.states import (
     Verb,
 )
 from opensvc_hb.core.model.summary import Summary
-from opensvc_hb.core.queries.data_copies import copy_of_stop
+from opensvc_hb.core.queries.data_copies import copy_need, copy_of_stop, has_failed_storage
 from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evidence
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_stored_state, record_sent
@@ -360,7 +359,8 @@ def begin_stop(
     was_up = instance.state in UP
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
     is_planned = purpose in PLANNED_STOPS and not instance.pending_stop.is_recovery
-    if is_planned and was_up:  # the data of any other instance may be older than those of its peers
+    # Unless the instance was up, its data may be older than those of its peers.
+    if was_up and (is_planned or instance.pending_stop.is_recovery):
         instance = plan_copy(turn, instance, purpose, is_required=checks_first)
     order_stop(turn, instance, verb, purpose, end_state, is_planned, checks_first)
 
@@ -370,9 +370,9 @@ def plan_copy(turn: Turn, instance: Instance, purpose: Purpose, is_required: boo
     service = turn.config.services[instance.service]
     if not service.copy_limit_s or len(service.nodes) == 1:
         return instance
-    instance = pending_stop.with_copy_need(instance, CopyNeed.REQUIRED if is_required else CopyNeed.TRIED)
+    instance = pending_stop.with_copy_need(instance, copy_need(instance, purpose, is_required))
     if copy_of_stop(turn.current(), instance, purpose) is None:
-        reason = "its disk has failed" if instance.health.has_lost_storage else "no other node can take them"
+        reason = "its disk has failed" if has_failed_storage(instance) else "no other node can take them"
         instance = report_uncopied_data(turn, instance, reason)
     return instance
 

@@ -80,6 +80,7 @@ entries = st.builds(
     why_refused=st.sampled_from(["", "its target is not on"]),
     followers=st.sampled_from(["", "web shop"]),
     stops_children=st.booleans(),
+    has_copies=st.booleans(),
     has_down_resource=st.booleans(),
     file_unsent_to=st.sampled_from(["", "n2 n3"]),
 )

@@ -103,7 +103,9 @@ class Agent(abc.ABC):
         """Stop the programs, make the last copy, and stop the rest; see `MoveCopy.exit_status`."""
         return self.stop(svcname, gives_notice=gives_notice)
 
-    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+    def stop_after_failure(
+        self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: Optional[DataCopy] = None
+    ) -> int:
         """Stop a service, and kill after `grace_s` all programs but the `_patient_rids`."""
         return self.stop(svcname, grace_s=grace_s)
 
@@ -119,7 +121,7 @@ class Agent(abc.ABC):
         except HbError:  # the probe that follows reports the error
             return False
 
-    def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
+    def move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
         return MoveCopy(self.loader(), svcname, copy)
 
     def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
@@ -146,7 +148,7 @@ class Agent(abc.ABC):
 
     def copy_data(self, svcname: str, copy: DataCopy) -> bool:
         """Make the first copy of a planned move; tell whether all its nodes have the data."""
-        return self._move_copy(svcname, copy).send_first()
+        return self.move_copy(svcname, copy).send_first()
 
     def _patient_rids(self, service: Service, failed_rids: Sequence[str]) -> frozenset[str]:
         """Return the programs that keep their `stop_timeout` in the stop for a recovery."""

@@ -104,15 +104,22 @@ class EmbeddedAgent(Agent):
         return self._stop(svcname, replace(_STOP_OPTIONS, at_once=at_once, grace_s=grace_s), gives_notice)
 
     def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
-        last_copy = self._move_copy(svcname, copy)
-        options = replace(_STOP_OPTIONS, after_programs=last_copy.send_last)
+        return self._stop_and_copy(svcname, _STOP_OPTIONS, copy, gives_notice)
+
+    def _stop_and_copy(self, svcname: str, options: Options, copy: DataCopy, gives_notice: bool) -> int:
+        last_copy = self.move_copy(svcname, copy)
+        options = replace(options, after_programs=last_copy.send_last)
         return last_copy.exit_status(self._stop(svcname, options, gives_notice))
 
-    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+    def stop_after_failure(
+        self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: Optional[DataCopy] = None
+    ) -> int:
         options = replace(_STOP_OPTIONS, grace_s=grace_s)
         with contextlib.suppress(HbError):  # the stop reports the error
             service = self.loader().running(svcname, cluster=True)
             options = replace(options, patient_rids=self._patient_rids(service, failed_rids))
+        if copy is not None:
+            return self._stop_and_copy(svcname, options, copy, gives_notice=False)
         return self._stop(svcname, options, gives_notice=False)
 
     def _stop(self, svcname: str, options: Options, gives_notice: bool) -> int:

@@ -40,6 +40,7 @@ from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_program
+from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
@@ -174,12 +175,17 @@ class InstalledAdapter(Agent):
         times = self._calls.stop_times(svcname, grace_s)
         return self._stop(svcname, times._replace(stop_by=None) if at_once else times)
 
-    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+    def stop_after_failure(
+        self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: Optional[DataCopy] = None
+    ) -> int:
+        return self._stop(svcname, self._recovery_times(svcname, grace_s, failed_rids))
+
+    def _recovery_times(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> StopTimes:
         times = self._calls.stop_times(svcname, grace_s)
         with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
             service = self.loader().running(svcname)
             times = times._replace(patient_rids=self._patient_rids(service, failed_rids))
-        return self._stop(svcname, times)
+        return times
 
     def _stop(self, svcname: str, times: StopTimes) -> int:
         try:

@@ -13,7 +13,7 @@ from typing import Mapping, Optional, Sequence
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
-from opensvc_hb.agent.adapters.installed_recovery import finish, may_have_refused, moving
+from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, may_have_refused, moving
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.drivers import NoDriver
@@ -31,9 +31,18 @@ class CarefulInstalledAdapter(InstalledAdapter):
     """The installed agent, with the stop that copies data, which no agent has."""
 
     def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
+        return self._stop_and_copy(svcname, copy, self._calls.stop_times(svcname))
+
+    def stop_after_failure(
+        self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: Optional[DataCopy] = None
+    ) -> int:
+        if copy is None:
+            return super().stop_after_failure(svcname, grace_s, failed_rids)
+        return self._stop_and_copy(svcname, copy, self._recovery_times(svcname, grace_s, failed_rids))
+
+    def _stop_and_copy(self, svcname: str, copy: DataCopy, times: StopTimes) -> int:
         """An agent's stop cannot pause, so a stop of the programs comes first."""
-        last_copy = self._move_copy(svcname, copy)
-        times = self._calls.stop_times(svcname)
+        last_copy = self.move_copy(svcname, copy)
         try:
             with self._calls.freeze_suspended(svcname):
                 service = self.loader().service(svcname)
@@ -45,9 +54,12 @@ class CarefulInstalledAdapter(InstalledAdapter):
                 finish(writers, times)
         except HbError as error:  # the stop that follows decides
             self._log_error(svcname, error)
-        return last_copy.exit_status(self.stop(svcname) if last_copy.send_last() else 1)
+        if not last_copy.send_last():
+            return last_copy.exit_status(1)
+        stop_by = self._calls.stop_times(svcname).stop_by  # the copy does not use up the time of the stop
+        return last_copy.exit_status(self._stop(svcname, times._replace(stop_by=stop_by)))
 
-    def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
+    def move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
         loader = CopyLoader(self._root, self._node, self._run_query, self._agent, is_thorough=True)
         return AgentsMoveCopy(loader, svcname, copy)
 

@@ -263,10 +263,10 @@ class NodeAdapter:
         # Any other stop waits for the paths: no node would gain by the loss of the queued data.
         maps = maps_of(self.holdings(svcname)) if (is_urgent or gives_notice) and multipath_devices() else []
         stop = partial(self._agent.stop, svcname, at_once, gives_notice, grace_s)
-        if copy is not None:
+        if grace_s is not None and failed_rids is not None and not at_once:
+            stop = partial(self._agent.stop_after_failure, svcname, grace_s, failed_rids, copy)
+        elif copy is not None:
             stop = partial(self._agent.stop_with_copy, svcname, copy, gives_notice)
-        elif grace_s is not None and failed_rids is not None and not at_once:
-            stop = partial(self._agent.stop_after_failure, svcname, grace_s, failed_rids)
         if not maps:
             return stop()
         with self._queues(svcname).failing_after(0.0 if is_urgent else self._disk_wait_s(svcname), maps):

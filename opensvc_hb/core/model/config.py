@@ -263,6 +263,10 @@ class Config:
         return tuple(name for name, service in self.services.items() if peer_names.isdisjoint(service.nodes))
 
     @cached_property
+    def has_copies(self) -> bool:
+        return any(service.copy_limit_s for service in self.services.values())
+
+    @cached_property
     def has_unsent_files(self) -> bool:
         return any(service.file_unsent_to for service in self.services.values())
 

@@ -157,6 +157,7 @@ class CopyNeed(enum.Enum):
     """Whether a stop copies the service's data to the other nodes."""
 
     NONE = "none"
+    BRIEF = "brief"  # as TRIED, but clients may be waiting: only the last copy, with a short limit
     TRIED = "tried"  # a failed copy is an alarm, and the stop goes on
     REQUIRED = "required"  # a failed copy keeps the service here
 
@@ -221,6 +222,7 @@ class Switchover:
     to: str = ""  # the node that is to start the service; "" for the next node that can
     until: Optional[float] = None  # until when the target node may start first; None until our stop has ended
     rule_id: str = ""  # the rule that began the last move; "" if an operator did
+    is_for_fault: bool = False  # whether the last move was to end a fault, so that nobody had ordered it
     request: Optional[SwitchRequest] = None  # our request to the peer that runs the service
     answered: tuple[tuple[str, int], ...] = ()  # (peer, sequence) of the switch requests last answered
     refusal: Optional[SwitchRefusal] = None  # announced until the refused peer's entry changes
@@ -245,6 +247,7 @@ class Move:
     is_counted: bool = True  # whether `max_moves` counts and limits the move
     is_serial: bool = False  # whether the move waits while another service stops here or is handed over
     is_failback: bool = False
+    is_ordered: bool = False  # whether an operator's order is the reason
     is_over_limit: bool = False  # whether the service stays because `max_moves` is used up
     lacked_better_node: bool = False  # whether the failed check has been failing on the other nodes too
     group: tuple[str, ...] = ()  # the services that move; set whenever `to` is

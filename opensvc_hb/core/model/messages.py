@@ -81,6 +81,7 @@ class Entry:
     refused_node: str = ""
     refused_sequence: int = 0
     why_refused: str = ""
+    has_copies: bool = False  # whether data are copied, and each switch is announced; never in older releases
 
     @property
     def failed_resources(self) -> str:

@@ -31,7 +31,7 @@ def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:
     reason = choice.why_not or why_pinned(state, group) or refusal(state, group[0])
     if reason:
         return Move("Y5", reason, is_alarm=True)
-    return Move("Y4", order.text, choice.node, is_counted=False, group=group)
+    return Move("Y4", order.text, choice.node, is_counted=False, is_ordered=True, group=group)
 
 
 def no_peer_can_run(state: NodeState, name: str, now: float) -> bool:

@@ -246,6 +246,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         disk_question=instance.health.disk_question.sent,
         disk_answer=instance.health.disk_question.answered,
         has_down_resource=_has_down_resource(instance),
+        has_copies=service is not None and service.copy_limit_s > 0,
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,
     )
@@ -255,7 +256,7 @@ def announces_switchover(service: Optional[Service], instance: Instance) -> bool
     """Tell whether beats must name the node to which a service was switched."""
     if instance.switchover.until is None or service is None:
         return False
-    return service.has_start_order or bool(instance.switchover.group)
+    return service.has_start_order or bool(instance.switchover.group) or service.copy_limit_s > 0
 
 
 def _file_digest(service: Optional[Service], instance: Instance) -> str:

@@ -1,4 +1,4 @@
-"""Rows about relations between services. They are asked only if the table would begin a start."""
+"""Rows about relations between services, and about copied data. They only delay a permitted start."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, TRANSITIONAL, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.groups import moving_parent, newest_target, with_followers
+from opensvc_hb.core.queries.newest_data import has_copied_data, peer_with_newest_data, unheard_peer
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
-from opensvc_hb.core.queries.takeover_candidates import could_take, unproven_check
+from opensvc_hb.core.queries.takeover_candidates import could_take, unproven_check, why_barred
 from opensvc_hb.core.rules.situation import Condition, RelationWait, Rule, Verdict
 
 
@@ -45,6 +46,17 @@ _AWAITS_REPORTS = _row(
     RelationWait.REPORTS,
     is_passing=True,
 )
+_PEER_HAS_NEWEST_DATA = _row(
+    "R16",
+    "{peer} ran it last and has its newest data, so this node waits (at most wait_for_peer)",
+    RelationWait.DATA,
+    is_passing=True,
+)
+_DATA_MAY_BE_OLD = _row(
+    "R17",
+    "{peer} was not heard yet and may have newer data, so this node waits (wait_for_peer)",
+    is_passing=True,
+)
 RELATION_RULES = (
     _AWAITS_PARENT,
     _AWAITS_LEADER,
@@ -55,6 +67,8 @@ RELATION_RULES = (
     FORCED_START,
     _PARENT_MOVES,
     _AWAITS_REPORTS,
+    _PEER_HAS_NEWEST_DATA,
+    _DATA_MAY_BE_OLD,
 )
 RELATION_RULE_IDS = frozenset(rule.id for rule in RELATION_RULES)
 _RULE_BY_KIND = {
@@ -85,6 +99,9 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
     parent = moving_parent(state, name)
     if parent:
         return _with_detail(_PARENT_MOVES, parent)
+    data_rule = _data_rule(state, name)
+    if data_rule is not None and data_rule.id not in timed_out:
+        return data_rule
     if _AWAITS_REPORTS.id not in timed_out and _awaits_reports(state, name):
         return _AWAITS_REPORTS
     if _OTHER_GOES_FIRST.id in timed_out:
@@ -95,6 +112,26 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
     return None
 
 
+def _data_rule(state: NodeState, name: str) -> Optional[Rule]:
+    if not has_copied_data(state, name):
+        return None
+    peer = peer_with_newest_data(state, name)
+    if peer is not None and _may_start_soon(state, name, peer):
+        return replace(_PEER_HAS_NEWEST_DATA, peer=peer.node)
+    peer = unheard_peer(state, name)
+    if peer is not None:
+        outcome = f"to start it with the data of this node: hbmgr start {name} --force"
+        return replace(_DATA_MAY_BE_OLD, peer=peer.node, outcome=outcome, outcome_is_advice=True)
+    return None
+
+
+def _may_start_soon(state: NodeState, name: str, peer: Peer) -> bool:
+    """An obstacle that the peer reports does not count: after a boot, most of them end by themselves."""
+    if why_barred(state, name, peer.node) or peer.table[name].start_failed:
+        return False
+    return peer.state_of(name) in (State.STOPPED, State.START_READY) or _is_about_to_thaw(state, name, peer)
+
+
 def relation_wait_s(config: Config, name: str, wait: RelationWait) -> float:
     """Return after how long a wait ends; the wait for a hard relation then becomes an alarm."""
     service = config.services[name]
@@ -102,6 +139,8 @@ def relation_wait_s(config: Config, name: str, wait: RelationWait) -> float:
         wait is RelationWait.REPORTS
     ):  # longer than the others wait for this node, so that a fit one goes first
         return 2 * (config.longest_timeout_s + service.check_timeout_s)
+    if wait is RelationWait.DATA:
+        return max(config.longest_timeout_s, config.policies.wait_for_peer_s)
     if wait is RelationWait.PLACED:
         return config.longest_timeout_s
     others = [config.services.get(relation.other, service) for relation in config.relations.of[name]]

@@ -109,6 +109,7 @@ class RelationWait(enum.Enum):
     MET = "met"  # a hard relation must hold; after the time limit the wait is an alarm
     PLACED = "placed"  # the other service chooses its node first
     REPORTS = "reports"  # the peers' checks and targets, which may show a better node
+    DATA = "data"  # the node with the newest copy of the data starts the service
 
 
 @dataclass(frozen=True)

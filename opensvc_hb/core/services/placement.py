@@ -127,4 +127,6 @@ def _begin_if_checked(turn: Turn, name: str, move: Move) -> None:
         resource_monitor.count_move(turn, turn.instances[name])
     elif move.is_failback:
         failback.count_failback(turn, turn.instances[name])
-    related_moves.move_group(turn, move.group, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
+    reason = f"{move.text}: switch to {move.to}"
+    is_for_fault = not (move.is_ordered or move.is_failback)
+    related_moves.move_group(turn, move.group, move.to, reason, move.rule_id, is_for_fault=is_for_fault)

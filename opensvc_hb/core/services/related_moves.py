@@ -22,13 +22,24 @@ STRANDED_FOR_S = 3.0
 GROUP_MOVE_RULE = "R11"  # the rule by which a member follows the move of its group
 
 
-def move_group(turn: Turn, group: Group, node: str, reason: str, rule: str = "", force: bool = False) -> None:
+def move_group(
+    turn: Turn,
+    group: Group,
+    node: str,
+    reason: str,
+    rule: str = "",
+    force: bool = False,
+    is_for_fault: bool = False,
+) -> None:
     """Switch all members of a group in one step; `rule` is "" for an operator's switch."""
     first = group[0]
-    begin_move(turn, turn.instances[first], node, reason, rule, "state" if rule else "operator", force, group)
+    kind = "state" if rule else "operator"
+    begin_move(turn, turn.instances[first], node, reason, rule, kind, force, group, is_for_fault)
     for name in group[1:]:
         text = f"it moves with {first}: {reason}"
-        begin_move(turn, turn.instances[name], node, text, GROUP_MOVE_RULE, force=force, group=group)
+        begin_move(
+            turn, turn.instances[name], node, text, GROUP_MOVE_RULE, "state", force, group, is_for_fault
+        )
 
 
 def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:

@@ -13,6 +13,7 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.groups import with_followers
+from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.takeover_candidates import could_take
@@ -32,6 +33,8 @@ def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional
     if state.config.node in switch_targets:
         return None
     nodes = ranked_nodes(state, (service.name,))
+    if has_newest_data(state, service.name):  # the others wait for this node (R16)
+        nodes.sort(key=lambda node: node != state.config.node)
     peer_by_node = {peer.node: peer for peer in peers}
     nodes_ahead = nodes if comes_last else nodes[: nodes.index(state.config.node)]
     ahead = [peer_by_node[node] for node in nodes_ahead if node in peer_by_node]

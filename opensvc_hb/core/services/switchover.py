@@ -66,6 +66,7 @@ def begin_move(
     kind: str = "state",
     force: bool = False,
     group: Group = (),
+    is_for_fault: bool = False,
 ) -> None:
     """Stop a service here for the node `to_node`, or for the best one. Every switch begins here."""
     # With `force`, the stop neither checks first whether a resource would stay busy, nor stops children.
@@ -76,7 +77,7 @@ def begin_move(
         instance.switchover, to=to_node, rule_id=rule, group=group, failure="", must_return=False
     )
     needs_trial = _is_node_going(turn) and not instance.health.failed_resources
-    switchover = replace(switchover, needs_trial=needs_trial, trial_on="")
+    switchover = replace(switchover, needs_trial=needs_trial, trial_on="", is_for_fault=is_for_fault)
     instance = replace(instance, switchover=switchover)
     if not force and turn.config.relations.named(name, RelationKind.CHILD):
         instance = pending_stop.stop_children_first(instance)

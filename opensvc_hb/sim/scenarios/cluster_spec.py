@@ -67,6 +67,7 @@ class Spec:
     # the poll interval of reserved disks, which all services then have; 0 for none
     watch_s: float = 0.0
     copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
+    copy_limit_s: float = 0.0  # the time limit of a [sync#N], which all services then have; 0 for none
     fence_delay_s: float = 0.0  # `fence_delay` of hb.conf
     # the nodes with `fence_fallback = lease`, such as `deb1+deb2`
     fallback: str = ""
@@ -129,6 +130,7 @@ class Spec:
                 replicates=("data",) if self.copies_s else (),
                 required_checks=("check#1",) if self.check_s else (),
                 check_timeout_s=self.check_s,
+                copy_limit_s=self.copy_limit_s,
                 failback_s=self.failback_s,
                 relations=tuple(Relation(RelationKind(parts[1]), parts[2]) for parts in own_relations),
             )

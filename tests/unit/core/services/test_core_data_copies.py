@@ -7,9 +7,11 @@ from opensvc_hb.core.model.events import ActionFinished, ActionResult, DaemonSto
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.core.queries.data_copies import LEAVE_SHARE, leave_limit_s
+from opensvc_hb.core.queries.data_copies import BRIEF_LIMIT_S, LEAVE_SHARE, leave_limit_s
+from opensvc_hb.core.services.switchover import begin_move
 from opensvc_hb.core.step import step
-from opensvc_hb.core.writers import instance_health
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers import instance_health, pending_stop
 from opensvc_hb.errors import NOT_COPIED, ExitCode
 from opensvc_hb.runner.protocol.messages import Request, decode, encode
 from tests.core_builders import (
@@ -123,3 +125,16 @@ def test_shutdown_does_not_wait_for_a_copy_to_a_node_that_has_left():
 )
 def test_failed_start_or_lost_disk_is_never_the_source_of_a_copy(instance):
     assert [stop.copy for stop in only(shut_down(node(instance))[1], fx.RunAction)] == [None]
+
+
+@pytest.mark.parametrize(("failed_rid", "has_copy"), [("", True), ("app#1", True), ("fs#1", False)])
+def test_move_for_a_fault_tries_one_brief_copy_unless_the_storage_has_failed(failed_rid, has_copy):
+    instance = make_instance(State.STARTED)
+    if failed_rid:
+        instance = pending_stop.for_recovery(instance, (failed_rid,))
+    turn = Turn(node(instance), NOW)
+    begin_move(turn, instance, "deb2", "a fault", is_for_fault=not failed_rid)
+    state, effects = turn.close()
+    brief = fx.DataCopy(("deb2",), BRIEF_LIMIT_S, is_required=False, begins_early=False)
+    assert [stop.copy for stop in only(effects, fx.RunAction)] == [brief if has_copy else None]
+    assert fail_copy(state)[0].instances["svc1"].state is State.STOPPED

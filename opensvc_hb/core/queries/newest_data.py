@@ -1,0 +1,49 @@
+"""Which node has the newest data of a service with copies? The node that ran the service last.
+
+The epochs tell that, and no clock does. The answer only delays a start, and permits none. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.queries.groups import with_followers
+from opensvc_hb.core.queries.owners import listed_peers
+
+
+def has_copied_data(state: NodeState, name: str) -> bool:
+    """Tell whether a service has copies, or chooses the node for a follower that has copies."""
+    services = state.config.services
+    members = with_followers(state, (name,))
+    return any(services[member].copy_limit_s for member in members if member in services)
+
+
+def has_newest_data(state: NodeState, name: str) -> bool:
+    instance = state.instances[name]
+    return 0 < instance.epoch == instance.highest_epoch and has_copied_data(state, name)
+
+
+def peer_with_newest_data(state: NodeState, name: str) -> Optional[Peer]:
+    """Return the live peer that ran a service last, unless that peer is handing the service over."""
+    instance = state.instances[name]
+    # Only for these services does an older release announce a switch. Any other switch would wait here.
+    is_announced = state.config.services[name].has_start_order or name in state.config.relations.tied
+    for peer in listed_peers(state, name):
+        entry = peer.table.get(name)
+        if entry is None or peer.liveness is not Liveness.ALIVE or entry.switchover_to:
+            continue
+        ran_last = entry.epoch > instance.epoch and entry.epoch >= instance.highest_epoch
+        if ran_last and (entry.has_copies or is_announced):
+            return peer
+    return None
+
+
+def unheard_peer(state: NodeState, name: str) -> Optional[Peer]:
+    """Return a peer that may still be booting, and that may have run a service after this node."""
+    for peer in listed_peers(state, name):
+        in_slot = peer.found_table.get(name)
+        is_older = in_slot is not None and in_slot.highest_epoch <= state.instances[name].epoch
+        if peer.liveness is Liveness.WAITING and not is_older:
+            return peer
+    return None

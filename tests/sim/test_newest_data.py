@@ -1,0 +1,40 @@
+"""A service with copies starts on the node that ran it last."""
+
+import pytest
+
+from tests.sim.schedules import owners
+
+SCENE = "copy_limit_s=600 wait_for_peer_s=60"
+ALL_OFF_AFTER_TAKEOVER = "10 kill deb1 \n 25 kill deb2 \n"
+
+
+@pytest.mark.parametrize("checks", ["", "check_s=2"])
+@pytest.mark.parametrize(("first_at", "second_at"), [(30, 30), (30, 50), (40, 30)])
+def test_last_node_starts_after_boots_in_any_order(first_at, second_at, checks):
+    boots = f"{first_at} boot deb1 \n {second_at} boot deb2"
+    assert owners(ALL_OFF_AFTER_TAKEOVER + boots, scene=f"{SCENE} {checks}")[2:] == [["deb2"]] * 5
+
+
+@pytest.mark.parametrize(
+    ("then", "expected"),
+    [
+        ("60 heal", []),
+        ("80 heal", ["deb1"]),
+        ("45 start svc1 on deb1 force", ["deb1"]),
+        ("45 confirm-dead deb2 on deb1", ["deb1"]),
+    ],
+)
+def test_node_that_boots_alone_waits_for_its_peer_or_an_order(then, expected):
+    assert owners(f"{ALL_OFF_AFTER_TAKEOVER} 30 boot deb1 \n {then}", scene=SCENE)[-1] == expected
+
+
+@pytest.mark.parametrize("order", ["switch svc1 on deb1", "freeze-stop svc1 on deb1", "leave deb1"])
+def test_nobody_waits_for_a_node_that_gives_the_service_away(order):
+    assert owners(f"10 {order}", scene=SCENE)[-1] == ["deb2"]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("released_cores")
+@pytest.mark.parametrize("old_node", ["deb1", "deb2"])
+def test_switch_beside_the_last_release_does_not_wait(old_node):
+    assert owners("10 switch svc1 on deb1", released=(old_node,), scene=SCENE)[-1] == ["deb2"]
