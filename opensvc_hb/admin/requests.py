@@ -59,7 +59,7 @@ from opensvc_hb.admin.host.replicas import (
     WriteResource,
 )
 from opensvc_hb.admin.host.reservations import DoTrialStep, SurveyProtection
-from opensvc_hb.admin.kinds.copies import RequireCopyTools
+from opensvc_hb.admin.kinds.copies import BeginCopies, RequireCopyTools
 from opensvc_hb.admin.kinds.table import DescribeDisk
 from opensvc_hb.admin.nodes.request import Request, encoded
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client
@@ -71,8 +71,10 @@ from opensvc_hb.admin.services.protect import WriteProtection
 from opensvc_hb.admin.services.protection_choice import AskBeforeTakeover, DescribeMachine
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
 from opensvc_hb.admin.sync.changes import CompareOffer
+from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.offer import MakeOffer
 from opensvc_hb.admin.sync.requests import (
+    FetchLibrary,
     FindImage,
     Install,
     ListPlacements,
@@ -97,7 +99,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins),
     # the survey of a service
     (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
-    (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools),
+    (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools, BeginCopies),
     # its application, its data and its file
     (StopApplication, RestartApplication, RunCommands, RenameAside, RenameBack),
     (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
@@ -110,7 +112,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (WriteResource, ReadProgress, ReleaseResource, RetimeResource),
     # sync
     (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
-    (Remember, Recheck, SendLater),
+    (Remember, Recheck, SendLater, SettleData, FetchLibrary),
 )
 REQUESTS = {request.verb: request for request in chain.from_iterable(_TABLE)}
 

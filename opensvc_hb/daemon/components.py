@@ -53,6 +53,7 @@ from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Protection
 from opensvc_hb.daemon.versions.catch_up import FileCatchUp, run_transfer
+from opensvc_hb.daemon.versions.frequent_copies import FrequentCopies, start_sender
 from opensvc_hb.daemon.versions.keeper import ProvenFileKeeper
 from opensvc_hb.daemon.watchers.agent_screens import AgentScreens
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
@@ -299,6 +300,7 @@ class Components:
         return [
             ProvenFileKeeper(self._root, self.board, partial(self.configuration.reload, only_services=True)),
             FileCatchUp(self._root, self.board, partial(run_transfer, action_env)),
+            FrequentCopies(self.board, partial(start_sender, action_env)),
         ]
 
     def _create_control(self, node: str, access_rights: AccessRights) -> None:

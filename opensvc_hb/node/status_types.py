@@ -123,6 +123,7 @@ class ServiceStatus(TypedDict, total=False):
     placement: Optional[RuleStatus]  # the rule that explains the service's placement; its id may be ""
     relations: list[RelationStatus]
     cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
+    copy_age_s: dict[str, Optional[float]]  # by spare node, the age of its copied data; None without a copy
     protection: str  # the value of a `Protection`
     readiness: dict[str, ReadinessStatus]  # the answer of each spare node; empty unless the service runs
 

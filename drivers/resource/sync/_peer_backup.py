@@ -13,8 +13,9 @@ from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
 
 BACKUP_DAYS = 30
 FIRST_COPY_SUFFIX = "-after-start"  # marks the first backup since a start; pruning spares such backups first
+LISTED_NEWLINE = rb"\#012"  # stands for a newline in a list with one name on each line
 _ITEM_LINE = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MULTILINE)  # rsync's `%i %n`
-_OCTAL_ESC = re.compile(rb"\\#(?!012)([0-3][0-7]{2})")
+_OCTAL_ESC = re.compile(rb"\\#([0-3][0-7]{2})")
 # The script that runs on the peer. It reads file names, backs the files up within the size limit (counting 4
 # KiB extra for each), and prints how many of the existing files it has kept.
 _BACKUP_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
@@ -26,8 +27,10 @@ printf '%s\n' "$found" | awk -v left="$limit" 'NF && $2 / 1024 + 4 <= left {{
     left -= $2 / 1024 + 4; sub(/^[^ ]+ [^ ]+ [^ ]+ /, ""); print }}' >"$list"
 xargs -r -d '\n' cp --archive --reflink=auto --parents -t "$new" -- <"$list"
 cd "$home"; find . -mindepth 1 -maxdepth 1 \( -mtime +{BACKUP_DAYS - 1} -o -empty \) -exec rm -rf {{}} +
-for each in $(ls -r | grep -e {FIRST_COPY_SUFFIX}; ls -r | grep -v -e {FIRST_COPY_SUFFIX}); do
-    size=$(find "$each" ! -type d -printf '%s\n' | awk '{{ n += $1 / 1024 + 4 }} END {{ printf "%d", n }}')
+find . -mindepth 2 ! -type d -printf '%s %P\0' | tr '\n\0' '?\n' | awk '{{ size = $1; sub(/^[^ ]+ /, "")
+    sub(/\/.*/, ""); kib[$0] += size / 1024 + 4 }}
+    END {{ for (each in kib) printf "%d %s %d\n", each ~ /{FIRST_COPY_SUFFIX}/, each, kib[each] }}' |
+    sort -r | while read -r _ each size; do
     if test "$size" -le "$limit"; then limit=$((limit - size)); else rm -rf "./$each"; fi
 done
 echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf %s "$found" | grep -c .)"
@@ -35,9 +38,12 @@ echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf 
 
 
 def listed_names(itemized: bytes) -> list[bytes]:
-    """Return the files that a dry run would delete or replace. A newline in a name stays escaped."""
-    names = _ITEM_LINE.findall(itemized)
-    return [_OCTAL_ESC.sub(lambda code: bytes([int(code[1], 8)]), name) for name in names]
+    """Return the files that a dry run would delete or replace."""
+    return [unescaped(name) for name in _ITEM_LINE.findall(itemized)]
+
+
+def unescaped(name: bytes) -> bytes:
+    return _OCTAL_ESC.sub(lambda code: bytes([int(code[1], 8)]), name)
 
 
 def back_up(
@@ -50,7 +56,7 @@ def back_up(
     if not file_names:
         return ""
     with tempfile.NamedTemporaryFile() as list_file:
-        list_file.write(b"\n".join(file_names) + b"\n")
+        list_file.write(b"".join(name.replace(b"\n", LISTED_NEWLINE) + b"\n" for name in file_names))
         list_file.flush()
         ssh_argv = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _BACKUP_SCRIPT, "keep", *argv))
         ssh_result = context.run(["sh", "-c", 'exec "$@" <"$0"', list_file.name, *ssh_argv], limit_s)

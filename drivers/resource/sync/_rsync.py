@@ -6,24 +6,45 @@ clock times, since two nodes compare them.
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import tempfile
 import time
-from typing import Optional, Sequence
+from typing import Collection, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncResource, remote, synchronize
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    ResourceContext,
+    Status,
+    SyncResource,
+    remote,
+    synchronize,
+)
+from opensvc_hb.linux.tracking.started_flag import started_at
 
 from ._peer_backup import listed_names
-from ._peer_writes import filter_rules, run_with_files
 
-FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
+# With that window, rsync also sees a change within the second of the last copy.
+FLAGS = (
+    "-HpogDtrlxS",
+    "--modify-window=-1",
+    "--stats",
+    "--delete",
+    "--force",
+    "--timeout=3600",
+    "--protect-args",
+)
 TARGET_KINDS = ("nodes", "drpnodes")
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
 EXIT_VANISHED = 24  # rsync's exit status if files vanished while it ran; all others were sent
 
+EXAMPLE_CHARS_MAX = 60
+_WILDCARD = re.compile(rb"[*?\[\n\r]")
+_SPECIAL = re.compile(rb"[*?\[\\]")
 _RSYNC_STATS = re.compile(
     r"Number of regular files transferred: (?P<files>[\d,.]+).*?"
     r"Total transferred file size: (?P<bytes>[\d,.]+) bytes",
@@ -81,7 +102,7 @@ class RsyncCopy(SyncResource):
 
     def _is_overdue(self, node: str) -> bool:
         """Tell whether the node's copy is missing or older than `sync_max_delay` minutes."""
-        return synchronize.is_late(self._last_sync_s(node), self.wall_clock(), self.options["sync_max_delay"])
+        return synchronize.is_late(self.last_sync_s(node), self.wall_clock(), self.options["sync_max_delay"])
 
     def _has_failed(self, node: str) -> bool:
         """Tell whether the last copy to a node has failed. A later copy from that node settles it too."""
@@ -90,9 +111,13 @@ class RsyncCopy(SyncResource):
         failed_s = _read_stamp(path)
         if failed_s is None:  # a note that cannot be read still reports a failure
             return os.access(path, os.F_OK)
-        return failed_s >= (self._last_sync_s(node) or 0.0)
+        return failed_s >= (self.last_sync_s(node) or 0.0)
 
-    def _last_sync_s(self, node: str) -> Optional[float]:
+    def is_first_since_start(self, node: str) -> bool:
+        started_s = started_at(self.context.runtime, self.context.svcname)
+        return (self.last_sync_s(node) or 0.0) < started_s < math.inf
+
+    def last_sync_s(self, node: str) -> Optional[float]:
         name = synchronize.stamp_name(self.context.svcname, self.rid)
         return _read_stamp(f"{self.context.var}/sync/{node}/{name}")
 
@@ -101,17 +126,7 @@ class RsyncCopy(SyncResource):
     def held_back(self) -> str:
         stamp_file = synchronize.last_sent_name(self.context.svcname, self.rid)
         last_sync_s = _read_stamp(f"{self.context.var}/{stamp_file}")
-        return synchronize.held_back(self.schedule, self.wall_clock(), last_sync_s)
-
-    @property
-    def schedule(self) -> synchronize.Schedule:
-        """`sync_schedule` if it is set, else `sync_period`, `sync_days` and `sync_interval`."""
-        options = self.options
-        if options["sync_schedule"] is not None:
-            explicit_schedule: synchronize.Schedule = options["sync_schedule"]
-            return explicit_schedule
-        window = synchronize.Window(options["sync_period"], options["sync_days"], options["sync_interval"])
-        return (window,)
+        return synchronize.held_back(synchronize.schedule_of(self.options), self.wall_clock(), last_sync_s)
 
     def stamp(self) -> str:
         return synchronize.stamp_text(self.wall_clock())
@@ -126,13 +141,19 @@ class RsyncCopy(SyncResource):
         return result
 
     def rsync_without(
-        self, kept: Sequence[bytes], options: Sequence[str], sources: Sequence[str], destination: str
+        self,
+        kept: Sequence[bytes],
+        options: Sequence[str],
+        sources: Sequence[str],
+        destination: str,
+        hidden: Sequence[bytes] = (),
     ) -> CommandResult:
-        """The same, but the `kept` files are neither sent nor deleted."""
+        """The same, but the `kept` files are neither sent nor deleted, and the `hidden` ones not sent."""
         with tempfile.NamedTemporaryFile() as rules_file:
-            rules_file.write(filter_rules(kept))
+            rules_file.write(_filter_rules(b"-sr", kept))  # so also with --delete-excluded
+            rules_file.write(_filter_rules(b"H", hidden) + _filter_rules(b"R", hidden))
             rules_file.flush()
-            rules = [f"--filter=. {rules_file.name}"] if kept else []
+            rules = [f"--filter=. {rules_file.name}"] if kept or hidden else []
             return self.rsync([*rules, *options], sources, destination)
 
     def files_not_older(self, options: Sequence[str], sources: Sequence[str], destination: str) -> set[bytes]:
@@ -144,12 +165,43 @@ class RsyncCopy(SyncResource):
 
     def doomed_files(self, flags: Sequence[str], sources: Sequence[str], destination: str) -> list[bytes]:
         """Return the files that a copy with only these options would delete or replace on a peer."""
+        return listed_names(self.dry_run([*flags, "--existing"], sources, destination))
+
+    def dry_run(self, flags: Sequence[str], sources: Sequence[str], destination: str) -> bytes:
         args = [arg for arg in flags if arg not in ("-q", "--quiet")]
-        args += ["--dry-run", "--existing", "--out-format=%i %n"]
+        args = [arg.replace("q", "") if re.fullmatch(r"-[a-zA-Z]+", arg) else arg for arg in args]
+        args += ["--dry-run", "--out-format=%i %n"]
         argv = remote.rsync_argv(args, sources, destination)
         dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)
         require_success(dry_run)
-        return listed_names(itemized)
+        return itemized
+
+
+def run_with_files(
+    context: ResourceContext, argv: Sequence[str], given: bytes, limit_s: float
+) -> tuple[CommandResult, bytes]:
+    """Run a program, and return its whole output too: `run` cuts a long list, and decodes its names."""
+    with tempfile.NamedTemporaryFile() as input_file, tempfile.NamedTemporaryFile() as output_file:
+        input_file.write(given)
+        input_file.flush()
+        redirect = 'output=$1; shift; exec "$@" <"$0" >"$output"'
+        result = context.run(["sh", "-c", redirect, input_file.name, output_file.name, *argv], limit_s)
+        return result, output_file.read()
+
+
+def _filter_rules(kind: bytes, names: Sequence[bytes]) -> bytes:
+    rules = []
+    for name in names:
+        pattern = name
+        if _WILDCARD.search(name):  # in any other pattern a backslash stands for itself
+            pattern = re.sub(rb"[\n\r]", b"?", _SPECIAL.sub(rb"\\\g<0>", name))
+        rules.append(b"%b /%b\n" % (kind, pattern))
+    return b"".join(rules)
+
+
+def files_text(names: Collection[bytes]) -> str:
+    example = repr(min(names).decode(errors="replace")[-EXAMPLE_CHARS_MAX:])
+    return f"{len(names)} files such as {example}" if len(names) > 1 else example
 
 
 def require_success(result: CommandResult) -> None:

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from ..container.docker import DockerContainer
 
 # The keywords of the rsync driver that make no sense for images.
-_FILE_KEYWORDS = frozenset({"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit"})
+_FILE_KEYWORDS = frozenset(
+    {"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit", "merge", "accept_databases"}
+)
 
 
 class DockerImages(Rsync):

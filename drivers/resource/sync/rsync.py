@@ -2,22 +2,19 @@
 
 Only the node on which the service is up sends, to the nodes of `target`, one copy of `src` into `dst`; what
 is no longer in `src` is deleted there, after `_peer_backup` has kept it. Files that only the other node has
-written stay there (`_peer_writes`), and the copy then counts as failed.
+written come back (`_merge`). Without `merge` they stay there, and the copy then counts as failed.
 `snap`, a copy of a snapshot, is refused.
 """
 
 from __future__ import annotations
 
 import glob
-import math
-import shlex
-import time
-from functools import partial
 from pathlib import Path
-from typing import NoReturn, Sequence
+from typing import Iterator
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    CopyNote,
     Keyword,
     Kind,
     Names,
@@ -32,17 +29,14 @@ from opensvc_hb.agent.resource import (
     seconds,
     synchronize,
 )
-from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.tracking.started_flag import started_at
 
 from .._keywords import argument_list, word_list
-from ._peer_backup import FIRST_COPY_SUFFIX, back_up
 from ._peer_writes import PeerWrites
-from ._rsync import EXIT_VANISHED, FLAGS, TARGET_KINDS, RsyncCopy, transfer_summary
+from ._rsync import TARGET_KINDS, RsyncCopy, files_text
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
-EXAMPLE_CHARS_MAX = 80
-KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
+CONFLICT_SHOWN_S = 600.0  # long enough for one notification; the log keeps it
 
 
 def parse_targets(text: str) -> tuple[str, ...]:
@@ -56,7 +50,7 @@ def parse_targets(text: str) -> tuple[str, ...]:
 
 def parse_sources(text: str) -> tuple[str, ...]:
     """Parse `src`: absolute paths, which may contain wildcards."""
-    return tuple(absolute_path(path) for path in text.split())
+    return tuple(absolute_path(path) for path in synchronize.split_sources(text))
 
 
 def parse_excludes(text: str) -> tuple[str, ...]:
@@ -102,7 +96,7 @@ class Rsync(RsyncCopy):
         scoped(
             "src",
             "Paths to copy; wildcards are allowed. As for rsync, a path that ends in / means the "
-            "content of that directory.",
+            "content of that directory. Write a backslash before a blank in a name.",
             convert=parse_sources,
             required=True,
             kind=Kind.PATHS,
@@ -157,6 +151,18 @@ class Rsync(RsyncCopy):
             kind=Kind.NUMBER,
         ),
         scoped(
+            "merge",
+            "After a takeover, bring back by itself what the old node has written since its last copy.",
+            convert=boolean,
+            default=False,
+            names=Names.NOTHING,
+        ),
+        argument_list(
+            "accept_databases",
+            "Patterns of the paths of databases that may be copied as plain files, without a warning.",
+            names=Names.NOTHING,
+        ),
+        scoped(
             "timeout",
             "Seconds for the transfer to one node; in a planned move 600 by default.",
             convert=seconds,
@@ -187,12 +193,6 @@ class Rsync(RsyncCopy):
         return target_kinds
 
     @property
-    def schedule(self) -> synchronize.Schedule:
-        """The section's own `schedule`, if it has one."""
-        explicit_schedule: synchronize.Schedule = self.options["schedule"]
-        return super().schedule if explicit_schedule is None else explicit_schedule
-
-    @property
     def transfer_limit_s(self) -> float:
         return float(self.options["timeout"])
 
@@ -209,18 +209,63 @@ class Rsync(RsyncCopy):
 
     def _warnings_about(self, node: str) -> list[str]:
         peer_writes = PeerWrites(self.context, self.rid, node)
-        kept = peer_writes.listed()
+        kept = peer_writes.kept()
         if kept:
-            return [self._kept_text(node, kept, peer_writes.list_path)]
-        is_unsettled = peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy()
-        if is_unsettled and self._is_first_since_start(node):
-            return [f"{node} ran the service and made no last copy, so it may have newer files"]
+            return [f"{node} keeps {files_text(kept)}, which may be newer"]
+        if self.is_first_since_start(node):
+            if peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy():
+                return [f"{node} ran the service and made no last copy{self._age_at_start()}"]
+            if peer_writes.epoch is None and peer_writes.is_silent:
+                return [f"{node} was not heard, and may have newer files{self._age_at_start()}"]
         if self._has_failed(node) and not self._is_overdue(node):
             return [f"the last copy to {node} has failed"]
         return []
 
+    def _age_at_start(self) -> str:
+        copied_s = self.last_sync_s(self.context.node)
+        if copied_s is None:
+            return "; this node has had no copy"
+        age_s = started_at(self.context.runtime, self.context.svcname) - copied_s
+        return f"; at the start, the last copy was {synchronize.age_text(age_s)} old"
+
+    def notes(self) -> Iterator[CopyNote]:
+        for node in self._target_nodes():
+            if node == self.context.node:
+                continue
+            writes = PeerWrites(self.context, self.rid, node)
+            kept = writes.kept()
+            if kept and writes.doubted():
+                yield CopyNote(
+                    "data-not-copied/doubted",
+                    {"peer": node, "own": self.context.node, "files": files_text(writes.doubted())},
+                )
+            elif kept:
+                yield CopyNote("data-not-copied/kept", {"peer": node, "files": files_text(kept)})
+            yield from writes.notes("gaps")
+            for note in writes.notes("conflicts"):
+                if abs(self.wall_clock() - writes.path("conflicts").stat().st_mtime) < CONFLICT_SHOWN_S:
+                    yield note
+
+    def is_unsettled(self, node: str) -> bool:
+        writes = PeerWrites(self.context, self.rid, node)
+        return bool(writes.kept()) or (writes.has_unexamined_run() and not writes.has_sent_last_copy())
+
+    def held_back(self) -> str:
+        """A copy that takes longer than its interval is followed by a pause."""
+        try:
+            stamp = Path(self.context.var, synchronize.last_sent_name(self.context.svcname, self.rid)).stat()
+        except OSError:
+            return super().held_back()
+        # The stamp was written at the end of its copy, and has got the time of the beginning.
+        is_resting = (
+            0 <= self.wall_clock() - stamp.st_ctime < synchronize.pause_s(stamp.st_ctime - stamp.st_mtime)
+        )
+        return super().held_back() or (f"{synchronize.TOO_SOON} after a long copy" if is_resting else "")
+
     def send(self, peer: Peer) -> str:
         """Copy the sources to a peer; return a summary with the numbers of files and bytes."""
+        from ._data_copy import DataCopy  # imported late for speed: a status does not need it
+
         options = self.options
         flags: list[str] = [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
         if options["bwlimit"] is not None:
@@ -229,69 +274,14 @@ class Rsync(RsyncCopy):
         source_paths = self._source_paths()
         if options["dstfs"]:
             self._require_mounted(peer, options["dstfs"])
-        peer_writes = PeerWrites(self.context, self.rid, peer.node)
-        destination = f"{peer.node}:{options['dst']}"
-        doomed = self.doomed_files([*FLAGS, *flags], source_paths, destination)
-        is_empty = all(Path(path).is_dir() and not names_in(path) for path in source_paths)
-        not_older = partial(self.files_not_older, flags, source_paths, destination)
-        limit_s = self.transfer_limit_s
-        kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, not_older, limit_s)
-        if len(kept) > KEPT_FILES_MAX:
-            self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
-        replaced = sorted(set(doomed).difference(kept))
-        backup_note = self._back_up_replaced(peer, replaced) if options["keep_replaced"] else ""
-        rsync_result = self.rsync_without(kept, flags, source_paths, destination)
-        if kept:
-            self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
-        peer_writes.forget_lists()
-        summary = transfer_summary(rsync_result)
-        if rsync_result.status == EXIT_VANISHED:
-            summary += " (some went away meanwhile)"
-        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
-
-    def _fail_for_kept_files(self, node: str, kept: Sequence[bytes], list_path: Path) -> NoReturn:
-        """The advice has a line of its own, because the answer to a switch would cut its commands short."""
-        self.context.warning(self._kept_text(node, kept, list_path))
-        raise ActionError(
-            f"{node} keeps files that may be newer: see hbmgr status, or the warning in the log"
-        )
-
-    def _kept_text(self, node: str, kept: Sequence[bytes], list_path: Path) -> str:
-        """Return what a node keeps, and the two ways to settle that."""
-        sources = self.options["src"]
-        roots = {source if source.endswith("/") else f"{source.rpartition('/')[0]}/" for source in sources}
-        listed = shlex.quote(str(list_path))
-        # Between pairs of spaces, a command stays on one line of the screen.
-        give_up = f"  truncate -s 0 {listed}  "
-        advice = f"First copy the files in {listed} by hand, or run{give_up}to give them up"
-        if len(roots) == 1 and not (len(sources) == 1 and Path(sources[0]).is_file()):
-            backup = f"--backup-dir={self.context.var}/replaced/{self._backup_folder}/fetched"
-            source = f"{node}:{self.options['dst'].rstrip('/')}/"
-            paths = shlex.join([*remote.login_options(node), backup, source, *roots])
-            advice = (
-                f"Run  rsync -aub --files-from={listed} {paths}  or{give_up}first. "
-                "The rsync line fetches each file that is not newer here, and truncate gives all up"
-            )
-        example = repr(kept[0].decode(errors="replace")[-EXAMPLE_CHARS_MAX:])
-        files = f"{len(kept)} files such as {example}, which are" if kept[1:] else f"{example}, which is"
-        return f"{node} keeps {files} missing or different here, and may be the newer data. {advice}"
-
-    def _back_up_replaced(self, peer: Peer, names: Sequence[bytes]) -> str:
-        context = self.context
-        dst = self.options["dst"]
-        backup_name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
-        backup_name += FIRST_COPY_SUFFIX if self._is_first_since_start(peer.node) else ""
-        backup_root = f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{self._backup_folder}"
-        script_args = (dst, backup_root, backup_name, str(1024 * self.options["keep_replaced"]))
-        return back_up(context, peer.node, names, script_args, self.transfer_limit_s)
-
-    @property
-    def _backup_folder(self) -> str:
-        return f"{self.context.svcname}.{self.rid.replace('#', '.')}"
-
-    def _is_first_since_start(self, node: str) -> bool:
-        started_s = started_at(self.context.runtime, self.context.svcname)
-        return (self._last_sync_s(node) or 0.0) < started_s < math.inf
+        try:
+            summary = DataCopy(self, peer, source_paths, flags).send()
+        except OSError as error:
+            raise ActionError(f"{error.filename or options['dst']}: {error.strerror}") from None
+        if summary is None and not self.context.force:
+            return ""
+        summary = summary or "0 files, 0 bytes"
+        return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}"
 
     def _source_paths(self) -> list[str]:
         expanded_paths: list[str] = []

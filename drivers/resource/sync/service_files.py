@@ -25,7 +25,6 @@ from opensvc_hb.agent.resource import (
 )
 
 from .._keywords import argument_list
-from ._peer_writes import PeerWrites
 from ._rsync import RsyncCopy
 
 DIR_EXTS = (".dir", ".d")
@@ -143,9 +142,10 @@ class InternalSync(RsyncCopy):
         not_older = sorted(self.files_not_older(options, folders, f"{peer.node}:{peer_root}"))
         if not not_older:
             return []
-        peer_writes = PeerWrites(self.context, self.rid, peer.node)
-        changed_at = peer_writes.change_times(peer, peer_root, not_older, self.transfer_limit_s)
-        newer = [name for name in changed_at if not self._was_deleted_after(name, changed_at[name])]
+        from ._peer_files import PeerFiles  # imported late for speed: a status does not need it
+
+        files = PeerFiles(self.context, self.rid, peer, peer_root, self.transfer_limit_s).describe(not_older)
+        newer = [name for name in files if not self._was_deleted_after(name, files[name].changed_at)]
         if newer:
             names = ", ".join(f"/{name.decode(errors='replace')}" for name in newer)
             self.context.warning(

@@ -62,6 +62,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login, Place, user_of
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.fill import fill_step
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_monitor
@@ -133,6 +134,7 @@ class Setup:
         self._confirm = session.operator.confirm if is_interactive else None
         self._send = session.nodes.send
         self._report = session.report
+        self._fills: list[Step] = []  # they follow the start of a new node's daemon
         self._facts: dict[str, SetupFacts] = {}
         self._are_links_up: Optional[bool] = None  # None until the command has waited for them
         self._next_hint = "Next, a service: hbmgr add SVC"
@@ -198,7 +200,7 @@ class Setup:
         text = f"check {own} and {peer}"
         if is_new_cluster:
             return [Step(text, CheckNodes((own, peer))), *starts]
-        return [*starts, Step(text, lambda _session: self._name_remaining_work(own, peer))]
+        return [*starts, *self._fills, Step(text, lambda _session: self._name_remaining_work(own, peer))]
 
     def _name_remaining_work(self, own: str, peer: str) -> None:
         """A new or replaced node may lack applications and replicas. That is no failure of this command."""
@@ -443,6 +445,12 @@ class Setup:
             discard = On(node, DiscardService(svcname, but=lists[node].entries))
             steps.append(Step(text, SendService(svcname, sources[svcname], node), discard))
             self._next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
+        if steps:
+            self._fills.append(
+                fill_step(
+                    node, tuple(sorted(set(sources) - set(lists[node].all))), self._facts[node].can_start
+                )
+            )
         return steps
 
     def _show(self, files: Sequence[File], shown_names: Sequence[str], warnings: Sequence[str]) -> None:

@@ -80,6 +80,7 @@ class MeasureDirectories(Request[Contents]):
     text: str  # a file with the applications that may use them
     disk: str
     directories: tuple[str, ...]
+    allows_mounts: bool = False  # True if the directories stay where they are
 
     def answer(self, root: Root, node: str) -> Contents:
         own_mounts = FindDiskUse(self.service, self.disk).answer(root, node).mounted
@@ -90,7 +91,7 @@ class MeasureDirectories(Request[Contents]):
         for folder in local_folders:
             for mount in read_mounts():
                 is_inside = is_below(mount.mount_point, [os.path.realpath(folder)])
-                if is_inside and mount.mount_point not in passing_mounts:
+                if is_inside and mount.mount_point not in passing_mounts and not self.allows_mounts:
                     remedy = f"unmount it, or leave out {folder}"
                     raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
             contents[folder] = measure(folder)
@@ -110,9 +111,20 @@ class RenameAside(Request[Renamed]):
     service: str
     directories: tuple[str, ...]
     suffix: str
+    spares_volumes: bool = False  # True for copied directories: the first copy sets their files aside
+
+    def _stays(self, folder: str) -> bool:
+        path = os.path.realpath(folder)
+        return self.spares_volumes and any(is_below(mount.mount_point, [path]) for mount in read_mounts())
 
     def answer(self, root: Root, node: str) -> Renamed:
-        renamed = [folder for folder in self.directories if rename_aside(folder, self.suffix)]
+        renamed = [
+            folder
+            for folder in self.directories
+            if not self._stays(folder) and rename_aside(folder, self.suffix)
+        ]
+        if self.spares_volumes:
+            return Renamed(tuple(renamed), ())
         mounted = [folder for folder in self.directories if mounts_at(read_mounts(), folder)]
         return Renamed(tuple(renamed), tuple(folder for folder in mounted if folder not in renamed))
 

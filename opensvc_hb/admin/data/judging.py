@@ -108,7 +108,13 @@ def judge_new_text(session: Session, change: ServiceChange, texts: Mapping[str, 
 
 def measure_on_nodes(session: Session, change: ServiceChange) -> ContentsByNode:
     """Return each node's files; refuse if a unit uses them that is not stopped for the copy."""
-    request = MeasureDirectories(change.service, change.stopped_text, change.device, change.directories)
+    request = MeasureDirectories(
+        change.service,
+        change.stopped_text,
+        change.device,
+        change.directories,
+        allows_mounts=bool(change.synced),
+    )
     replies = session.nodes.send_to_all(request)
     errors = []
     for node, reply in replies.items():

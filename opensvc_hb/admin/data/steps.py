@@ -36,6 +36,7 @@ from opensvc_hb.admin.data.work import (
 )
 from opensvc_hb.admin.host.programs import RunCommands
 from opensvc_hb.admin.kinds.base import WantedDisk
+from opensvc_hb.admin.kinds.copies import BeginCopies
 from opensvc_hb.admin.kinds.table import of_application_kinds, of_disk_kinds
 from opensvc_hb.admin.plan import GiveOrder, InOrder, On, Step, as_final
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
@@ -139,7 +140,7 @@ def _renames(change: ServiceChange, by_node: Mapping[str, tuple[str, ...]]) -> l
     for node, folders in by_node.items():
         if folders:
             text = f"on {node}, rename {_listed_directories(folders)} to *{change.suffix}"
-            rename = SetAside(node, RenameAside(change.service, folders, change.suffix))
+            rename = SetAside(node, RenameAside(change.service, folders, change.suffix, bool(change.synced)))
             steps.append(Step(text, rename, On(node, RenameBack(change.service, folders, change.suffix))))
     return steps
 
@@ -187,7 +188,9 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
     if change.synced:
         make = RunCommands(change.service, (("mkdir", "--parents", "--", *change.synced),))
         text = f"make {_listed_directories(change.synced)} on each node that lacks it"
-        before_copy.append(Step(text, InOrder([On(node, make) for node in survey.nodes])))
+        works = [On(node, make) for node in survey.nodes]
+        works += [On(node, BeginCopies(change.service, survey.nodes[0])) for node in survey.nodes]
+        before_copy.append(Step(text, InOrder(works)))
     for node in reversed(survey.nodes):
         if survey.texts[node]:  # an interrupted run has written it
             before_copy.append(Step(f"take the file back on {node}", On(node, RemoveFile(change.service))))

@@ -2,56 +2,62 @@
 
 from __future__ import annotations
 
-import fnmatch
 import os
 import re
 import shutil
 from dataclasses import dataclass
 from itertools import islice
-from typing import Optional, Sequence
+from pathlib import Path
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import stdout_of
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.service_text import section_text
+from opensvc_hb.agent.config.sync_schedule import source_mark_name
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.storage.databases import Database, database_of
 from opensvc_hb.node.paths import Root
 
 TIMER = "opensvc-hb-sync.timer"
-LOST_MINUTES = 11  # that timer's ten minutes, and its accuracy
-LOSS_TEXT = (
-    f"A power cut loses the changes of up to {LOST_MINUTES} minutes, and of the time that a copy takes."
-)
-# The interval is shorter than the timer's, so each of its runs copies. A third missed copy is a finding.
-_SCHEDULE = {"schedule": "@1", "sync_max_delay": "35"}
-_FOLDERS_MAX = 2000  # the search for a database ends after so many directories
-_DATABASE_FILES = (
-    *("PG_VERSION", "ibdata1", "aria_log_control", "mysql.ibd", "WiredTiger", "dump.rdb", "appendonly*"),
-    *("*.sqlite", "*.sqlite3", "*.db-wal", "*.mdb", "schema.DAT", "segments_*", "MANIFEST-0*"),
-)
-_DATABASE_FILE = re.compile("|".join(map(fnmatch.translate, _DATABASE_FILES)))
+LOSS_TEXT = "A power cut loses the changes of about a minute; more if a copy takes over 15 s."
+_POLICY = {
+    "options": "--acls --xattrs --no-x",
+    "merge": "true",
+    "schedule": "@1",
+    "sync_max_delay": "35",  # the copy of a very large tree is followed by a pause of ten minutes
+}
+_FILES_MAX = 20_000  # the search for a database ends after so many files; each copy looks at all of them
 
 
 def is_copyable(folder: str) -> bool:
-    """`src` is a list of patterns, and has no quotes."""
-    return re.search(r"""[\s*?\[\]#;,"'{}]""", folder) is None
+    """`src` is a list of patterns."""
+    return re.search(r"""[^\S ]|  | $|[\\*?\[\]#;,"'{}]""", folder) is None
 
 
 def copy_sections(folders: Sequence[str]) -> list[str]:
-    return [
-        section_text(f"sync#{number}", {"src": f"{folder}/", "dst": folder, "target": "nodes", **_SCHEDULE})
-        for number, folder in enumerate(folders, 1)
-    ]
+    sections = []
+    for number, folder in enumerate(folders, 1):
+        source = folder.replace(" ", "\\ ") + "/"
+        sections.append(
+            section_text(f"sync#{number}", {"src": source, "dst": folder, "target": "nodes", **_POLICY})
+        )
+    return sections
 
 
 def database_file(folders: Sequence[str]) -> Optional[str]:
-    """Return a file that shows a database in these directories; None if none is found."""
+    """Return a file of a database that cannot be copied while it runs; None if none is found."""
     for folder in folders:
-        for parent, _, names in islice(os.walk(folder), _FOLDERS_MAX):
-            for name in filter(_DATABASE_FILE.match, names):
-                return f"{parent}/{name}"
+        for path in islice(_regular_files(folder), _FILES_MAX):
+            if database_of(path) is Database.OTHER:
+                return path
     return None
+
+
+def _regular_files(folder: str) -> Iterator[str]:
+    for parent, _, names in os.walk(folder):
+        yield from (f"{parent}/{name}" for name in names if Path(parent, name).is_file())
 
 
 def database_text(path: str) -> str:
@@ -71,3 +77,24 @@ class RequireCopyTools(Request[None]):
             raise StepFailed(f"copies need rsync: {install_command('rsync')}")
         if is_run_by_systemd(root.top) and not stdout_of("systemctl", "is-active", TIMER):
             raise StepFailed(f"copies need their timer: systemctl enable --now {TIMER}")
+
+
+@dataclass(frozen=True)
+class BeginCopies(Request[None]):
+    """Forget the copies of an earlier service of that name, and note whose data count."""
+
+    verb = "service begin copies"
+
+    service: str
+    source: str
+
+    def answer(self, root: Root, node: str) -> None:
+        name = self.service
+        for pattern in (f"{name}!*", f"*/{name}!*", f"*/{name}.sync.*", f"*/{name}.last-copy"):
+            for path in (root.var / "sync").glob(pattern):
+                if not path.is_dir():
+                    path.unlink()
+        if node == self.source:
+            mark = root.var / source_mark_name(name)
+            mark.parent.mkdir(parents=True, exist_ok=True)
+            mark.touch()

@@ -468,7 +468,7 @@ def _copied_directories(texts: Sequence[str]) -> list[str]:
         raise WrongInvocation(f"add --copy: {error}") from None
     for path in paths:
         if not is_copyable(path):
-            raise WrongInvocation(f"add --copy: {path!r} has a blank or a special sign: name its parent")
+            raise WrongInvocation(f"add --copy: {path!r} has a special sign: name its parent")
     return paths
 
 

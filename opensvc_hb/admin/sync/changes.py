@@ -15,10 +15,11 @@ from opensvc_hb.admin.sync.install import incoming_folder
 from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, Entry, FileType, Offer, doubt_of
 from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.admin.sync.users import with_users
+from opensvc_hb.agent.adapters.comparison.ages import has_never_run
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_created_ns, image_id, probe
 from opensvc_hb.agent.adapters.comparison.sources import files_in
 from opensvc_hb.agent.adapters.comparison.stacks import holds_settings
-from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, library_command, requirement_command
+from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, requirement_command
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.support.last_equal import (
@@ -26,6 +27,7 @@ from opensvc_hb.agent.support.last_equal import (
     LastEqual,
     has_changed,
     image_name,
+    is_of_new_node,
     newer_of,
     read_last_equal,
 )
@@ -59,7 +61,10 @@ def _compare_offer(root: Root, node: str, request: CompareOffer) -> Comparison:
     with contextlib.suppress(HbError):  # this node's version of the file may be missing or invalid
         accepted += services.accepted(request.service, node)
         skipped += services.skipped(request.service, node)
-    finder = _ChangeFinder(offer, Scope(root, skipped, accepted), read_last_equal(root, offer.source))
+    is_unused = has_never_run(services.loader, request.service)
+    finder = _ChangeFinder(
+        offer, Scope(root, skipped, accepted), read_last_equal(root, offer.source), is_unused
+    )
     changes = [*finder.of_entries(), *finder.removals(), *finder.of_images()]
     manual = [*_unmet_requirements(offer), *finder.manual]
     for tree, paths in finder.kept.items():
@@ -75,6 +80,7 @@ def _compare_offer(root: Root, node: str, request: CompareOffer) -> Comparison:
         is_unfinished=incoming_folder(root, request.service).exists(),
         kept=tuple(chain.from_iterable(finder.kept.values())),
         equal=finder.equal(),
+        libraries=tuple(finder.libraries),
     )
 
 
@@ -102,7 +108,8 @@ class _Version(NamedTuple):
 class _ChangeFinder:
     """One offer, compared with this node."""
 
-    def __init__(self, offer: Offer, scope: Scope, last_equal: LastEqual) -> None:
+    def __init__(self, offer: Offer, scope: Scope, last_equal: LastEqual, is_unused: bool) -> None:
+        self._is_unused = is_unused  # whether this node has never run the service
         self._offer = offer
         self._records = [last_equal, offer.last_equal]
         self._scope = scope
@@ -115,6 +122,7 @@ class _ChangeFinder:
         self._equal_versions: dict[str, str] = {}
         self._differing: list[str] = []  # the portable names of the paths whose contents differ
         self.manual: list[str] = []
+        self.libraries: list[str] = []
         self.kept: dict[Path, list[str]] = {}  # by tree, the files that the source lacks, and that stay
 
     def _may_touch(self, path: Path) -> bool:
@@ -193,7 +201,15 @@ class _ChangeFinder:
         trees = (self._scope.etc / tree for tree in self._offer.guarded_trees)
         return any(is_below(str(tree), [str(folder)]) and files_in(str(tree)) for tree in trees)
 
+    def _is_reinstalled(self, name: str) -> bool:
+        """Tell whether only the source remembers that both nodes were equal."""
+        own_record, source_record = self._records
+        was_equal = has_changed([source_record], name, MISSING) is not None
+        return was_equal and is_of_new_node(self._is_unused, own_record, name)
+
     def _doubt(self, name: str, theirs: _Version, ours: _Version) -> Optional[Doubt]:
+        if self._is_reinstalled(name):
+            return None
         return doubt_of(
             newer_of(
                 has_changed(self._records, name, theirs.version),
@@ -228,8 +244,10 @@ class _ChangeFinder:
             if not (folder.is_dir() and self._may_touch(folder)):
                 continue
             if tree in self._offer.guarded_trees and not holds_settings(str(folder)):
-                copy = library_command(str(folder), self._offer.source)
-                self._block(folder, f"has far more files than on {self._offer.source}; to copy them: {copy}")
+                self.libraries.append(str(folder))
+                self._block(
+                    folder, f"has far more files than on {self._offer.source}: --fetch-from adds them"
+                )
             else:
                 yield from ((path, tree) for path in self._scope.walk(folder))
         for unit in self._offer.units:
@@ -250,6 +268,7 @@ class _ChangeFinder:
                 self.kept.setdefault(folder, []).append(str(path))
                 return None
         is_deleted_there = self._is_provably_older(path, ours) if is_changed is None else not is_changed
+        is_deleted_there = is_deleted_there or self._is_reinstalled(name)
         change = Change(Action.REMOVE, str(path), record_name=name, found_version=ours.version)
         return change.with_doubt(
             None if is_deleted_there and name not in self._offer.absent else Doubt.ONLY_THERE

@@ -7,10 +7,12 @@ from typing import NamedTuple, Optional, Sequence
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
 from opensvc_hb.admin.sync.messages import Change, Placement
 from opensvc_hb.admin.sync.requests import ListPlacements, Recheck, SendLater
 from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
+from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 
@@ -30,6 +32,7 @@ class WantedSync(NamedTuple):
     all: bool = False
     source: Optional[str] = None  # the node with the right files of a service that is off
     fetch_from: Optional[str] = None
+    data_from: Optional[str] = None  # the node whose copied data count, where nothing else shows that
 
     @property
     def command(self) -> list[str]:
@@ -60,13 +63,20 @@ class SyncCommand:
         self._with_node_data: set[str] = set()  # the svcnames
         self._unreachable: dict[str, str] = {}  # the reason, by node
         self._declined: list[str] = []
+        self._equal_data: set[tuple[str, str]] = set()  # the svcname and the node of each finished copy
 
     def execute(self) -> None:
-        for option, node in (("--from", self._wanted.source), ("--fetch-from", self._wanted.fetch_from)):
+        for option, node in (
+            ("--from", self._wanted.source),
+            ("--fetch-from", self._wanted.fetch_from),
+            ("--data-from", self._wanted.data_from),
+        ):
             if node not in (None, *self._nodes):
                 raise WrongInvocation(f"sync {option}: write {' or '.join(sorted(self._nodes))}")
         if self._wanted.source and self._wanted.fetch_from:
             raise WrongInvocation("sync: write --from for a service that is off, or else --fetch-from")
+        if self._wanted.data_from and (self._wanted.all or self._wanted.source or self._wanted.fetch_from):
+            raise WrongInvocation("sync --data-from: name a service that runs, and no other source")
         self._ask_for_services()
         self._plan()
         self._run.settle_shared_files()
@@ -76,7 +86,22 @@ class SyncCommand:
             withheld = self._run.drop_declined(self._is_declined)
             self._declined += withheld
             self._deliver()
+            for delivery in self._run.deliveries:
+                with self._run.noting_failure():
+                    self._settle_data(delivery)
         self._report_result()
+
+    def _settle_data(self, delivery: Delivery) -> None:
+        service = delivery.service
+        is_running = delivery.source in self._views[service][delivery.source].running
+        if service not in self._with_node_data or not is_running:
+            return
+        settlements = {delivery.source: Settlement.OURS, delivery.node: Settlement.THEIRS}
+        request = SettleData(service, delivery.node, settlements.get(self._wanted.data_from or ""))
+        settled = self._session.nodes.send(delivery.source, request)
+        if settled.is_equal:
+            self._equal_data.add((service, delivery.node))
+        (self._run.notes if settled.is_equal else self._run.left).extend(settled.lines)
 
     def _deliver(self) -> None:
         deliveries = self._run.deliveries
@@ -221,7 +246,10 @@ class SyncCommand:
         elif not left:
             for delivery in self._run.deliveries:
                 has_node_data = delivery.service in self._with_node_data
-                report(f"{delivery.service}: {_result_text(delivery, has_node_data)}")
+                text = _result_text(delivery, has_node_data)
+                if (delivery.service, delivery.node) in self._equal_data:
+                    text = f"{delivery.source} and {delivery.node} have the same settings, images and data"
+                report(f"{delivery.service}: {text}")
             if not self._run.deliveries:
                 report("there is nothing to send")
         if left:
@@ -241,7 +269,7 @@ def _result_text(delivery: Delivery, has_node_data: bool) -> str:
     if not delivery.is_fetch:
         verb = "now has" if delivery.changes else "already has"
         return f"{node} {verb} the files and images of {delivery.source}"
-    if not delivery.changes:
+    if not delivery.changes and not delivery.libraries:
         return f"{delivery.source} has nothing newer than {node}"
     restart = f"hbmgr off {delivery.service} && hbmgr on {delivery.service}"
     return f"{node} now has the newer files and images of {delivery.source}; to restart with them: {restart}"

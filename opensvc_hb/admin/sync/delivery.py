@@ -28,6 +28,7 @@ class Delivery:
     offer: Offer
     found: Comparison  # the receiving node's answer to the offer
     is_fetch: bool = False  # True if the receiving node runs the service
+    libraries: tuple[str, ...] = ()  # the large directories whose missing files a fetch adds
 
 
 def doubts(delivery: Delivery, change: Change) -> list[str]:
@@ -114,6 +115,7 @@ class SyncRun:
     def plan_fetch(self, service: str, spare_node: str, running_node: str) -> None:
         """Plan that the running node gets what a sync would not replace or remove without a question."""
         offer, found = self._compare(running_node, MakeOffer(service, spare_node))
+        libraries = found.libraries
         doubted = [change for change in found.changes if change.doubt is not None]
         request = MakeOffer(
             service,
@@ -132,7 +134,9 @@ class SyncRun:
             if change.action is not Action.PERMIT and (is_later or change.record_name in wanted):
                 changes.append(replace(change, programs=()))  # the service's own programs are meant
         self.deliveries.append(
-            Delivery(service, spare_node, running_node, changes, offer, found, is_fetch=True)
+            Delivery(
+                service, spare_node, running_node, changes, offer, found, is_fetch=True, libraries=libraries
+            )
         )
         self.left += [f"on {running_node}: {line}" for line in found.manual]
 
@@ -182,8 +186,10 @@ class SyncRun:
 
     def show_plan(self) -> None:
         for delivery in self.deliveries:
-            if delivery.changes:
+            if delivery.changes or delivery.libraries:
                 self._session.report(f"{delivery.service}, from {delivery.source} to {delivery.node}:")
+            for folder in delivery.libraries:
+                self._session.report(f"  create the missing files in {folder}")
             for change in delivery.changes:
                 reasons = "; ".join(doubts(delivery, change))
                 self._session.report(f"  {change_text(change)}{': ' if reasons else ''}{reasons}")
@@ -205,6 +211,7 @@ class SyncRun:
                     f"{delivery.node} got nothing of {delivery.service}: its files may only work together"
                 )
                 agreed = []
+                delivery.libraries = ()
             delivery.changes = agreed
         return lines
 

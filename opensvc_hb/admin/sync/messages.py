@@ -142,6 +142,7 @@ class Comparison:
     is_unfinished: bool = False  # True if an earlier sync was interrupted on this node
     kept: tuple[str, ...] = ()  # the files that only this node has, and that no consent removes
     equal: LastEqual = field(default_factory=LastEqual)  # what is equal now
+    libraries: tuple[str, ...] = ()  # the directories that only on this node are too large for an offer
 
 
 class Placement(NamedTuple):

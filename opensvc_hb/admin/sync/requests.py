@@ -31,7 +31,7 @@ from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.package_manager import install_command
-from opensvc_hb.linux.safe_paths import pinned
+from opensvc_hb.linux.safe_paths import made_directory, pinned
 from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_status
@@ -108,6 +108,29 @@ class SendContents(Request[None]):
         for start in range(0, len(digests), _OPEN_FILES_MAX):
             part = {digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}
             _send_files(part, self.destination)
+
+
+@dataclass(frozen=True)
+class FetchLibrary(Request[None]):
+    """Add the files that another node has in a large directory; nothing is replaced."""
+
+    verb = "service sync library"
+
+    service: str
+    source: str
+    folder: str
+
+    def answer(self, root: Root, node: str) -> None:
+        _require_rsync()
+        with made_directory(self.folder) as folder:
+            argv = remote.rsync_argv(
+                ["-as", "--ignore-existing"], [f"{self.source}:{self.folder}/"], f"{folder}/"
+            )
+            result = run(argv, COMMAND_LIMIT_S)
+        if result.status != 0:
+            raise StepFailed(
+                f"rsync from {self.source}: {remote.reason_of(result.stderr, '', result.status)}"
+            )
 
 
 @dataclass(frozen=True)

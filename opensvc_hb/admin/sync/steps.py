@@ -10,11 +10,11 @@ import shlex
 from dataclasses import dataclass
 from typing import NamedTuple, Optional, Sequence
 
-from opensvc_hb.admin.plan import Step, Work, as_final, failure_text
+from opensvc_hb.admin.plan import On, Step, Work, as_final, failure_text
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.delivery import Delivery
 from opensvc_hb.admin.sync.messages import Change, Image
-from opensvc_hb.admin.sync.requests import FindImage, Install, Prepare, SendContents
+from opensvc_hb.admin.sync.requests import FetchLibrary, FindImage, Install, Prepare, SendContents
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.last_equal import MISSING
@@ -56,6 +56,9 @@ def delivery_steps(deliveries: Sequence[Delivery]) -> list[Step]:
             if change.image is not None:
                 send = SendImage(delivery, change, change.image)
                 steps.append(Step(f"send the image {change.name} to {delivery.node}", Attempt(send)))
+        for folder in delivery.libraries:
+            fetch = On(delivery.node, FetchLibrary(delivery.service, delivery.source, folder))
+            steps.append(Step(f"add the missing files to {folder} on {delivery.node}", Attempt(fetch)))
         files = tuple(change for change in delivery.changes if change.image is None)
         if files or delivery.found.is_unfinished:
             text = f"update the files of {delivery.service} on {delivery.node}"

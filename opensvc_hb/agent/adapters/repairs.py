@@ -36,11 +36,6 @@ def advice_for(theirs: DescribedFact, own_value: str) -> str:
     return _ADVICE.get(theirs.kind, "make it equal").format(number=theirs.name.removesuffix("/udp"))
 
 
-def library_command(folder: str, node: str) -> str:
-    """Return what gives another node the files that it lacks of a directory which is too large for a sync."""
-    return shlex.join(["rsync", "-as", "--ignore-existing", f"{folder}/", f"{node}:{folder}/"])
-
-
 def package_command(version: str, again: bool = False) -> str:
     """Return what installs a package, given as dpkg's "NAME VERSION" or as rpm's one word."""
     name, _, number = version.partition(" ")

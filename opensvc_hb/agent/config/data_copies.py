@@ -10,6 +10,7 @@ import contextlib
 from opensvc_hb.agent.config.keywords import boolean, scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
+from opensvc_hb.agent.config.sync_schedule import split_sources
 from opensvc_hb.parsing.values import Kind, seconds
 
 COPY_LIMIT_S = 600.0  # for each copy of a move, unless the section states a `timeout`
@@ -37,7 +38,7 @@ def words_of(config: ResolvedConfig, section: str, keyword: str) -> list[str]:
         text = config.value(section, scoped(keyword, "", kind=Kind.PATHS)) or ""
     except ValueError:  # the validation of the file reports a bad value
         return []
-    return text.replace(",", " ").split()
+    return split_sources(text.replace(",", " "))
 
 
 def _limit_s(config: ResolvedConfig, section: str) -> float:

@@ -11,9 +11,10 @@ import json
 import re
 import time
 from functools import partial
-from typing import Any, NamedTuple, Optional, Sequence
+from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import Keyword, Names
+from opensvc_hb.parsing.printable import duration_text
 from opensvc_hb.parsing.values import Kind, parse_number
 
 STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # the time in a last-sync file; microseconds and the zone follow it
@@ -24,6 +25,8 @@ TOO_SOON = "skip sync: too soon"
 # The names of the days, in the order of `time.struct_time.tm_wday`.
 DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
+TIMER_S = 600.0  # the period of opensvc-hb-sync.timer
+PAUSE_FACTOR = 3
 INTERVAL_MIN = 121.0
 MAX_DELAY_MIN = 1500.0
 PERIOD = ("03:59", "05:59")
@@ -43,6 +46,12 @@ class Window(NamedTuple):
 
 
 Schedule = tuple[Window, ...]  # a sync may run if any of its windows allows it
+
+
+def schedule_of(options: Mapping[str, Any]) -> Schedule:
+    """Return a copy's `schedule`, else its `sync_schedule`, else the one of the three older keywords."""
+    window = Window(options["sync_period"], options["sync_days"], options["sync_interval"])
+    return options.get("schedule") or options["sync_schedule"] or (window,)
 
 
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
@@ -66,6 +75,20 @@ def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     if last_s is not None and 0 <= now_s - last_s < interval_min * 60:
         return f"{TOO_SOON} ({interval_min:g})"
     return ""
+
+
+def pause_s(took_s: float) -> float:
+    """Return the least time between the end of a copy and the next one, which scans all files again."""
+    return min(PAUSE_FACTOR * took_s, TIMER_S)
+
+
+def age_text(age_s: float) -> str:
+    return duration_text(max(0.0, age_s))
+
+
+def split_sources(text: str) -> list[str]:
+    """Split paths at each blank that has no backslash before it."""
+    return [path.replace("\\ ", " ") for path in re.findall(r"(?:\\ |\S)+", text)]
 
 
 def is_late(sent_s: Optional[float], now_s: float, delay_min: float) -> bool:
@@ -112,6 +135,11 @@ def failure_name(node: str, svcname: str, rid: str) -> str:
 def last_copy_name(node: str, svcname: str) -> str:
     """Return the file with the epoch of a node's run, if that run has ended with a copy of all its data."""
     return f"sync/{node}/{svcname}.last-copy"
+
+
+def source_mark_name(svcname: str) -> str:
+    """Return the file by which `hbmgr add` notes that this node's data count."""
+    return f"sync/{svcname}!source"
 
 
 def last_sent_name(svcname: str, rid: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Optional
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
+from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
 from opensvc_hb.agent.monitoring.hung_resources import (
     mark_hung_resources,
@@ -57,6 +58,7 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
         **status_document(service_status, started_at),
         **DaemonKeys(in_hand=is_locked),
         **holdings_fields(service),
+        **copy_fields(service),
     }
     # A spare node may have a part of the service, such as a volume group that somebody has activated.
     running_statuses = (Status.UP, Status.WARN) if runs_here else (Status.UP,)

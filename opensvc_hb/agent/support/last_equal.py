@@ -55,6 +55,11 @@ def has_changed(records: Sequence[LastEqual], name: str, version: str) -> Option
     return None
 
 
+def is_of_new_node(has_never_run: bool, own_record: LastEqual, name: str) -> bool:
+    """Tell whether a version came with this node, and not from the service; it is never the newer one."""
+    return has_never_run and has_changed([own_record], name, MISSING) is None
+
+
 def newer_of(
     source_has_changed: Optional[bool],
     receiver_has_changed: Optional[bool],

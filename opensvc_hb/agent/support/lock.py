@@ -26,8 +26,9 @@ from opensvc_hb.node.paths import Root
 
 LOCK_WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
 
+FREQUENT_COPY = "copy"  # the daemon's own copy; it also gives way to the other sync actions
 # These actions are terminated with SIGTERM when another action needs the service's lock.
-SYNC_ACTIONS = frozenset(["syncnodes", "syncdrp", "syncall"])
+SYNC_ACTIONS = frozenset(["syncnodes", "syncdrp", "syncall", FREQUENT_COPY])
 
 PREEMPT_WAIT_S = 3.0  # how long a terminated sync action may take to kill its programs and exit
 
@@ -175,7 +176,7 @@ def _parse_holder(line: bytes) -> Holder:
 
 def _lock_preempting(lock_fd: int, path: str, wait_s: float, action: str) -> bool:
     """Wait for the lock, and ask a `SYNC_ACTIONS` holder to end; ask twice, as it may only be starting."""
-    if action in SYNC_ACTIONS:
+    if action == FREQUENT_COPY or (action in SYNC_ACTIONS and _read_holder(lock_fd).action != FREQUENT_COPY):
         return _lock_within(lock_fd, wait_s)
     was_signalled = _preempt_holder(path, _read_holder(lock_fd))
     first_wait_s = PREEMPT_WAIT_S if was_signalled else min(PREEMPT_WAIT_S, wait_s)

@@ -42,6 +42,9 @@ ANSWER_LIMIT_S = 60.0  # how long a short command on another node may take
 # The command that asks a node for its name, its root directory and its environment (PRD, TST ...).
 WHO_ARE_YOU = ("svcmgr", "print", "node", "--format", "json")
 
+# By node, the options that lead ssh over another network. Only `agent/sync/routes` writes this.
+detours: dict[str, tuple[str, ...]] = {}
+
 
 class NodeFacts(NamedTuple):
     """What a node says of itself; `environment` is "" if its node.conf has neither `host_mode` nor `env`."""
@@ -59,18 +62,13 @@ def login_file(node: str) -> Optional[str]:
 
 def ssh_words(node: str) -> tuple[str, ...]:
     settings = login_file(node)
-    return SSH if settings is None else (*SSH, "-F", settings)
+    words = (*SSH, *detours.get(node, ()))
+    return words if settings is None else (*words, "-F", settings)
 
 
 def as_root(node: str, words: Sequence[str]) -> str:
     """Return the line by which the shell of the other node runs a program as root."""
     return shlex.join(words if login_file(node) is None else (*SUDO, *words))
-
-
-def login_options(node: str) -> list[str]:
-    """Return the options that a person's rsync needs for a node."""
-    settings = login_file(node)
-    return [] if settings is None else ["-e", f"ssh -F {settings}", "--rsync-path=sudo rsync"]
 
 
 def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
@@ -79,7 +77,7 @@ def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
 
 
 def rsync_argv(options: Sequence[str], sources: Sequence[str], destination: str) -> list[str]:
-    node = destination.partition(":")[0]
+    node = (sources[0] if destination.startswith("/") else destination).partition(":")[0]
     sudo = [] if login_file(node) is None else [f"--rsync-path={as_root(node, ['rsync'])}"]
     return ["rsync", *sudo, *options, "-e", shlex.join(ssh_words(node)), "--", *sources, destination]
 

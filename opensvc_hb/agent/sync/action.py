@@ -37,6 +37,7 @@ from opensvc_hb.agent.support.parallel import Task, TaskResult, run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.debts import note_unsent
+from opensvc_hb.agent.sync.routes import choose_route
 from opensvc_hb.errors import HbError
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.atomic_file import replace_file
@@ -220,6 +221,9 @@ class SyncRun:
         self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
     ) -> list[str]:
         """Send resources, and write the stamps; return the nodes that did not get the service's own files."""
+        if target_kind == "nodes":
+            for node in nodes:
+                choose_route(self.loader, node)
         peers = self.peers = self._identify_peers(nodes)
         sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
         for member in resources:

@@ -16,7 +16,7 @@ from opensvc_hb.agent.actions.executor import os_error_text
 from opensvc_hb.agent.actions.sequences import STOP, Options
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.sync_schedule import last_copy_name
-from opensvc_hb.agent.resource import Peer, SyncResource
+from opensvc_hb.agent.resource import Peer, Settlement, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support import remote
@@ -47,6 +47,17 @@ class MoveCopy:
         self._copy = copy
         self._log = loader.log(svcname)
         self._has_failed = False  # the last copy
+        self._settlement: Optional[Settlement] = None
+
+    def resources(self) -> list[SyncResource]:
+        return _resources_of(self._declared_copies(self._service()))
+
+    def settle(self, settlement: Settlement) -> bool:
+        """Send the data without a move, for `hbmgr sync`; tell whether all nodes have them."""
+        self._settlement = settlement
+        is_sent = self.send_first()
+        self._loader.ask_daemon({"request": "changed", "service": self._svcname})
+        return is_sent
 
     def send_first(self) -> bool:
         """Send the data while the service runs; tell whether all nodes have them."""
@@ -102,6 +113,9 @@ class MoveCopy:
             return True
         if is_last:  # a trigger may need the programs, as the dump of a database does
             members = [member._replace(triggers={}) for member in members]
+        for resource in _resources_of(members):
+            resource.settlement = self._settlement
+            resource.is_last_copy = is_last
         sync_run = self._sync_run(service, lock_fd)
         sync_run.send_to("nodes", members, self._copy.nodes)
         if sync_run.failed:
@@ -155,6 +169,10 @@ class MoveCopy:
             for peer in peers:
                 argv = ("sh", "-c", _WRITE_FILE, "note", str(Path(peer.top, VAR, name)), str(epoch))
                 loader.run(remote.ssh_argv(peer.node, argv), remote.ANSWER_LIMIT_S)
+
+
+def _resources_of(members: Sequence[ServiceResource]) -> list[SyncResource]:
+    return [member.resource for member in members if isinstance(member.resource, SyncResource)]
 
 
 def forget_last_copy(root: Root, node: str, svcname: str) -> None:

@@ -246,6 +246,9 @@ def detail_texts(
         details.insert(0, _origin_text(origin, zone))
     if shows_all and len(service.get("readiness", ())) > 1:  # a single spare node is obvious
         details.append(_successors_text(service))
+    for spare, age_s in service.get("copy_age_s", {}).items():
+        age_text = "missing" if age_s is None else f"{duration_text(round(age_s))} old"
+        details.append(f"the copy of its data on {spare} is {age_text}")
     target = service.get("wish")
     if target and (shows_all or target["word"] != "on"):
         details.append(f"target: {target['word']}{order_origin_text(target, zone)}")

@@ -7,7 +7,7 @@ Pure. Called by the agent after each action, and by the daemon for each evaluati
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Mapping, Optional, Sequence, TypedDict, cast
+from typing import Any, Mapping, NamedTuple, Optional, Sequence, TypedDict, cast
 
 from opensvc_hb.core.model.edge import split_resource_log
 from opensvc_hb.core.model.events import ResourceReport
@@ -39,6 +39,16 @@ class DaemonKeys(TypedDict, total=False):
     restarted: Sequence[str]  # the resources that are monitored without `monitor = true`
     checks: Optional[Sequence[Sequence[str]]]  # each check's rid, result and text; None if they have not run
     holds: list[str]  # what the service holds now
+    copy_reports: Sequence[tuple[str, str, Mapping[str, str]]]  # the fields of each `CopyReport`
+    copied_at: Mapping[str, Optional[float]]  # by node, the wall clock time of its copy; None without one
+
+
+class CopyReport(NamedTuple):
+    """What a person must know about a copy of data."""
+
+    rid: str
+    kind: str  # the ID of a finding, with its variant
+    facts: Mapping[str, str]
 
 
 class UnreadableStatusError(HbError):
@@ -53,6 +63,7 @@ class StatusRecord:
     monitored: tuple[ResourceProbe, ...]
     dangers: tuple[tuple[str, str], ...]  # the rid and the text of each danger, whatever the status
     late_copies: tuple[ResourceProbe, ...]  # the copies of data that are missing, overdue or incomplete
+    copy_reports: tuple[CopyReport, ...]
     is_frozen: bool
     is_in_action: bool
     is_idle: bool  # the service does not run here, so the status has checked what a start needs
@@ -102,6 +113,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
         monitored=tuple(monitored),
         dangers=tuple(dangers),
         late_copies=tuple(late_copies),
+        copy_reports=tuple(CopyReport(*fields) for fields in ours.get("copy_reports", ())),
         is_frozen=bool(document.get("frozen")),
         is_in_action=ours.get("in_hand", False),
         is_idle="lacks" in ours,

@@ -20,7 +20,7 @@ from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.queries.takeover_candidates import may_report, why_unable
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.node.finding.checks import sync_fix
+from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 
@@ -195,16 +195,13 @@ def _different_file_alarm(state: NodeState, instance: Instance, peer: Peer, file
     alarm = alarm.with_facts(sync=sync_fix(service.svcname).line)
     sync = _sync_command(service)
     if prefers_ours and runs_on_peer:
-        send = command("scp", "-p", f"/etc/opensvc/{file}", f"{node}:/etc/opensvc/")
-        # With a terminal, the sync can ask before it restarts a changed resource; without one, it refuses.
-        return alarm._replace(
-            variant="send-and-apply", fix=send.then(command("ssh", "-t", node, *sync.words))
-        )
+        send = fetch_fix(service.svcname, state.config.node).then(sync)
+        return alarm._replace(variant="send-and-apply", fix=send._replace(node=node))
     if prefers_ours:
         return alarm._replace(variant="send", fix=sync)
     if runs_on_peer:
         return alarm._replace(variant="sync-there", fix=sync._replace(node=node))
-    fetch = command("scp", "-p", f"{node}:/etc/opensvc/{file}", "/etc/opensvc/")
+    fetch = fetch_fix(service.svcname, node)
     return alarm._replace(variant="fetch", fix=fetch.then(sync))
 
 

@@ -30,6 +30,7 @@ from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, is_retr
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
+from opensvc_hb.daemon.alarms.copies import COPY_FINDINGS, copy_alarms
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND
 from opensvc_hb.node.finding.edge import failure_cause
@@ -289,7 +290,7 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
         instance = inputs.state.instances.get(alarm.service)
         # A running service has its own alarms for resources that are down. After a boot, they need time.
         is_idle = instance is not None and instance.state in _STOPPED_STATES and instance.action is None
-        if alarm.id == "data-not-copied":
+        if alarm.id in COPY_FINDINGS:
             if instance is not None and instance.state in UP:  # only this node can send
                 yield alarm
         elif alarm.id != "standby-down" or (
@@ -302,12 +303,7 @@ def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[F
     """Report the dangers in a service's status, late copies, and `always_on` resources that are down."""
     for rid, alarm_text in status.dangers:
         yield Finding.of("resource-danger", ERROR, service=name, subject=rid, reason=alarm_text)
-    for copy in () if status.is_idle else status.late_copies:
-        fix = command("svcmgr", "-s", svcname, "syncnodes", "--force")
-        finding = Finding.of(
-            "data-not-copied", WARNING, fix, service=name, subject=copy.rid, reason=copy.detail
-        )
-        yield finding._replace(is_advisory=not copy.needed)
+    yield from copy_alarms(name, svcname, status)
     standby_probes = (probe for probe in status.probes if probe.standby)
     down = ", ".join(probe.rid for probe in standby_probes if probe.status is AgentStatus.DOWN)
     if down and not status.is_in_action:

@@ -9,6 +9,7 @@ Runs in: threads of the control socket, one at a time.
 from __future__ import annotations
 
 import itertools
+import time
 from dataclasses import dataclass
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
@@ -91,7 +92,22 @@ def full_status(sources: Sources, state: NodeState) -> NodeStatus:
     for name, service in status_doc["services"].items():
         if status_doc["node"] in runs_on(service):
             service["instances"][status_doc["node"]]["origin"] = sources.origins().get(name)
+    if state.config.has_copies:
+        _add_copy_ages(status_doc, sources.statuses())
     return status_doc
+
+
+def _add_copy_ages(status_doc: NodeStatus, statuses: Mapping[str, FreshStatus]) -> None:
+    """The running node knows the copies of all spare nodes, and any other node only its own."""
+    own_node = status_doc["node"]
+    for service in status_doc["services"].values():
+        status = statuses.get(service["service"])
+        copied_at = {} if status is None else status.document.get("copied_at", {})
+        runs_here = own_node in runs_on(service)
+        for node, moment in copied_at.items():
+            if (node != own_node) if runs_here else (node == own_node):
+                age_s = None if moment is None else round(max(0.0, time.time() - moment), 1)
+                service.setdefault("copy_age_s", {})[node] = age_s
 
 
 class _Refused(Exception):

@@ -5,6 +5,7 @@ SOURCE_EFFECTS = {
     "catch-up": "a node that was away does not get the files that it has missed",
     "clients": "waiting clients may not learn of a move",
     "comparison": "this node is not checked or compared",
+    "copies": "data are copied only every ten minutes",
     "configuration": "changed files do not take effect",
     "control": "commands may get no answer",
     "drop-ins": "a removed drop-in of a unit is not restored",

@@ -333,6 +333,31 @@ _SERVICES = {
     "data-not-copied": (
         "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; to copy them:"
     ),
+    "data-not-copied/kept": "{subject}: {peer} has {files} from before the takeover; to bring that back:",
+    "data-not-copied/doubted": (
+        "{subject}: {peer} keeps {files}, missing or different here, so no planned move goes there. Say "
+        "whose data count, {own} or {peer}: hbmgr sync {svcname} --data-from NODE"
+    ),
+    "data-not-copied/unmounted": (
+        "{subject}: {path} is no longer mounted on {place}, so nothing is copied. Mount it; if it is gone "
+        "for good: hbmgr sync {svcname} --data-from {own}"
+    ),
+    "copy-conflict": (
+        "{subject}: the nodes had different versions of {files}. The running one stays; the other one is "
+        "kept on {peer} in {folder}"
+    ),
+    "copy-incomplete": (
+        "{subject}: the copy lacks {part} {path}, so a takeover would lack that. Add {options} to the "
+        "options of that section:"
+    ),
+    "copy-incomplete/sqlite": (
+        "{subject}: the SQLite file {path} is not copied ({reason}), so a takeover would find an old one or "
+        "none: see docs/copies.md"
+    ),
+    "copy-of-database": (
+        "{subject}: {path} belongs to a database, whose copy may be unusable after a takeover. Give it a "
+        "replicated disk: see docs/copies.md"
+    ),
     "standby-down": (
         "{subject}: down, but must be up even where the service does not run (always_on); to start it:"
     ),
@@ -403,7 +428,7 @@ _SERVICE_FILES = {
     ),
     "service-file-differs/send": f"{{subject}} has {_FILE_VERSION}{_SYNC_COPIES}; if the one here is right:",
     "service-file-differs/send-and-apply": (
-        f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_DISCARDS}; if the one here is right:"
+        f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_DISCARDS}; if the one here is right, there:"
     ),
     "service-file-differs/sync-there": (
         f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_COPIES}; if that is right, there:"

@@ -76,7 +76,7 @@ class Story:
             node.run("systemctl enable --now web")
         address = f"--ip {FLOATING}/32 --kw ip#1.gateway={FLOATING_GATEWAY} --ip-command '{MOVE}'"
         screen = self.n1.type(f"sudo hbmgr add web --unit web {address}")
-        assert "up to 11 minutes" in screen
+        assert "about a minute" in screen
         assert TOKEN not in screen
         self.expect_page("page", "the real", self.n1)
         assert self.n2.run("ls /var/lib/web") == "page\n"

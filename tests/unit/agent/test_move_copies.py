@@ -11,11 +11,10 @@ import pytest
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
-from opensvc_hb.agent.resource import ActionError, Peer, Status
+from opensvc_hb.agent.resource import ActionError, Peer, Settlement, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.support.run_script import ScriptExit
-from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.services import resource_alarms
@@ -69,11 +68,11 @@ class Mover(Pair):
         return member.resource
 
     def send(self):
-        """Return the advice of a failed copy; None if the copy is complete."""
+        """Return the reason of a failed copy; None if the copy is complete."""
         try:
             self.resource().send(Peer("n2", str(self.n2.top)))
-        except ActionError:
-            return self.n1.log[-1]
+        except ActionError as error:
+            return str(error)
         return None
 
 
@@ -134,6 +133,11 @@ def test_installed_agent_stops_its_programs_then_our_driver_copies_and_the_agent
     assert not (root.var / "sync/n2/svc!sync#1").exists(), "the agent could not read our stamp"
 
 
+def test_stop_after_a_failure_makes_the_last_copy(mover):
+    assert mover.agent.stop_after_failure("svc", 10.0, ["app#1"], REQUIRED._replace(is_required=False)) == 0
+    assert contents(mover.there) == {"saved": "saved\n"}
+
+
 def test_copy_that_hangs_ends_at_its_limit(mover):
     (mover.top / "slow").touch()
     assert not mover.agent.copy_data("svc", REQUIRED._replace(limit_s=0.5))
@@ -158,11 +162,10 @@ def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_f
     assert ("n2 keeps 4 files" in error, contents(mover.there)["later"]) == (True, "sent again")
     resource = mover.resource()
     assert resource.status() is Status.WARN
-    screen = wrap_sentence(resource.messages[0], 20)
-    fetch, give_up = (line for line in screen if line.startswith(("rsync -", "truncate -")))
-    subprocess.run(["sh", "-c", fetch], check=True)
-    assert "n2 keeps 'both', " in mover.send()
-    subprocess.run(["sh", "-c", give_up], check=True)
+    assert [note.key for note in resource.notes()] == ["data-not-copied/kept"]
+    assert mover.agent.move_copy("svc", REQUIRED).settle(Settlement.MERGE)
+    (aside,) = mover.n2.root.var.glob("replaced/svc.sync.1.own/*")
+    assert contents(aside) == {"both": "written on n2"}
     assert mover.send() is None
     assert contents(mover.there) == contents(mover.here) == {**own, **contents(mover.here), "both": "on n1"}
 

@@ -13,12 +13,14 @@ from typing import Callable, Mapping, Optional, Sequence
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND
 from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.last_equal import (
     LastEqual,
     Newer,
     file_name,
     has_changed,
     image_name,
+    is_of_new_node,
     newer_of,
     read_last_equal,
     small_file_versions,
@@ -71,6 +73,10 @@ class Ages:
                 changed_by_peer[peer] = True in answers
         return Age(self._written_ns(fact), changed_by_peer)
 
+    def is_of_new_node(self, fact: DescribedFact, owner: str, has_never_run: bool) -> bool:
+        names = list(self.versions(fact)) or [fact.name]
+        return all(is_of_new_node(has_never_run, self._records[owner], name) for name in names)
+
     def newer(self, fact: DescribedFact, theirs: Age, node: str, owner: str) -> Newer:
         """Judge a fact that differs on this `node` from that of `owner`, who counts as the source."""
         ours = self.age(fact)
@@ -91,6 +97,12 @@ class Ages:
             if all(file_name(self._etc, path) in versions or not is_compared(str(path)) for path in paths):
                 whole_trees.append(file_name(self._etc, Path(tree)))
         return LastEqual(versions, tuple(whole_trees))
+
+
+def has_never_run(loader: Loader, svcname: str) -> bool:
+    """Tell whether the daemon knows that only other nodes have run a service."""
+    epochs = loader.ask_daemon({"request": "instance", "service": svcname}).get("epochs", {})
+    return epochs.get(loader.node) == 0 and any(epochs.values())
 
 
 def latest_change_ns(paths: Sequence[Path]) -> Optional[int]:

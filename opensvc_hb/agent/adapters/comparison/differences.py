@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.agent.adapters.comparison.ages import AGED_KINDS, Ages, latest_change_ns
+from opensvc_hb.agent.adapters.comparison.ages import AGED_KINDS, Ages, has_never_run, latest_change_ns
 from opensvc_hb.agent.adapters.comparison.facts import (
     ADDRESS_ORIGIN,
     CONTENT_ORIGIN,
@@ -18,7 +19,7 @@ from opensvc_hb.agent.adapters.comparison.facts import (
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.sources import FILES_MAX, files_in
 from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, holds_settings, stack_obstacles
-from opensvc_hb.agent.adapters.repairs import advice_for, is_synced, library_command
+from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.support.last_equal import Newer, file_name, remember
 from opensvc_hb.errors import HbError
@@ -159,11 +160,11 @@ class NodeComparison(ServiceFacts):
         if kind == "too many files in":
             return _fact_finding(theirs, "large-tree", prevents=False, count=str(FILES_MAX))
         if kind == "settings in" and self._is_library(name):
-            advice = f"to copy the rest, on {self._loader.node}: {library_command(name, owner)}"
+            advice = "a fetch adds the missing files"
             library = theirs._replace(kind="directory")
             return _fact_finding(
                 library, "value", False, here="large", there="small", peer=owner, advice=advice
-            )
+            )._replace(fix=fetch_fix(self.config.svcname, self._loader.node))
         if kind not in (*KINDS, "settings in") and not is_of_driver:
             return _fact_finding(theirs, "unread", prevents=False, reason="not compared")
         own_fact = self._driver_facts.get((theirs.origin, kind, name), Fact(kind, name))
@@ -230,6 +231,8 @@ class NodeComparison(ServiceFacts):
             return difference.with_facts(advice=f"{link}; add its target to config_paths")
         if theirs.kind not in AGED_KINDS or difference.facts["here"] == "missing":
             return difference
+        if ages.is_of_new_node(theirs, owner, self._has_never_run):
+            return difference
         node = self._loader.node
         fetched = difference._replace(fix=fetch_fix(self.config.svcname, node))
         if not theirs.value:
@@ -241,6 +244,10 @@ class NodeComparison(ServiceFacts):
         if newer is Newer.UNKNOWN and age.has_changed.get(node):
             return difference.with_facts(advice="both nodes have changed it")
         return difference
+
+    @cached_property
+    def _has_never_run(self) -> bool:
+        return has_never_run(self._loader, self.config.svcname)
 
     def _is_deleted_there(
         self, theirs: DescribedFact, description: Description, ages: Ages, owner: str

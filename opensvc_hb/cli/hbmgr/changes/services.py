@@ -51,7 +51,10 @@ def _protect(session: Session, options: argparse.Namespace) -> None:
 
 
 def _sync(session: Session, options: argparse.Namespace) -> None:
-    sync_services(session, WantedSync(options.services, options.all, options.source, options.fetch_from))
+    sync_services(
+        session,
+        WantedSync(options.services, options.all, options.source, options.fetch_from, options.data_from),
+    )
 
 
 def _add_service_options(parser: argparse.ArgumentParser) -> None:
@@ -82,6 +85,7 @@ def _add_sync_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--all", "all services")
     add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
     add_value(parser, "--fetch-from", "NODE", "give the running node what is newer on this spare node")
+    add_value(parser, "--data-from", "NODE", "whose copied data count, if hbmgr status asks that")
     add_plan_options(parser, "also replace what is newer there, or used by others")
 
 

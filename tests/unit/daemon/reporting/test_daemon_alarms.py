@@ -150,12 +150,12 @@ def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_n
             State.STOPPED,
             False,
             "has a newer",
-            "right: scp -p THERE:FILE /etc/opensvc/ && SYNC",
+            "right: hbmgr sync svc1 --fetch-from THERE && SYNC",
         ),
         (State.STOPPED, State.STARTED, False, "where it runs, has a newer", "right, there: SYNC"),
         (
             *(State.STOPPED, State.STARTED, True, "where it runs, has an older"),
-            "right: scp -p FILE THERE:/etc/opensvc/ && ssh -t THERE SYNC",
+            "right, there: hbmgr sync svc1 --fetch-from deb1 && SYNC",
         ),
         (State.STOPPED, State.STOPPED, False, "has a newer", "right: hbmgr sync svc1 --from THERE"),
     ],
@@ -173,7 +173,6 @@ def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
     assert "there 2001-09-" in text
     for word, meaning in {
         "THERE": THERE,
-        "FILE": "/etc/opensvc/svc1.env",
         "SYNC": "svcmgr -s svc1 syncnodes --force",
     }.items():
         ends = ends.replace(word, meaning)

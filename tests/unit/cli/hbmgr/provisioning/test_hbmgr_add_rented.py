@@ -10,6 +10,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.services.addresses import command_warnings, shown_text
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.storage.mounts import read_mounts
 from tests.unit.cli.hbmgr.provisioning import test_hbmgr_add_data as data
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import ROWS, files_in
@@ -36,7 +37,7 @@ def test_copied_directory_stays_in_place_and_the_application_keeps_running(clust
     _, output = cluster.add(*words)
     assert f"[sync#1]\nsrc = {cluster.data}/\ndst = {cluster.data}\ntarget = nodes\n" in file_of(cluster)
     assert (files_in(cluster.data), cluster.running.exists()) == (ROWS, True)
-    assert "up to 11 minutes" in output
+    assert "about a minute" in output
     assert "nothing to do" in cluster.add(*words)[1]
 
 
@@ -55,14 +56,22 @@ def test_other_files_of_the_spare_node_need_a_decision_and_are_renamed_before_an
     ]
 
 
-@pytest.mark.parametrize("name", ["picture", "17/main/PG_VERSION", "shop.sqlite3"])
-def test_enter_accepts_copies_except_for_a_database(cluster, tmp_path, monkeypatch, name):
+@pytest.mark.parametrize(
+    ("name", "content", "is_copied"),
+    [
+        ("picture", "1", True),
+        ("shop.sqlite3", "SQLite format 3\0", True),
+        ("17/main/PG_VERSION", "17", False),
+        ("any name", "TDB file\n", False),
+    ],
+)
+def test_enter_accepts_copies_except_for_a_database(cluster, tmp_path, monkeypatch, name, content, is_copied):
     folder = tmp_path / "uploads"
     cluster.has_volume(folder)
-    data.fill(folder, {name: "1"})
+    data.fill(folder, {name: content})
     monkeypatch.setattr(sys, "stdin", Keyboard("\n" * 9))
     monkeypatch.setattr("opensvc_hb.admin.sync.first.FirstSync.steps", lambda *_: [])
-    if name == "picture":
+    if is_copied:
         cluster.add("--script", cluster.script, form="text")
         assert f"dst = {folder}\n" in file_of(cluster)
         return
@@ -71,6 +80,15 @@ def test_enter_accepts_copies_except_for_a_database(cluster, tmp_path, monkeypat
     assert "--copy" not in str(refusal.value)
     _, output = cluster.add("--script", cluster.script, "--copy", folder)
     assert f"warning: {folder}/{name} belongs to a database" in output
+
+
+def test_copied_directory_may_have_a_blank_and_be_a_volume(cluster, tmp_path, monkeypatch):
+    folder = tmp_path / "my site"
+    data.fill(folder, ROWS)
+    volume = read_mounts()[0]._replace(mount_point=str(folder))
+    monkeypatch.setattr("opensvc_hb.admin.data.contents.read_mounts", lambda: [volume])
+    cluster.add("--script", cluster.script, "--copy", folder)
+    assert f"src = {tmp_path}/my\\ site/\ndst = {folder}\n" in file_of(cluster)
 
 
 def test_refusal_without_a_terminal_names_the_option_for_copies(cluster, tmp_path):
@@ -82,7 +100,7 @@ def test_refusal_without_a_terminal_names_the_option_for_copies(cluster, tmp_pat
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("--copy", "/srv/a b"), "a blank or a special sign"),
+        (("--copy", "/srv/a*"), "a special sign"),
         (("--copy", "/etc"), "belongs to the node"),
         (("--copy", "/srv/a", "--disk", "/d"), "without a disk"),
         (("--ip-command", " "), "one line"),

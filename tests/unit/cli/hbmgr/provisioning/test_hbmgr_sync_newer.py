@@ -183,15 +183,35 @@ def test_directory_that_a_container_reads_loses_only_files_that_both_nodes_had(c
 
 
 @pytest.mark.usefixtures("library")
-def test_library_of_the_spare_node_is_left_to_rsync(cluster, monkeypatch):
+def test_library_of_the_spare_node_is_never_removed_and_a_fetch_adds_its_files(cluster, monkeypatch):
     monkeypatch.setattr(stacks, "FILES_MAX", 3)
     for number in range(3):
         cluster.write("n2", f"media/{number}", "film")
     assert cluster.sync("web --yes") is ExitCode.FAILED
     assert len(cluster.files("n2/media")) == 3
     (finding,) = cluster.compare()
-    assert finding.fix is None
-    assert f"on n2: rsync -as --ignore-existing {cluster.disk}/media/ n1:" in finding.cause
+    assert finding.fix == fetch_fix("web", "n2")
+    cluster.write("n1", "media/0", "running")
+    # Only one node at a time has the path of the directory.
+    ssh = cluster.top / "bin/ssh"
+    mount = f"mv {cluster.disk} {cluster.top}/away; cp -a {cluster.top}/n2 {cluster.disk}"
+    unmount = f"rm -r {cluster.disk}; mv {cluster.top}/away {cluster.disk}"
+    ssh.write_text(ssh.read_text().replace('eval "$*"', f'{mount}; eval "$*"; {unmount}'))
+    assert cluster.sync("web --fetch-from n2") is ExitCode.DONE, cluster.printed
+    assert cluster.files("n1/media") == {"0": "running", "1": "film", "2": "film"}
+
+
+def test_files_of_a_reinstalled_node_are_never_the_newer_ones(cluster, monkeypatch):
+    assert cluster.sync() is ExitCode.DONE
+    shutil.rmtree(cluster.roots["n2"].var)
+    for name in ("conf/a", "conf/default"):
+        cluster.write("n2", name, "of the package", is_newest=True)
+    for module in ("admin.sync.changes", "agent.adapters.comparison.differences"):
+        monkeypatch.setattr(f"opensvc_hb.{module}.has_never_run", lambda loader, _: loader.node == "n2")
+    assert [finding.fix for finding in cluster.compare()] == [sync_fix("web")]
+    cluster.sync("web --fetch-from n2")
+    assert cluster.sync() is ExitCode.DONE
+    assert cluster.files("n1") == cluster.files("n2") == {"conf/a": "first", "conf/b": "first"}
 
 
 def test_no_file_is_changed_if_the_old_ones_have_no_room(cluster, monkeypatch):

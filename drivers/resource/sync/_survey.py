@@ -1,0 +1,120 @@
+"""Which files does a copy have here, and what would it do to the other node? Changes nothing.
+
+A dry run of rsync names the files, so the section's `exclude` and `options` count.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+from pathlib import Path
+from typing import Optional, Sequence
+
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.storage.databases import Database, database_of
+
+from ._listing import Listing, Version
+from ._peer_backup import unescaped
+
+_ITEM = re.compile(rb"^(\*deleting  |[<ch.][fdLDS].{9}) (.+)$", re.MULTILINE)  # rsync's `%i %n`
+_NODE_LABEL = "security.selinux"  # each node sets that attribute itself
+_SHORT_OPTIONS = {"--acls": "A", "--xattrs": "X", "--relative": "R"}
+
+
+def has_option(flags: Sequence[str], option: str) -> bool:
+    letter = _SHORT_OPTIONS[option]
+    return any(flag == option or re.fullmatch(rf"-\w*{letter}\w*", flag) for flag in flags)
+
+
+class Sources:
+    """Maps rsync's names to the paths of this node."""
+
+    def __init__(self, paths: Sequence[str], flags: Sequence[str]) -> None:
+        self.paths = paths
+        self.is_one_file = len(paths) == 1 and not Path(paths[0]).is_dir()
+        self._roots: list[bytes] = []  # the directories whose content is copied
+        self._parents: dict[bytes, bytes] = {}  # the directory of each source that is copied with its name
+        for path in map(os.fsencode, paths):
+            parent, _, name = path.rpartition(b"/")
+            if has_option(flags, "--relative"):
+                self._roots.append(path.rpartition(b"/./")[0] + b"/")
+            elif name in (b"", b"."):
+                self._roots.append(parent + b"/")
+            else:
+                self._parents[name] = parent + b"/"
+        self._roots = list(dict.fromkeys(self._roots))
+
+    def root_of(self, name: bytes) -> Optional[bytes]:
+        """Return the directory to which a name is relative; None if several sources could have the name."""
+        parent = self._parents.get(name.partition(b"/")[0])
+        if parent is not None:
+            return parent
+        if len(self._roots) == 1:
+            return self._roots[0]
+        return next((root for root in self._roots if os.path.lexists(root + name)), None)
+
+    def path_of(self, name: bytes) -> str:
+        return os.fsdecode((self.root_of(name) or b"") + name)
+
+    def is_empty(self) -> bool:
+        return all(Path(path).is_dir() and set(names_in(path)) <= {"lost+found"} for path in self.paths)
+
+
+class Survey:
+    """The result of one dry run that lists each file."""
+
+    def __init__(self, sources: Sources, flags: Sequence[str], itemized: bytes, earlier: Listing) -> None:
+        self.doomed: list[bytes] = []  # the names that the copy would delete or replace
+        self.absent: list[bytes] = []  # the names that the other node lacks, or has with another type
+        self.has_changes = False
+        self.versions: dict[bytes, Version] = {}
+        self.databases: dict[bytes, Database] = {}
+        self.lacking: dict[str, str] = {}  # for each option that the copy lacks, a path that needs it
+        self._earlier = earlier
+        self._unset_options = {option for option in ("--acls", "--xattrs") if not has_option(flags, option)}
+        self.folders: list[bytes] = []
+        for item in _ITEM.finditer(itemized):
+            change = item[1]
+            name = unescaped(item[2]).rstrip(b"/")
+            self._note_change(change, name)
+            root = sources.root_of(name)
+            if root is not None and not change.startswith(b"*"):
+                with contextlib.suppress(FileNotFoundError, NotADirectoryError):  # the service is at work
+                    self._note_file(name, root + name)
+
+    def _note_change(self, change: bytes, name: bytes) -> None:
+        if change[2:].isspace() and change.startswith((b".", b"h")):
+            return
+        self.has_changes = True
+        if b"+" in change:
+            self.absent.append(name)
+        elif not change.startswith(b"."):
+            self.doomed.append(name)
+
+    def _note_file(self, name: bytes, path: bytes) -> None:
+        status = os.lstat(path)
+        if self._unset_options:
+            self._note_attributes(path)
+        if stat.S_ISDIR(status.st_mode):
+            self.folders.append(name)
+            return
+        version = Version(status.st_size, status.st_mtime_ns)
+        self.versions[name] = version
+        if self._earlier.versions.get(name) == version:
+            database = self._earlier.databases.get(name)
+        else:
+            database = database_of(path) if stat.S_ISREG(status.st_mode) else None
+        if database is not None:
+            self.databases[name] = database
+
+    def _note_attributes(self, path: bytes) -> None:
+        with contextlib.suppress(OSError):  # the file system has no attributes
+            for attribute in os.listxattr(path, follow_symlinks=False):
+                option = "--acls" if attribute.startswith("system.") else "--xattrs"
+                if attribute != _NODE_LABEL and option in self._unset_options:
+                    self.lacking.setdefault(option, os.path.normpath(os.fsdecode(path)))
+
+    def names_of(self, kind: Database) -> list[bytes]:
+        return [name for name, database in self.databases.items() if database is kind]

@@ -1,0 +1,25 @@
+"""What does a status tell the daemon of a service's copied data? Their age, and what they lack."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.resource import SyncResource
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.core.queries.status_record import CopyReport, DaemonKeys
+
+
+def copy_fields(service: Service) -> DaemonKeys:
+    sections = data_sections(service.config)
+    resources = [member.resource for member in service.enabled if member.rid in sections]
+    copies = [resource for resource in resources if isinstance(resource, SyncResource)]
+    if not copies:
+        return {}
+    reports = []
+    for copy in copies:
+        reports += [CopyReport(copy.rid, note.key, note.facts) for note in copy.notes()]
+    copied_at: dict[str, Optional[float]] = {}
+    for node in service.nodes:
+        copied_at[node] = min(copy.last_sync_s(node) or 0.0 for copy in copies) or None
+    return {"copy_reports": reports, "copied_at": copied_at}

@@ -1,0 +1,99 @@
+"""Sends the copies that are due more often than the timer runs. The results are in the service's log.
+
+Runs in: a process of its own, which the daemon starts:
+
+    python -m opensvc_hb.agent.sync.frequent SVCNAME due|now NODE...
+
+If the service has such copies, it prints their shortest interval in seconds. With `now`, a node has returned
+or the last try has failed, so no interval counts.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import Sequence
+
+from opensvc_hb.agent.actions.sequences import START, Options
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.sync_schedule import TIMER_S, held_back, schedule_of
+from opensvc_hb.agent.resource import Status, SyncResource
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigterm
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.process.priority import drop_priority
+from opensvc_hb.node import paths
+
+
+def frequent_copies(service: Service) -> list[ServiceResource]:
+    """Return the copies with a short interval, and those that a node's return makes due."""
+    sections = data_sections(service.config)
+    members = [
+        member for member in service.enabled if member.rid in sections and "merge" in member.resource.options
+    ]
+    return [
+        member for member in members if member.resource.options["merge"] or interval_s([member]) < TIMER_S
+    ]
+
+
+def interval_s(members: Sequence[ServiceResource]) -> float:
+    intervals_s = [TIMER_S]
+    for member in members:
+        intervals_s += [60 * window.interval_min for window in schedule_of(member.resource.options)]
+    return min(intervals_s)
+
+
+def send_due(loader: Loader, service: Service, nodes: Sequence[str], is_urgent: bool) -> bool:
+    """Tell whether all that was due is sent; raises HbError, OSError and PreemptedError."""
+    members = frequent_copies(service)
+    slack_s = interval_s(members) / 2  # a copy that is nearly due must not wait for a further round
+    due = [member for member in members if _is_due(member, nodes, slack_s, is_urgent)]
+    if not due:
+        return True
+    with (
+        service_lock(loader.root, service.name, 0.0, FREQUENT_COPY) as lock_fd,
+        tagged(loader.root, service.name, START),
+        raise_on_sigterm(),
+    ):
+        if evaluate(loader, service).frozen or due[0].resource.rest is not Status.UP:
+            return False
+        log = loader.log(service.name)
+        sync_run = SyncRun(loader, service, log, Options(), True, lock_fd, Progress(), validates=False)
+        sync_run.send_to("nodes", due, nodes)
+    loader.ask_daemon({"request": "changed", "service": service.name})
+    return not sync_run.failed
+
+
+def _is_due(member: ServiceResource, nodes: Sequence[str], slack_s: float, is_urgent: bool) -> bool:
+    resource = member.resource
+    assert isinstance(resource, SyncResource), "only copies are selected"
+    oldest_s = min(resource.last_sync_s(node) or 0.0 for node in nodes)
+    return not held_back(
+        schedule_of(resource.options), time.time(), None if is_urgent else oldest_s - slack_s
+    )
+
+
+def main() -> int:
+    drop_priority()
+    svcname, when, *nodes = sys.argv[1:]
+    loader = Loader(paths.root(), paths.node_name())
+    try:
+        service = loader.service(svcname)
+        members = frequent_copies(service)
+        if members:
+            sys.stdout.write(f"{interval_s(members)}\n")
+        return 0 if send_due(loader, service, nodes, is_urgent=when == "now") else 1
+    except (LockHeldError, PreemptedError):  # another action has the service; the daemon tries again
+        return 1
+    except (HbError, OSError) as error:
+        loader.log(svcname).error(f"the data were not copied: {error}")
+        return 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,39 @@
+"""What is wrong with the copies of a service's data? Only the node that runs the service reports it. Pure."""
+
+from __future__ import annotations
+
+from typing import Iterator, Optional
+
+from opensvc_hb.core.queries.status_record import CopyReport, StatusRecord
+from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
+
+COPY_FINDINGS = ("data-not-copied", "copy-conflict", "copy-incomplete", "copy-of-database")
+
+
+def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
+    if status.is_idle:
+        return
+    findings: dict[tuple[str, ...], Finding] = {}  # several nodes may lack the same
+    needed_rids = {copy.rid for copy in status.late_copies if copy.needed}
+    for report in status.copy_reports:
+        fix = _fix(svcname, report)
+        finding = Finding.of(report.kind, WARNING, fix, name, report.rid, svcname=svcname, **report.facts)
+        findings.setdefault(finding.key, finding)
+    for copy in status.late_copies:
+        fix = command("svcmgr", "-s", svcname, "syncnodes", "--force")
+        finding = Finding.of(
+            "data-not-copied", WARNING, fix, service=name, subject=copy.rid, reason=copy.detail
+        )
+        findings.setdefault(finding.key, finding)
+    for finding in findings.values():
+        fails_commands = finding.id == "data-not-copied" and finding.subject in needed_rids
+        yield finding._replace(is_advisory=not fails_commands)
+
+
+def _fix(svcname: str, report: CopyReport) -> Optional[Fix]:
+    """A choice that gives up files has no command to paste."""
+    if report.kind == "data-not-copied/kept":
+        return command("hbmgr", "sync", svcname)
+    if report.kind == "copy-incomplete":
+        return command("svcmgr", "-s", svcname, "edit", "config")
+    return None

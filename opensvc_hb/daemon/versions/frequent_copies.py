@@ -1,0 +1,139 @@
+"""When are the data of a service that runs here copied? At their interval, and when a spare node returns.
+
+Runs in: its own thread; each service's copy in a process (`agent/sync/frequent`), so none waits for another.
+"""
+
+from __future__ import annotations
+
+import math
+import subprocess
+import sys
+from dataclasses import dataclass
+from typing import Callable, Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.agent.config.sync_schedule import TIMER_S, pause_s
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import PERMISSIVE, UP, State
+from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.workers.follower import ServiceFollower
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.programs import Program
+
+SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.sync.frequent")
+POLL_S = 1.0
+RETRY_FIRST_S = 2.0  # a booting node may be heard before its sshd listens; the pause doubles each time
+PARALLEL_MAX = 4
+_RECEIVING_STATES = PERMISSIVE | {State.START_FAILED}
+
+
+class _Occasion(NamedTuple):
+    """If one of these facts changes, a copy is due at once."""
+
+    epoch: int
+    file_digest: str
+    incarnations: Mapping[str, int]  # by each node that can receive
+
+
+@dataclass
+class _Job:
+    """The copies of one service."""
+
+    occasion: Optional[_Occasion] = None  # of the last try
+    process: Optional[subprocess.Popen[bytes]] = None
+    began_at: float = 0.0
+    due_at: float = 0.0
+    retry_s: Optional[float] = None  # the pause after the last try, if that has failed
+
+
+def start_sender(environment: Mapping[str, str], words: Sequence[str]) -> subprocess.Popen[bytes]:
+    return Program(
+        (*SENDER_ARGV, *words), environment, "/", has_own_session=True, stderr=subprocess.DEVNULL
+    ).start()
+
+
+def _occasions(state: NodeState) -> dict[str, _Occasion]:
+    """Return the services whose data can be copied now, by svcname."""
+    occasions = {}
+    for name, instance in state.instances.items():
+        service = state.config.services[name]
+        if not service.copy_limit_s or instance.state not in UP:
+            continue
+        peers = [peer for peer in listed_peers(state, name) if peer.liveness is Liveness.ALIVE]
+        incarnations = {
+            peer.node: peer.incarnation for peer in peers if peer.state_of(name) in _RECEIVING_STATES
+        }
+        if incarnations:
+            occasions[service.svcname] = _Occasion(instance.epoch, service.file, incarnations)
+    return occasions
+
+
+class FrequentCopies(ServiceFollower):
+    """Starts the senders, and notes their ends."""
+
+    close_wait_s = 1.0
+
+    def __init__(
+        self,
+        published: PublishedState,
+        start: Callable[[Sequence[str]], subprocess.Popen[bytes]],
+        clock: Callable[[], float] = boottime,
+    ) -> None:
+        super().__init__("copies")
+        self._published = published
+        self._start = start
+        self._clock = clock
+        self._jobs: dict[str, _Job] = {}
+
+    def follow(self, state: NodeState) -> None:
+        if state.config.has_copies:
+            super().follow(state)
+
+    def work(self) -> Optional[float]:
+        state = self._published.state
+        occasions = {} if state is None else _occasions(state)
+        for svcname, job in list(self._jobs.items()):
+            self._note_end(job)
+            if job.process is None and svcname not in occasions:
+                del self._jobs[svcname]
+        for svcname in occasions:
+            self._jobs.setdefault(svcname, _Job())
+        for svcname in sorted(occasions, key=lambda name: self._jobs[name].began_at):
+            self._start_if_due(svcname, occasions[svcname])
+        if self._processes():
+            return POLL_S
+        due_at = min((job.due_at for job in self._jobs.values()), default=math.inf)
+        return None if due_at == math.inf else max(0.0, due_at - self._clock())
+
+    def finish(self) -> None:
+        for process in self._processes():
+            process.terminate()
+
+    def _processes(self) -> list[subprocess.Popen[bytes]]:
+        return [job.process for job in self._jobs.values() if job.process is not None]
+
+    def _start_if_due(self, svcname: str, occasion: _Occasion) -> None:
+        job = self._jobs[svcname]
+        is_news = occasion != job.occasion
+        is_due = is_news or self._clock() >= job.due_at
+        if is_due and job.process is None and len(self._processes()) < PARALLEL_MAX:
+            when = "now" if is_news or job.retry_s is not None else "due"
+            job.process = self._start([svcname, when, *occasion.incarnations])
+            job.occasion = occasion
+            job.began_at = self._clock()
+
+    def _note_end(self, job: _Job) -> None:
+        process = job.process
+        if process is None or process.poll() is None:
+            return
+        job.process = None
+        now = self._clock()
+        try:
+            interval_s = float(process.communicate()[0].partition(b"\n")[0])
+        except ValueError:  # the timer sends all copies of this service, or its file cannot be read
+            interval_s = math.inf
+        if process.returncode == 0:
+            job.retry_s = None
+        else:
+            job.retry_s = min(2 * job.retry_s if job.retry_s else RETRY_FIRST_S, interval_s, TIMER_S)
+        job.due_at = max(job.began_at + (job.retry_s or interval_s), now + pause_s(now - job.began_at))

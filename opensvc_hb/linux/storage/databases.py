@@ -1,0 +1,112 @@
+"""Which files belong to a database, and how is a SQLite file copied while a program writes to it?"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import fnmatch
+import os
+import re
+import stat
+from pathlib import Path
+from typing import Optional, Union
+
+from opensvc_hb.linux.safe_paths import pinned
+
+SIDE_SUFFIXES = (b"-wal", b"-journal", b"-shm")  # of the files that SQLite keeps next to a database
+LOCK_WAIT_S = 5.0
+_HEAD_BYTES = 32
+_SQLITE_HEAD = b"SQLite format 3\0"
+# The offset and the bytes by which a file of another database begins.
+_OTHER_HEADS = (
+    (0, b"REDIS00"),
+    (0, b"TDB file\n"),
+    (0, b"H:2,block"),
+    (0, b"\x3f\xd7\x6c\x17"),  # Lucene
+    (0, b"\xfe\xfe\x07\x01"),  # MyISAM
+    (0, b"\xcf\x9a\x57\x13"),  # GDBM
+    (8, b"DUCK"),
+    (12, b"\x62\x31\x05\x00"),  # Berkeley DB, tree
+    (12, b"\x61\x15\x06\x00"),  # Berkeley DB, hash
+    (16, b"\xde\xc0\xef\xbe"),  # LMDB
+    (16, b"\xed\xda\x0c\xed"),  # Bolt
+)
+# A database that is a whole directory has a file with a fixed name there.
+_OTHER_NAMES = (
+    *("PG_VERSION", "ibdata1", "aria_log_control", "mysql.ibd", "WiredTiger"),
+    *("appendonly.aof*", "schema.DAT", "MANIFEST-0*"),
+)
+_OTHER_NAME = re.compile("|".join(map(fnmatch.translate, _OTHER_NAMES)))
+
+
+class Database(enum.Enum):
+    """How a file of a database can be copied."""
+
+    SQLITE = "sqlite"  # by `back_up_sqlite`
+    OTHER = "other"  # only while its program is stopped
+
+
+class Backup(enum.IntEnum):
+    """The result of `back_up_sqlite`, and the exit status of its child."""
+
+    DONE = 0
+    FAILED = 1
+    LOCKED = 2
+    NO_DATABASE = 3  # the file only begins like one, or is damaged
+
+
+def database_of(path: Union[str, bytes]) -> Optional[Database]:
+    """Judge a regular file; None also if it has gone, or if a link has taken its place."""
+    if _OTHER_NAME.match(os.fsdecode(path).rpartition("/")[2]):
+        return Database.OTHER
+    try:
+        with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", 0) as file:
+            head = file.read(_HEAD_BYTES) or b""
+    except OSError:
+        return None
+    if head.startswith(_SQLITE_HEAD):
+        return Database.SQLITE
+    return Database.OTHER if any(head.startswith(mark, offset) for offset, mark in _OTHER_HEADS) else None
+
+
+def back_up_sqlite(source: Path, target: Path) -> Backup:
+    """Write one committed state of a database into a new file; raises OSError. Needs a single thread."""
+    with pinned(source.parent) as folder:
+        status = (folder / source.name).lstat()
+        if not stat.S_ISREG(status.st_mode):
+            return Backup.NO_DATABASE
+        pid = os.fork()
+        if pid == 0:
+            result = Backup.FAILED
+            try:
+                result = _back_up_as_owner(folder, source.name, status, target)
+            finally:
+                os._exit(result)
+        exit_status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    return Backup(exit_status) if exit_status >= 0 else Backup.FAILED
+
+
+def _back_up_as_owner(folder: Path, name: str, status: os.stat_result, target: Path) -> Backup:
+    """Root must not parse a user's file, and a side file of root would lock the application out."""
+    import sqlite3  # imported late for speed
+
+    copy = sqlite3.connect(target)
+    copy.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
+    address = f"file:{Path('/', name).as_uri().removeprefix('file:///')}?mode=rw"
+    os.chdir(folder)
+    if os.geteuid() == 0:
+        os.chroot(".")  # the owner may have no way to its directory, as with a volume of docker
+        os.setgroups([Path().stat().st_gid])
+        os.setgid(status.st_gid)
+        os.setuid(status.st_uid)
+    try:
+        with contextlib.closing(sqlite3.connect(address, timeout=LOCK_WAIT_S, uri=True)) as database:
+            # Take the lock first: the backup would wait for it without a limit.
+            database.executescript("BEGIN; PRAGMA schema_version")
+            database.backup(copy)
+    except sqlite3.OperationalError as error:
+        return Backup.LOCKED if "locked" in str(error) else Backup.FAILED
+    except sqlite3.DatabaseError:
+        return Backup.NO_DATABASE
+    copy.close()
+    return Backup.DONE

@@ -1,0 +1,101 @@
+"""A service with the copies that `hbmgr add` writes keeps each upload, and needs no command for that."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from opensvc_hb.admin.kinds.copies import copy_sections
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import alarms, places, wait_for_takeover
+from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.ssh_node import SshNodes
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+
+TIMEOUT_S = 10.0
+SECOND_NETWORK = "n1 unicast eth2 10.102.0.2 5901 10\nn2 unicast eth2 10.102.0.1 5902 10\n"
+
+
+class Site:
+    """Each node's /srv outlasts its boots."""
+
+    def __init__(self, lab):
+        with_commands(lab)
+        self.lab = lab
+        self.ssh = SshNodes(lab)
+        (section,) = copy_sections(["/srv/up"])
+        service = ProbeService("web", more=f"{section}\n", app_more="monitor = true\n")
+        lab.configure(TIMEOUT_S, [service], wait_for_peer_s=300)
+        for node in lab.nodes:
+            with (node.root / "etc/opensvc/hb/monitor").open("a") as monitor:
+                monitor.write(SECOND_NETWORK)
+            with (self.ssh.folder / f"sshd_config-{node.name}").open("a") as settings:
+                settings.write(f"ListenAddress 10.102.0.{node.number}\n")
+            file = node.service_file("web")
+            lines = "[DEFAULT]\nmonitor_action = switch\nconfig_paths = /srv/conf\n"
+            file.write_text(file.read_text().replace("[DEFAULT]\n", lines))
+            node.write("srv/conf/site", "ours")
+            self.prepare(node)
+
+    def prepare(self, node):
+        (node.root / "srv/up").mkdir(parents=True, exist_ok=True)
+        node.run(["mount", "--bind", str(node.root / "srv"), "/srv"]).check()
+        self.ssh.start(node)
+
+    def boot(self, node):
+        self.lab.boot(node.name)
+        self.prepare(node)
+        node.start_daemon()
+
+    def expect(self, node, names):
+        self.lab.wait(lambda: files(node) == names, f"{node.name} has {names}")
+
+
+def files(node):
+    return " ".join(sorted(path.name for path in (node.root / "srv/up").iterdir()))
+
+
+def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_new_node(lab):
+    site = Site(lab)
+    n1, n2 = lab.nodes
+    n1.shell("cd /srv/up; echo 0 | tee a both gone").check()
+    lab.start_daemons()
+    lab.hand_over("web")
+    lab.wait(lambda: n1.status()["services"]["web"].get("copy_age_s", {}).get("n2"), "the copy has an age")
+    print(n1.hbmgr("status").out)
+
+    n1.shell("cd /srv/up; echo 1 | tee b both").check()
+    n1.kill()
+    wait_for_takeover(lab, TIMEOUT_S)
+    n2.shell("cd /srv/up; echo 2 | tee c both; rm gone").check()
+    print(n2.hbmgr("status").out)
+    n2.kill()
+    site.boot(n1)
+    lab.wait(lambda: n1.status()["services"]["web"]["rule"]["id"] == "R17", "n1 waits for newer data")
+    print(n1.hbmgr("status").out)
+    site.boot(n2)
+    site.expect(n1, "a b both c")
+    assert (places(lab), files(n2)) == (["n2"], "a b both c")
+    lab.wait(lambda: "'both'" in " ".join(alarms(n2)), "the conflict is named")
+    print(n2.hbmgr("status").out)
+
+    lab.cut("n2", "eth1")
+    n2.shell(f"touch /srv/up/d; {lab.script_of('web')} stop").check()
+    wait_for_takeover(lab, TIMEOUT_S, by="n1")
+    assert files(n1) == "a b both c d"
+    assert "B7" not in [event["rule"] for event in n2.events("web")]
+
+    n2.kill()
+    for folder in ("etc", "var/lib", "srv"):
+        shutil.rmtree(n2.root / folder)
+    for name in ("up/a", "up/stock", "conf/site"):
+        n2.write(f"srv/{name}", "Welcome")
+    lab.boot("n2")
+    site.prepare(n2)
+    print(n1.hbmgr("setup", "n2", "--yes").check().out)
+    n2.start_daemon()
+    site.expect(n2, "a b both c d")
+    assert (n2.root / "srv/conf/site").read_text() == "ours"
+    assert (files(n1), (n1.root / "srv/up/a").read_text()) == ("a b both c d", "0\n")
