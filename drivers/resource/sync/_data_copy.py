@@ -103,7 +103,7 @@ class DataCopy:
         kept = self._settle(own_files)
         listing = None if kept else self._renew_listing()
         self._writes.note_examined(kept, kept & own_files.doubted)
-        if examination.has_peer_had_no_copy and not own_files.trees.theirs:
+        if examination.is_peer_blank and not own_files.trees.theirs:
             self._files.store(NO_FILES)  # what an interrupted first copy leaves is not that node's own
         summary = self._transfer(own_files.trees.theirs, kept) if len(kept) <= KEPT_FILES_MAX else None
         if kept:

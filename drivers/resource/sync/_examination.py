@@ -43,7 +43,7 @@ class Examination:
     is_first_source: bool  # whether `hbmgr add` has taken the data of this node
 
     @property
-    def has_peer_had_no_copy(self) -> bool:
+    def is_peer_blank(self) -> bool:
         return self.peer.has_stamps and not self.records.stamp and self.records.head is None
 
     @property
@@ -64,7 +64,7 @@ class Examination:
         survey = self.survey
         kept = self.writes.kept()
         is_due = kept is None and (self._may_have_written or self._has_missed_copy)
-        is_thorough = is_due or bool(kept) or is_source_empty or self.has_peer_had_no_copy
+        is_thorough = is_due or bool(kept) or is_source_empty or self.is_peer_blank
         names = [*survey.doomed, *survey.absent] if is_thorough else []
         found = self.files.describe([*names, *with_side_files(survey.names_of(Database.SQLITE))])
         theirs = {name: file.version for name, file in found.items()}
@@ -82,7 +82,7 @@ class Examination:
             doubted = written & survey.versions.keys() if self._is_this_node_new() else set()
         else:
             written = set()
-            is_first_copy = bool(differing) and self.has_peer_had_no_copy
+            is_first_copy = bool(differing) and self.is_peer_blank
             doubted = differing.intersection(files_not_older()) if is_first_copy else set()
         if is_source_empty and kept != []:  # an empty list is a consent
             doubted |= differing - written
@@ -90,15 +90,15 @@ class Examination:
 
     def _is_peer_new(self) -> bool:
         has_right_data = self.is_first_source or self.copied_at is not None
-        if not (has_right_data and self.has_peer_had_no_copy and self.writes.is_watched):
+        if not (has_right_data and self.is_peer_blank and self.writes.is_watched):
             return False
         if self.writes.epoch is None or self.writes.is_silent:
             raise ActionError("it has other files and no copy yet, and its daemon is not heard: start that")
         return self.writes.epoch == 0
 
     def _is_this_node_new(self) -> bool:
-        has_had_no_copy = self.listing is None and self.copied_at is None
-        return has_had_no_copy and self.peer.has_stamps and not self.has_peer_had_no_copy
+        is_blank = self.listing is None and self.copied_at is None
+        return is_blank and self.peer.has_stamps and not self.is_peer_blank
 
     def _common_versions(self) -> Optional[Mapping[bytes, Version]]:
         if self.listing is None or self.records.head is None:
