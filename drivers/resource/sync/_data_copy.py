@@ -101,11 +101,12 @@ class DataCopy:
         not_older = partial(resource.files_not_older, self._flags, self._sources.paths, self._destination)
         own_files = examination.own_files(self._sources.is_empty(), not_older)
         kept = self._settle(own_files)
-        listing = None if kept else self._renew_listing()
+        snapshots = self._make_snapshots(own_files.trees.theirs, kept)
+        listing = None if kept else self._renew_listing(left_out=set(with_side_files(snapshots.failures)))
         self._writes.note_examined(kept, kept & own_files.doubted)
         if examination.is_peer_blank and not own_files.trees.theirs:
             self._files.store(NO_FILES)  # what an interrupted first copy leaves is not that node's own
-        summary = self._transfer(own_files.trees.theirs, kept) if len(kept) <= KEPT_FILES_MAX else None
+        summary = self._transfer(snapshots, kept) if len(kept) <= KEPT_FILES_MAX else None
         if kept:
             advice = f"see hbmgr sync {self._context.svcname}"
             raise ActionError(f"{self._peer.node} keeps {files_text(kept)}, which may be newer: {advice}")
@@ -233,11 +234,12 @@ class DataCopy:
     def _own_head(self) -> Head:
         return decode_head(bytes_of(self._listing_path).partition(b"\n")[0]) or NO_HEAD
 
-    def _renew_listing(self) -> Optional[Listing]:
+    def _renew_listing(self, left_out: set[bytes]) -> Optional[Listing]:
         """Store the listing of this copy here, and return it; None if both nodes have it."""
         if not self._peer.has_stamps:
             return None
-        listing = Listing(NO_HEAD, self._survey.versions, self._survey.databases)
+        versions = {name: version for name, version in self._survey.versions.items() if name not in left_out}
+        listing = Listing(NO_HEAD, versions, self._survey.databases)
         digest = listing.digest()
         ours = (self._listing or NO_FILES).head
         theirs = self._records.head or NO_HEAD
@@ -261,13 +263,16 @@ class DataCopy:
 
     # -- the transfer ---------------------------------------------------------------------------
 
-    def _transfer(self, theirs: Mapping[bytes, Version], kept: set[bytes]) -> Optional[str]:
+    def _make_snapshots(self, theirs: Mapping[bytes, Version], kept: set[bytes]) -> Snapshots:
         """The snapshots are made first and sent last, so a database names no upload that the copy lacks."""
         snapshots = Snapshots(self._work / "snapshots", self._sources, self._survey)
         snapshots.make(theirs, kept)
         if self._resource.is_last_copy:  # the programs have ended, so rsync can copy these files
             snapshots.failures.clear()
         self._writes.store_notes("gaps", list(self._gaps(snapshots)))
+        return snapshots
+
+    def _transfer(self, snapshots: Snapshots, kept: set[bytes]) -> Optional[str]:
         if not self._survey.has_changes and not snapshots.made:
             return None
         untouched = {*kept, *with_side_files([*snapshots.unchanged, *snapshots.failures])}

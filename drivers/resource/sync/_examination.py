@@ -44,6 +44,7 @@ class Examination:
 
     @property
     def is_peer_blank(self) -> bool:
+        """Whether the other node has never sent or received a copy."""
         return self.peer.has_stamps and not self.records.stamp and self.records.head is None
 
     @property

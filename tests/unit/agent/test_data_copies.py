@@ -17,7 +17,7 @@ from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.sync.frequent import send_due
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.copies import copy_alarms
-from opensvc_hb.drivers.resource.sync import _data_copy
+from opensvc_hb.drivers.resource.sync import _data_copy, _snapshots
 from opensvc_hb.linux.storage import databases
 from tests.copied_pair import POLICY, CopiedPair
 
@@ -218,6 +218,16 @@ def test_locked_sqlite_file_is_a_finding_and_follows_with_the_last_copy(pair, mo
     assert findings(pair, "deb1") == [("copy-incomplete", "sqlite")]
     assert pair.copy_from("deb1").send_last()
     assert row_count(pair.data("deb2") / "lists") >= 100
+
+
+def test_sqlite_file_without_a_snapshot_does_not_count_as_deleted_after_a_takeover(pair, monkeypatch):
+    monkeypatch.setattr(_snapshots, "back_up_sqlite", lambda *_: databases.Backup.LOCKED)
+    files = {"lists": "SQLite format 3\0", "upload": "1"}
+    pair.write("deb1", files)
+    pair.copy("deb1")
+    pair.run_on("deb2")
+    pair.copy("deb2")
+    assert pair.files("deb1") == pair.files("deb2") == files
 
 
 @pytest.mark.parametrize("line", ["", "exclude = store\n", "accept_databases = */store\n"])

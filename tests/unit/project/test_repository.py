@@ -181,6 +181,9 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/links/openha/host.py": "the sender's clock in the C program's structure: the format wants it",
     "drivers/legacy/opensvc_hb_daemon.py": "Python 2 has no other clock; a wrong wait costs half a second",
     "drivers/resource/fs/ext4.py": "a file system has the date of its last check",
+    "drivers/resource/sync/_snapshots.py": "files have their times by it; a jump costs a snapshot",
+    "opensvc_hb/agent/sync/frequent.py": "a schedule names hours and days",
+    "opensvc_hb/daemon/control/answers.py": "the age of a copy, for the status",
     "drivers/resource/sync/_rsync.py": "its stamps are dates, in the agents' format",
 }
 
