@@ -46,6 +46,7 @@ class NodeScenarios:
         self.offset = 1  # how many places after a node in the list its partner in a scenario is
         self.cuts_all = False  # whether a cut isolates a node from all other nodes, or only from one
         self._last_pause_at = float("-inf")
+        self._witness_back_at = 0.0  # the end of the last `reboots_without_witness`
 
     def other(self, node: str) -> str:
         """Return another node; the choice is the same throughout a scenario."""
@@ -115,11 +116,14 @@ class NodeScenarios:
 
     def reboots_without_witness(self, node: str) -> list[str]:
         """A node leaves while nobody reaches the disk, and boots unheard; the disk returns node by node."""
+        if self.now < self._witness_back_at:
+            return []  # a second outage would repair the first one too early
         survivor = self.other(node)
         leave_at_s = self._rnd_s(0.2, 1.2)
         off_at_s = leave_at_s + self.spec.start_s + self._rnd_s(0.0, 1.0)
         boot_at_s = off_at_s + self._rnd_s(0.1, 2.0)
         end_s = boot_at_s + self._rnd_s(2.0, 5.0)
+        self._witness_back_at = self.now + end_s + self.t
         at_s = self.random.uniform(leave_at_s - 0.2 * self.t, end_s - self.t)
         further_faults = [
             [],
