@@ -1,6 +1,6 @@
 """How long do clients wait in an administrator's week, on the cluster and on one plain server?
 
-Each sample is a whole week on a site of its own, because the last event may damage the data.
+Each sample is a whole week on a site of its own.
 Most of a week is waiting, so several sites play side by side.
 """
 
@@ -18,11 +18,13 @@ from typing import Sequence
 
 from tests.bench.figures import MANAGER, OURS, Target
 from tests.bench.plan import SAMPLES, Plan, say
+from tests.lab.week.machine_events import pause_active_node
 from tests.lab.week.week_events import playable
 from tests.lab.week.week_judge import Event, Observation, observe
 from tests.lab.week.week_site import Week
 
-EVENTS = playable(Week.traits)
+# These disks have no reservation, so a short wait after that pause could hide a damaged database.
+EVENTS = [event for event in playable(Week.traits) if event.act is not pause_active_node]
 CLIENTS = {"pg": "PostgreSQL", "shop": "nginx"}
 LONGER_MAX_S = 2.0  # than on the plain server, for an event that moves nothing
 HEAD_START_S = 100.0  # of each site before the next, so that their boots and upgrades do not coincide

@@ -14,7 +14,7 @@ CHECK_LIMIT_S = 300
 RECOVER = """
 e2fsck -y -E journal_only "$2" || [ $? = 1 ]
 e2fsck -fn "$2"
-mount -o loop,ro "$1" /mnt; mount -o loop "$2" /mnt/mnt
+mount -o loop,ro "$1" /mnt; mount -t ext4 -o loop "$2" /mnt/mnt
 mount --bind /dev /mnt/dev; mount -t tmpfs memory /mnt/dev/shm
 data=$(dirname "$(chroot /mnt find /mnt -name pg_wal)")
 rm -f "/mnt$data/postmaster.pid"; : >"/mnt$data/postgresql.conf"

@@ -12,6 +12,7 @@ from typing import Iterator
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
 from tests.vm.readme_beds import SERVICE_ADDRESS, CopiesBed, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
+from tests.waiting import poll
 from tests.vm.week.disk_check import block_sums, damage_of
 
 DATA_FOLDER = "/var/lib/postgresql/15/main"
@@ -128,6 +129,12 @@ class CopiesWeek(KernelWeek):
     def set_data_disk(self, is_connected: bool) -> None:
         raise AssertionError("this cluster has no data disk")
 
+    def lost_rows(self) -> list[int]:
+        """The last uploads before a takeover come back with the first copy after their node's return."""
+        missing_rows = super().lost_rows
+        poll(lambda: not missing_rows(), LIMIT_S, pause_s=3.0)
+        return missing_rows()
+
 
 class DatabaseWeek(KernelWeek):
     """PostgreSQL on a disk that the judge can read from outside."""
@@ -181,6 +188,12 @@ class SharedDiskWeek(DatabaseWeek):
 
     bed_kind = SharedDiskBed
     traits = Trait.KERNELS | Trait.NAS | Trait.DATA_DISK
+
+    def begin(self) -> None:
+        """Both nodes get the line of fstab that earlier releases advised."""
+        line = f"{self.bed.data_disk} /var/lib/postgresql ext4 noauto 0 2"
+        type_on(self.pair, f"echo {line} >>/etc/fstab; sync; systemctl daemon-reload")
+        super().begin()
 
     def _data_of(self, node: Vm) -> tuple[Vm, Path]:
         _heartbeat_disk, data_disk = self.third_machine.disks
