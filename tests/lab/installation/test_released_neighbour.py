@@ -76,6 +76,7 @@ def frozen_idle(node):
         pytest.param(FIRST, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(LAST, "n1", "native", marks=pytest.mark.nightly),
         pytest.param(released.BEFORE_LAST, "n2", "native", marks=pytest.mark.nightly),
+        pytest.param(released.VERSION_0_4, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(released.FIRST_WITH_VERSION, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(released.PREVIOUS, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n1", "both", marks=pytest.mark.nightly),
@@ -143,6 +144,7 @@ def test_guardian_process_of_previous_release_kills_unstoppable_services_when_no
         pytest.param(released.PREVIOUS, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(released.FIRST_WITH_VERSION, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(released.BEFORE_LAST, signal.SIGKILL, marks=pytest.mark.nightly),
+        pytest.param(released.VERSION_0_4, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(LAST, signal.SIGTERM, marks=pytest.mark.nightly),
     ],
 )

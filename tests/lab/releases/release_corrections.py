@@ -6,7 +6,7 @@ Only a wrong result belongs here. New advice about a cluster that works is no re
 from __future__ import annotations
 
 import re
-from typing import NamedTuple, Optional
+from typing import Mapping, NamedTuple, Optional, Sequence
 
 from tests.lab.releases.release_facts import Difference
 
@@ -20,45 +20,14 @@ class Correction(NamedTuple):
     change: str
 
 
-CORRECTIONS = {
-    "7b56ebec": (
-        Correction(
-            "the overall status looked healthy although a heartbeat link was down",
-            state="link down",
-            command="svcmon .*|svcmgr -s web (print|json) status.*",
-            change=r".*\.overall: '?(up|down)'? -> '?warn'?",
-        ),
-        Correction(
-            "a repeated option was refused although nothing would be dropped",
-            state="repeated options",
-            command=".*",
-            change="exit: 2 -> 0",
-        ),
-        Correction(
-            "the stop of a resource that mounts nothing was refused",
-            state="advice",
-            command="svcmgr -s site --cluster (stop|restart) --rid fs#.",
-            change="exit: 1 -> 0",
-        ),
-        Correction(
-            "advice about a service that works failed a command",
-            state="advice",
-            command="hbmgr status --exit-code",
-            change="exit: 1 -> 0",
-        ),
-        Correction(
-            "a start that works was predicted to fail",
-            state="start provides",
-            command="hbmgr (check|status --exit-code|switch site --to n2)",
-            change="exit: [15] -> 0",
-        ),
-    ),
-}
+CORRECTIONS: Mapping[str, Sequence[Correction]] = {}  # by the release's commit
 
 
-def wrong_result_of(release: str, difference: Difference) -> Optional[str]:
+def wrong_result_of(
+    release: str, difference: Difference, corrections: Mapping[str, Sequence[Correction]] = CORRECTIONS
+) -> Optional[str]:
     """Return the wrong result that a difference corrects; None if the list does not name the difference."""
-    for correction in CORRECTIONS.get(release, ()):
+    for correction in corrections.get(release, ()):
         if (
             re.fullmatch(correction.state, difference.state)
             and re.fullmatch(correction.command, difference.command)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.releases.release_corrections import wrong_result_of
+from tests.lab.releases.release_corrections import Correction, wrong_result_of
 from tests.lab.releases.release_facts import Difference, changes, json_types, json_values, metrics
 
 
@@ -39,7 +39,10 @@ def test_correction_covers_only_its_own_release_state_command_and_change():
     """A correction must not hide another difference."""
     (change,) = changes(json_values(1, ""), json_values(0, ""))
     listed = Difference("advice", "n1", "hbmgr status --exit-code", change)
-    assert wrong_result_of("7b56ebec", listed)
-    assert wrong_result_of("47421736", listed) is None
+    corrections = {
+        "7b56ebec": [Correction("advice failed a command", "advice", "hbmgr status .*", "exit: 1 -> 0")]
+    }
+    assert wrong_result_of("7b56ebec", listed, corrections)
+    assert wrong_result_of("47421736", listed, corrections) is None
     for field in ("state", "command", "change"):
-        assert wrong_result_of("7b56ebec", listed._replace(**{field: "another"})) is None
+        assert wrong_result_of("7b56ebec", listed._replace(**{field: "another"}), corrections) is None

@@ -254,7 +254,7 @@ json.dump(dataclasses.asdict(record(**own_values)), sys.stdout)
 @pytest.mark.parametrize(
     ("name", "step_number"), [("add", 2), ("add", 4), ("join", 2), ("join", 3), ("leave", 1)]
 )
-def test_plan_that_the_last_release_has_stored_is_finished(tmp_path, source_of, name, step_number):
+def test_plan_that_release_0_5_has_stored_is_finished(tmp_path, source_of, name, step_number):
     """The release's own records write the file."""
     with made(name, tmp_path / "case") as case:
         assert is_killed(case, step_number)
@@ -264,7 +264,13 @@ def test_plan_that_the_last_release_has_stored_is_finished(tmp_path, source_of, 
             values.update(
                 verb=case.words[0], restarts=values["restarts"].get("n1", []), descriptions=values["stacks"]
             )
-        argv = ["env", f"PYTHONPATH={source_of(released.LAST)}", sys.executable, "-c", STORE_AS_RELEASED]
+        argv = [
+            "env",
+            f"PYTHONPATH={source_of(released.VERSION_0_5)}",
+            sys.executable,
+            "-c",
+            STORE_AS_RELEASED,
+        ]
         stored = subprocess.run(
             argv, input=json.dumps(values), capture_output=True, text=True, check=True, timeout=60
         )
