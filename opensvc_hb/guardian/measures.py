@@ -79,6 +79,7 @@ class Measures:
         """Forget the clean stops, the kills and the queued stops of all other services."""
         self.clean_stops &= services
         self._released &= services
+        self._late_releases &= services
         for service in self.kill_queue.keys() - services:
             del self.kill_queue[service]
         self.stops.drop_queued_stops(services)
@@ -145,6 +146,12 @@ class Measures:
     ) -> None:
         """Let nothing run of the services that wait for a replica; release those whose writes go on."""
         waiting = self._memory().waiting
+        deadline = order.at(schedule.RESET_SHARE)
+        for service, svcname in order.among(self._late_releases.difference(waiting)):
+            # The writes may go on while the addresses are being removed, before the wait has begun.
+            is_killed = self._memory().level_of(service) >= Level.KILLED
+            if is_killed and now < deadline and not self._will_wait(service, svcname):
+                self._begin_release(service, svcname, deadline)
         for service, svcname in order.among(waiting.keys() & observations.keys()):
             remains = observations[service]
             if remains.has_processes or remains.is_stopping:

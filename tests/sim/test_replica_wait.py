@@ -35,6 +35,7 @@ ALL_IS_BACK = f"{BEATS_ARE_BACK} 33 copies together"
 OUTLASTED = {
     "the network is away for all": AWAY_FOR_ALL + ALL_IS_BACK,
     "DRBD reconnects first": f"{AWAY_FOR_ALL} 27 copies together {BEATS_ARE_BACK}",
+    "DRBD reconnects just after the kill": f"{AWAY_FOR_ALL} 17.5 copies together {BEATS_ARE_BACK}",
     "DRBD does not reconnect": AWAY_FOR_ALL + BEATS_ARE_BACK,
     "only the witness is back": f"{AWAY_FOR_ALL} 30 disk all works",
     "the spare is off for long": f"{AWAY_FOR_ALL} 20 kill deb2 {ALL_IS_BACK} \n 80 boot deb2",

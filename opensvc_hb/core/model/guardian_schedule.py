@@ -227,7 +227,7 @@ def next_actions(
     killed_at = dict(memory.killed_at)
     poll_s = order.poll_s
     stopped_names = proven_stopped(memory, seen)
-    waiting = _waiting_services(memory, set(order.may_wait) - stopped_names, seen, now)
+    waiting = _waiting_services(memory, order, seen, now)
     harmless_names = stopped_names.union(waiting)
     live_svcs = [(service, svcname) for service, svcname in order.services if service not in harmless_names]
     for service in harmless_names:
@@ -266,11 +266,12 @@ def next_actions(
 
 
 def _waiting_services(
-    memory: GuardianMemory, names: AbstractSet[str], seen: Mapping[str, Observation], now: float
+    memory: GuardianMemory, order: GuardOrder, seen: Mapping[str, Observation], now: float
 ) -> dict[str, float]:
-    """Return the new value of `GuardianMemory.waiting`; only the services in `names` may wait."""
+    """Return the new value of `GuardianMemory.waiting`."""
+    # A released service stays in it, because the daemon's probe may look like a leftover for a moment.
     waiting = {}
-    for name in sorted(names):
+    for name in order.may_wait:
         remains = seen.get(name, Observation())
         if remains.is_suspended and can_release(remains) and memory.level_of(name) >= Level.KILLED:
             waiting[name] = now

@@ -242,6 +242,7 @@ class Guardian:
             return
         if kill.service in self.runner.suspended:
             self.runner.remove_addresses(kill.service)
+            self._check_deadlines()  # the end of a release wakes the guardian
             return
         if self.clock() >= order.at(schedule.RESET_SHARE):
             return
