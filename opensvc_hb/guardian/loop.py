@@ -44,9 +44,10 @@ from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
-_SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs
+_SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs, or a replica waits
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
 _WAIT_POLL_S = 0.5  # how often a suspended replica is checked after the timeout
+_WAIT_SCAN_MAX_S = 5.0  # the longest time between two scans of the processes in that wait
 
 
 @dataclass(frozen=True)
@@ -123,6 +124,7 @@ class GuardianLoop:
         self._adopted: dict[str, str] = {}
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
+        self._wait_scan_at = 0.0  # when the services that wait for their replicas are next scanned
         self._notice = ResetNotice(
             dependencies.log.write, partial(self._report, alarm=True), dependencies.resetter.refusal
         )
@@ -205,7 +207,13 @@ class GuardianLoop:
 
     def _only_waits(self) -> bool:
         """Tell whether services wait for their replicas, and all others have ended."""
-        return bool(self._unstopped) and self._unstopped <= self._memory.waiting.keys()
+        return bool(self._memory.waiting) and self._unstopped <= self._memory.waiting.keys()
+
+    def _may_skip_scan(self, order: GuardOrder, now: float) -> bool:
+        """Tell whether a wait goes on unchanged. Its scans would take the processor from the daemon."""
+        if not self._only_waits() or now >= self._wait_scan_at:
+            return False
+        return all(self._scanner.has_suspended_storage(name) for _, name in order.among(self._unstopped))
 
     def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
         """Look up what belongs to the services; return when that is due again, at the latest."""
@@ -229,6 +237,8 @@ class GuardianLoop:
 
     def _enforce_order(self, order: GuardOrder, now: float) -> Optional[float]:
         """Scan, then stop, kill or reset as the schedule decides; return when the next scan is due."""
+        if self._may_skip_scan(order, now):
+            return now + _WAIT_POLL_S
         observations: dict[str, schedule.Observation] = {}
         if now >= order.at(STOP_SHARE):
             self._accept_earlier_stops()
@@ -256,6 +266,7 @@ class GuardianLoop:
             self._measures.retry_stops(order.among(self._unstopped.difference(self._memory.waiting)), now)
             return now + _LEFTOVER_POLL_S
         if self._only_waits() and now >= order.at(1.0):
+            self._wait_scan_at = now + min((self._clock() - now) / _SCAN_CPU_SHARE, _WAIT_SCAN_MAX_S)
             return now + _WAIT_POLL_S
         if next_at is not None and self._measures.stops.busy:  # the end of a stop action wakes the loop
             rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE

@@ -111,6 +111,8 @@ class Measures:
         survivors = self._scanner.kill(frozenset(action.svcname for action in self.kill_queue.values()))
         for service, action in list(self.kill_queue.items()):
             left = survivors.get(action.svcname, ())
+            if left and self._will_wait(service, action.svcname):
+                left = ()  # they may not exit until the writes go on, and the addresses must go in time
             if left and now < self._kill_deadline:
                 continue
             if left:

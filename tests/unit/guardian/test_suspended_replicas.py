@@ -12,7 +12,7 @@ from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.guardian.test_guardian_rest import WEB, OneProcessor, T, guard
+from tests.unit.guardian.test_guardian_rest import LOOK_S, WEB, OneProcessor, T, guard
 
 SUSPENDED = " 0: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s-----"
 CONNECTED = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----"
@@ -99,9 +99,9 @@ class RecordingResetter(Resetter):
         return super().reset(why, crashes)
 
 
-def outcome(top, then=lambda _send, _order: None, more=()):
+def outcome(top, then=lambda _send, _order: None, more=(), processor=None):
     """Return (was reset, watchdog runs out) at the timeout, and again long after `then`."""
-    processor = OneProcessor()
+    processor = processor or OneProcessor()
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB, may_wait=("web",))
     resetter = RecordingResetter()
     results = []
@@ -140,7 +140,10 @@ RESETS = (True, True)
 
 
 def test_guardian_waits_and_feeds_the_watchdog(top):
-    assert outcome(top) == [WAITS, WAITS]
+    processor = OneProcessor()
+    assert outcome(top, processor=processor) == [WAITS, WAITS]
+    last_scans = [at for at in processor.looked_at if at > processor.now - LATE_RELEASE_S]
+    assert 0 < len(last_scans) * LOOK_S < 0.12 * LATE_RELEASE_S
 
 
 @pytest.mark.slow
