@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import re
 
-HEADING = "# Written by hbmgr add"
 # `all` means every resource, and the others are words of DRBD's language. Quotes in our file are not enough,
 # because `drbdadm adjust` also parses what the kernel reports. LVM reserves `snapshot` and `pvmove`.
 _RESERVED_NAME = re.compile(
@@ -53,9 +52,9 @@ def _within(least: int, value: int, most: int) -> int:
 
 
 def with_times(text: str, timeout_s: float) -> str:
-    """Return a file of `hbmgr add` for another timeout; times that a person has added stay as they are."""
+    """Return a file for another timeout, unless its times are laid out otherwise than by `hbmgr add`."""
     has_other_times = re.search("ping-timeout|ko-count|connect-int|socket-check", _TIMES.sub("", text))
-    if has_other_times or not text.startswith(HEADING):
+    if has_other_times:
         return text
     return _TIMES.sub(times_text(timeout_s), text)
 

@@ -17,7 +17,7 @@ from opensvc_hb.admin.host.replicas import (
     Replica,
     SetRole,
 )
-from opensvc_hb.admin.host.resource_file import HEADING, times_text
+from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
 from opensvc_hb.admin.plan import InOrder, On, Step
 from opensvc_hb.admin.service_text import section_text
@@ -109,7 +109,7 @@ def resource_text(replica: Replica, secret: str) -> str:
     fencing = "        fencing resource-and-stonith;"
     is_version_9 = replica.has_auto_promote
     lines = [
-        f"{HEADING}, the same on both nodes: docs/replicated-disk.md",
+        "# Written by hbmgr add, the same on both nodes: docs/replicated-disk.md",
         f'resource "{replica.resource}" {{',
         f"    device {replica.device};",
         "    meta-disk internal;",

@@ -7,7 +7,7 @@ import pytest
 from opensvc_hb.admin.data.replica_settings import retiming_steps
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import blank_devices, replicas
-from opensvc_hb.admin.host.resource_file import HEADING, resource_name, times_text, with_times
+from opensvc_hb.admin.host.resource_file import resource_name, times_text, with_times
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import remove, replica_choice
@@ -43,10 +43,10 @@ def test_times_follow_the_timeout_within_the_limits_of_drbd(timeout_s, tenths, c
     assert f"ping-timeout {tenths}; ko-count {count};" in times_text(timeout_s)
 
 
-def test_only_times_that_add_has_written_are_replaced():
-    released = f"{HEADING}\nprotocol C; ping-int 1; timeout 9; verify-alg crc32c;"
+def test_only_times_in_the_layout_of_add_are_replaced():
+    released = "protocol C; ping-int 1; timeout 9; verify-alg crc32c;"
     assert times_text(15) in with_times(released, 15)
-    for text in (f"{released} ping-timeout 20;", released.removeprefix(HEADING)):
+    for text in (f"{released} ping-timeout 20;", "ping-int 5; timeout 40;"):
         assert with_times(text, 15) == text
 
 
