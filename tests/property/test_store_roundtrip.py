@@ -33,6 +33,7 @@ INSTANCES = st.builds(
     failbacks=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
     moving_to=st.sampled_from(["", "n2"]),
     stops_children=st.booleans(),
+    runs_on_good_replica=st.booleans(),
 )
 PEERS = st.builds(
     StoredPeer,

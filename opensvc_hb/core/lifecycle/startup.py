@@ -15,7 +15,7 @@ from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
 from opensvc_hb.core.lifecycle.shutdown import on_stop
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import DaemonStarted, DaemonStopping
-from opensvc_hb.core.model.instance import Freeze, Instance, Purpose
+from opensvc_hb.core.model.instance import Freeze, Instance, LastOwner, Purpose
 from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.model.monitored_resources import MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
@@ -181,6 +181,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
+        last_owner=LastOwner.RECORDED if booted and record.runs_on_good_replica else LastOwner.NO,
         monitored=MonitoredResources(
             moves=move_times, owed_to=frozenset(record.owed_to), failbacks=record.failbacks
         ),

@@ -59,6 +59,14 @@ class Replica:
         return f"{self.report.lacks}, since {self.problem_since}" if self.problem_since else self.report.lacks
 
 
+class LastOwner(enum.Enum):
+    """May a node that has booted alone start from its replica?"""
+
+    NO = "no"
+    RECORDED = "recorded"  # the service ran here when the node went off, and the other node is not heard yet
+    PROVEN = "proven"  # the other node's slot also shows that it has not written since
+
+
 REPLICA_UNPROBED = "nobody has looked at its replicated disk yet"  # why a new daemon cannot start it
 
 
@@ -320,6 +328,7 @@ class Instance:
     monitored: MonitoredResources = NO_RECORDS  # the monitored resources, and the automatic moves
     target: Optional[TargetOrder] = None  # the newest operator's order on, off or hold; None if none
     replica: Optional[Replica] = None  # this node's copy of replicated disks; None before the first probe
+    last_owner: LastOwner = LastOwner.NO  # set at a boot; then only `storage/last_owner` changes it
     uninformed: frozenset[str] = frozenset()  # peers that do not know yet that this node has the service
     pending_stop: PendingStop = PendingStop()  # the stop that is due or under way
     next_start: NextStart = NextStart()  # the conditions of the next start
@@ -360,4 +369,6 @@ def obstacle(service: Service, instance: Instance) -> str:
         return REPLICA_UNPROBED
     if instance.replica.must_outdate:
         return "its data may be old: the other node may have gone on without this one"
+    if instance.last_owner is LastOwner.PROVEN:
+        return ""
     return instance.replica.problem

@@ -93,6 +93,7 @@ class SlotView:
     maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in FROZEN_START
     heeds_promises: bool = False  # whether the writer's release obeys each restart promise in our slot
     has_lease_level: bool = False  # whether the writer's lease may stand in for its fence devices
+    replicas_in_step: bool = False  # whether each replica of the writer equalled the other node's
     has_lost_slot: bool = False  # `Beat.has_lost_slot` of the slot's heartbeat
 
 

@@ -162,6 +162,7 @@ class Beat:
     # the `service_tag` of each service that the sender may run without a lease; in the lease block only, too
     maintenance_tags: frozenset[int] = frozenset()
     has_lease_level: bool = False  # `Config.has_lease_level` of the sender; in the lease block only, too
+    replicas_in_step: bool = False  # in the lease block only, too
     has_lost_slot: bool = False  # whether the sender cannot write its slot, and may rely on a pledge
     heeds_waived_acks: bool = False  # whether the sender's release reads `Ack.is_waived`
     knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
@@ -216,6 +217,8 @@ class LeaseBlock:
     heeds_promises: bool = False
     # whether the writer has a waiver for each node that it has powered off, so that its lease is a proof too
     has_lease_level: bool = False
+    # whether each replica of the writer equals the other node's; see `storage/last_owner`
+    replicas_in_step: bool = False
     has_lost_slot: bool = False  # `Beat.has_lost_slot`
 
 
@@ -253,6 +256,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         crash_promise_s=newest.crash_promise_s,
         left=newest.left and digest == newest.table_digest,
         claimed_node=newest.claimed_node,
+        replicas_in_step=newest.replicas_in_step,
         # A new daemon would believe a stored confirmation, so the slot keeps it until its end is stored.
         dead_node_tags=announced.dead_node_tags | newest.dead_node_tags,
         maintenance_tags=announced.maintenance_tags | newest.maintenance_tags,
@@ -278,6 +282,7 @@ def notice_after(beat: Beat) -> Optional[Beat]:
         standby=(),
         acks=tuple(replace(ack, links=()) for ack in beat.acks if ack.lease_acquired),
         claimed_node="",
+        replicas_in_step=False,
         sent_at=0.0,
     )
 

@@ -40,6 +40,7 @@ class StoredInstance:
     failbacks: tuple[float, ...] = ()  # the times of failbacks, by the same clock as `moves`
     moving_to: str = ""  # the node to which the service's group is being switched; "" for none
     stops_children: bool = False  # whether the pending stop waits for the children on all nodes
+    runs_on_good_replica: bool = False  # whether the service runs here, on a replica that is up to date
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_tag, service_tag
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import PERMISSIVE, State
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
 from opensvc_hb.core.queries.claimants import crash_promise_s, needs_waiver
@@ -55,6 +56,7 @@ def make_beat(state: NodeState) -> Beat:
         dead_node_tags=frozenset(node_tag(ack.node) for ack in acks if ack.is_waived),
         maintenance_tags=_maintenance_tags(state),
         has_lease_level=state.config.has_lease_level,
+        replicas_in_step=_are_replicas_in_step(state),
         has_lost_slot=state.slot_lost_from is not None,
         heeds_waived_acks=True,
         sees_duplicate=_sees_duplicate(state),
@@ -65,6 +67,14 @@ def make_beat(state: NodeState) -> Beat:
         standby=state.standby,
         fence_turn=announced_turn(state),
     )
+
+
+def _are_replicas_in_step(state: NodeState) -> bool:
+    for name in state.config.replicated:
+        replica = state.instances[name].replica if name in state.instances else None
+        if replica is None or replica.report.condition is not ReplicaCondition.REPLICATED:
+            return False
+    return bool(state.config.replicated)
 
 
 def _maintenance_tags(state: NodeState) -> frozenset[int]:

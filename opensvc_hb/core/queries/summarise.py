@@ -316,6 +316,7 @@ def _stored_record(instance: Instance) -> StoredInstance:
         final_state = action.success_state  # an ordered freeze must survive a restart or a power cut
     freeze = (instance.freeze if final_state is None else instance.pending_stop.freeze) or _NO_FREEZE
     is_moving = is_switching(instance) or not instance.verified
+    has_good_replica = instance.replica is not None and not instance.replica.report.lacks
     return StoredInstance(
         state=instance.state,
         state_sequence=instance.state_sequence,
@@ -336,4 +337,5 @@ def _stored_record(instance: Instance) -> StoredInstance:
         failbacks=tuple(map(math.ceil, instance.monitored.failbacks)),
         moving_to=instance.switchover.to if is_moving and instance.switchover.group else "",
         stops_children=instance.pending_stop.stops_children,
+        runs_on_good_replica=instance.state is State.STARTED and has_good_replica,
     )

@@ -20,13 +20,15 @@ from typing import Iterator, Mapping, Optional
 
 from opensvc_hb.core.lease import claim, renewal, replica_wait
 from opensvc_hb.core.model.events import ReplicaReported
-from opensvc_hb.core.model.instance import Instance, Replica
+from opensvc_hb.core.model.instance import Instance, LastOwner, Replica
 from opensvc_hb.core.model.messages import COPY_IS_OLD
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, State
 from opensvc_hb.core.queries.owners import listed_peers, rivals
 from opensvc_hb.core.rules.situation import LeaseLoss, ProofState
+from opensvc_hb.core.storage import last_owner
 from opensvc_hb.core.turn import Turn
 
 _STOPPED_STATES = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
@@ -38,6 +40,7 @@ class MayWrite(enum.Enum):
     NONE = "none"  # not known yet: writes wait
     OLD_THERE = "old there"  # yes: the peer is alive, and has marked its replica as outdated since
     GONE = "gone"  # yes: the peer runs nothing, and will outdate its replica before it starts anything
+    LAST_OWNER = "last owner"  # yes: the peer is gone, and has not written since the service ran here
     RUNS_THERE = "runs there"  # no: the service runs on the other node
     NOT_WANTED = "not wanted"  # no: the service is not to run here now
 
@@ -45,6 +48,7 @@ class MayWrite(enum.Enum):
 DRBD_EXIT_STATUS: Mapping[MayWrite, int] = {
     MayWrite.NOT_WANTED: 1,
     MayWrite.OLD_THERE: 4,
+    MayWrite.LAST_OWNER: 4,
     MayWrite.GONE: 5,
     MayWrite.RUNS_THERE: 6,
 }
@@ -72,6 +76,8 @@ def on_replica_report(turn: Turn, event: ReplicaReported) -> None:
         turn.journal(event.service, "replica", text, event.lacks)
     if event.is_cut and not was_disconnected:
         turn.journal(event.service, "replica", "the copies of its data are not connected")
+    if instance.state is State.STARTED and (old is None or bool(event.lacks) != bool(old_problem)):
+        turn.persist()  # the record of the last owner
     turn.put(replace(instance, replica=replica))
     turn.send()
 
@@ -98,6 +104,9 @@ def update_replicas(turn: Turn) -> None:
         turn.state = replace(turn.state, lease_since=turn.now)
     for name in turn.config.replicated:
         instance = turn.instances.get(name)
+        if instance is not None and instance.last_owner is not LastOwner.NO:
+            last_owner.advance(turn, instance, mirror_peers(turn.current(), instance))
+            instance = turn.instances[name]
         replica = None if instance is None else instance.replica
         if instance is None or replica is None or not (replica.report.is_cut or replica.report.is_behind):
             continue
@@ -155,12 +164,21 @@ def write_permit(state: NodeState, name: str, now: float) -> MayWrite:
     if instance.state in _STOPPED_STATES:
         peer_runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
         return MayWrite.RUNS_THERE if peer_runs else MayWrite.NOT_WANTED
+    if replica is not None and replica.report.condition is ReplicaCondition.UNPROVEN:
+        return _last_owner_permit(state, instance, now)
     if replica is None or not replica.report.is_cut or instance.state not in RUNNING:
         return MayWrite.NONE
     if instance.state is State.STARTING and _may_be_outdated(state, instance, replica):
         return MayWrite.NOT_WANTED  # the disconnection was noticed too late for this start
     proofs = {_peer_proof(state, peer, instance, replica, now) for peer in peers} or {MayWrite.GONE}
     return MayWrite.NONE if MayWrite.NONE in proofs else max(proofs, key=lambda proof: proof is MayWrite.GONE)
+
+
+def _last_owner_permit(state: NodeState, instance: Instance, now: float) -> MayWrite:
+    if instance.last_owner is not LastOwner.PROVEN or instance.state not in (State.STARTING, State.STARTED):
+        return MayWrite.NOT_WANTED  # DRBD does not connect while a promotion waits for the handler
+    is_proven = all(last_owner.is_proven(state, peer, now) for peer in mirror_peers(state, instance))
+    return MayWrite.LAST_OWNER if is_proven else MayWrite.NONE
 
 
 def _peer_proof(state: NodeState, peer: Peer, instance: Instance, replica: Replica, now: float) -> MayWrite:
@@ -173,6 +191,8 @@ def _peer_proof(state: NodeState, peer: Peer, instance: Instance, replica: Repli
     if _has_fresh_table(peer, replica) and peer_entry is not None and peer_entry.file_digest == COPY_IS_OLD:
         return MayWrite.OLD_THERE
     if peer.liveness in OVERDUE and claim.lease_proof(state, peer, now) is ProofState.PASSED:
+        if not last_owner.is_cut_published(state, replica):
+            return MayWrite.NONE
         return MayWrite.GONE if _is_slot_recent(peer, replica) else MayWrite.NONE
     return MayWrite.NONE
 

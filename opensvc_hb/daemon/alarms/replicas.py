@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Iterator, Optional
 
-from opensvc_hb.core.model.instance import Instance, Replica
+from opensvc_hb.core.model.instance import Instance, LastOwner, Replica
 from opensvc_hb.core.model.messages import COPY_IS_OLD
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
@@ -36,6 +36,8 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report replicated disks that need an operator, or cannot be used here."""
     state = inputs.state
     for name, instance, replica, peer in _replicated_instances(state):
+        if instance.last_owner is LastOwner.PROVEN:
+            continue
         if replica.report.is_split:
             yield Finding.of(
                 "replica-split-brain",
@@ -86,7 +88,6 @@ def _stopped_case(
         return "apart", _KERNEL_LOG
     if condition is ReplicaCondition.INCOMPLETE:
         return "incomplete", None
-    # Not even the last owner starts by itself: docs/drbd.md has what its record and the witness cannot show.
     force = command("drbdadm", "primary", "--force", *service.replicates)
     fix = force.then(command("drbdadm", "secondary", *service.replicates))
     was_last_owner = condition is ReplicaCondition.UNPROVEN and 0 < instance.epoch == instance.highest_epoch

@@ -88,6 +88,8 @@ def _instance_as_json(instance: StoredInstance, max_chars: Optional[int]) -> dic
         json_fields["failbacks"] = list(instance.failbacks)
     if instance.moving_to:
         json_fields["moving_to"] = instance.moving_to
+    if instance.runs_on_good_replica:
+        json_fields["good_replica"] = True
     if instance.stops_children:
         json_fields["stops_children"] = True
     if instance.start_error is not None:
@@ -211,6 +213,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 failbacks=tuple(map(float, json_fields.get("failbacks", ()))),
                 moving_to=json_fields.get("moving_to", ""),
                 stops_children=bool(json_fields.get("stops_children", False)),
+                runs_on_good_replica=bool(json_fields.get("good_replica", False)),
             )
             for name, json_fields in payload_json["instances"].items()
         },

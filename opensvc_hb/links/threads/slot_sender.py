@@ -69,6 +69,7 @@ def lease_block_of(beat: Beat, write_count: int) -> LeaseBlock:
         heeds_waivers=True,
         heeds_promises=True,
         has_lease_level=beat.has_lease_level,
+        replicas_in_step=beat.replicas_in_step,
         has_lost_slot=beat.has_lost_slot,
     )
 

@@ -107,6 +107,7 @@ class SlotWatch:
             heeds_waivers=lease.heeds_waivers,
             heeds_promises=lease.heeds_promises,
             has_lease_level=lease.has_lease_level,
+            replicas_in_step=lease.replicas_in_step,
             has_lost_slot=lease.has_lost_slot,
         )
         return slot_view, Received(slot.datagram, is_baseline)

@@ -11,7 +11,8 @@ lengths of the node's name (1) and of the claimed node's name (1), both names, t
 writer has a waiver for (1), the tag of each (2), zeros, one bit for each tag of a service in maintenance
 mode (56), and the seal (last 16). Flag 1 is `LeaseBlock.counts_from_beat`, flag 2 is
 `heeds_waivers`, flag 4 is `heeds_promises`, flag 8 is `has_lease_level`, and flag 16 is `has_lost_slot`.
-Older releases write zeros for the flags and tags that they do not know, and ignore them.
+Flag 32 is `replicas_in_step`. Older releases write zeros for the flags and tags that they do not know, and
+ignore them.
 
 The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
 verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
@@ -44,6 +45,7 @@ _FLAG_HEEDS_WAIVERS = 2
 _FLAG_HEEDS_PROMISES = 4
 _FLAG_HAS_LEASE_LEVEL = 8
 _FLAG_HAS_LOST_SLOT = 16
+_FLAG_REPLICAS_IN_STEP = 32
 _TAG = struct.Struct("!H")
 _MAC_BYTES = 16
 _MAC_POS = BLOCK_BYTES - _MAC_BYTES
@@ -91,6 +93,7 @@ class LeaseSeal:
         flags |= _FLAG_HEEDS_WAIVERS if block.heeds_waivers else 0
         flags |= _FLAG_HEEDS_PROMISES if block.heeds_promises else 0
         flags |= _FLAG_HAS_LEASE_LEVEL if block.has_lease_level else 0
+        flags |= _FLAG_REPLICAS_IN_STEP if block.replicas_in_step else 0
         flags |= _FLAG_HAS_LOST_SLOT if block.has_lost_slot else 0
         packed_fields = _FIXED_FIELDS.pack(
             LEASE_MAGIC,
@@ -187,6 +190,7 @@ def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
         heeds_waivers=bool(flags & _FLAG_HEEDS_WAIVERS),
         heeds_promises=bool(flags & _FLAG_HEEDS_PROMISES),
         has_lease_level=bool(flags & _FLAG_HAS_LEASE_LEVEL),
+        replicas_in_step=bool(flags & _FLAG_REPLICAS_IN_STEP),
         has_lost_slot=bool(flags & _FLAG_HAS_LOST_SLOT),
         maintenance_tags=_decode_bitmap(block_bytes[_BITMAP_POS:_MAC_POS]),
     )

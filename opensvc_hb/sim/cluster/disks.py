@@ -386,5 +386,6 @@ class SlotReader:
             heeds_waivers=True,
             heeds_promises=True,
             has_lease_level=beat.has_lease_level,
+            replicas_in_step=beat.replicas_in_step,
             has_lost_slot=beat.has_lost_slot,
         )

@@ -15,6 +15,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.events import ReplicaReported
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
+from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -164,9 +165,20 @@ class Replicas:
         is_cut = not (self._connected_by_service[name] or stale_text or replica.knows_other_old)
         is_behind = not (self._connected_by_service[name] or stale_text or name in host.running)
         report = ReplicaReported(name, stale_text, is_cut, is_behind, is_ahead=replica.knows_other_old)
+        report = replace(report, condition=_condition(replica, self._connected_by_service[name]))
         if report != replica.last_report:
             replica.last_report = report
             self._sim.post(node, replace(report, connected_at=replica.connected_at))
+
+
+def _condition(replica: SimReplica, is_connected: bool) -> ReplicaCondition:
+    if replica.is_old:
+        return ReplicaCondition.OUTDATED
+    if replica.may_be_old:
+        return ReplicaCondition.UNPROVEN
+    if is_connected:
+        return ReplicaCondition.REPLICATED
+    return ReplicaCondition.ONLY_COPY if replica.knows_other_old else ReplicaCondition.DISCONNECTED
 
 
 def _hears_all_peers(state: NodeState) -> bool:

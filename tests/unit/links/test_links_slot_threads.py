@@ -186,12 +186,12 @@ def test_lease_block_matches_heartbeat_written_with_it(ends):
     end = ends(NODES[0])
     end.send(make_beat(1))
     end.written(1)
-    end.send(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1]))
+    end.send(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1], replicas_in_step=True))
     end.written(2)
     first, second = end.lease(0), end.lease(1)
     flags = {"counts_from_beat": True, "heeds_waivers": True, "heeds_promises": True}
     assert first == make_lease(1, write_count=first.write_count, **flags)
-    claimed = {"longest_timeout_s": 0.5, "claimed_node": NODES[1]}
+    claimed = {"longest_timeout_s": 0.5, "claimed_node": NODES[1], "replicas_in_step": True}
     assert second == make_lease(2, write_count=second.write_count, **flags, **claimed)
     assert second.write_count > first.write_count
 
