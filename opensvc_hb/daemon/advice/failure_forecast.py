@@ -231,7 +231,7 @@ class _Model:
         if self._manual:
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
         if self._has_replicas:
-            remark = "its copy may be old, so it waits for the other node (docs/replicated-disk.md)"
+            remark = "its copy may be old, so it waits, unless it provably ran them last (docs/drbd.md)"
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
         if self._can_fence and not self._uses_lease and not self._can_query_power:
             remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"

@@ -10,7 +10,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ReplicaReported, SlotView, Ticked
 from opensvc_hb.core.model.instance import Replica, obstacle
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD
-from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck
+from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck, SlotWrite
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.storage.replica import MayWrite, write_permit
@@ -164,6 +164,9 @@ def test_active_node_takes_lease_of_silent_peer_before_writing_without_replicati
 def test_expired_peer_lease_permits_unreplicated_writes_only_if_read_after_disconnect():
     """The node may have gone on meanwhile, and renewed it."""
     had = silent(succeeded=True, written_at=NOW - 0.5)
+    had = replace(had, last_write=SlotWrite(189, NOW - 0.7, NOW - 0.6))
+    assert write_permit(had, "svc1", NOW) is MayWrite.NONE, "our slot still says that they are in step"
+    had = replace(had, last_write=SlotWrite(190, NOW - 0.4, NOW - 0.3))
     assert write_permit(had, "svc1", NOW) is MayWrite.GONE
     slot = replace(had.peers["deb2"].slot, read_at=NOW - 0.6)
     before = replace(had, peers={"deb2": replace(had.peers["deb2"], slot=slot)})
