@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.node.finding.checks import HINT
 from opensvc_hb.node.finding.file_errors import distinct_errors
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 
@@ -78,4 +79,8 @@ def delivery_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def self_check_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report what the self-check foresees, unless that failure has already happened."""
     happened = {alarm.key for alarm in delivery_alarms(inputs)}
-    yield from (finding for finding in inputs.problems.self_check if finding.key not in happened)
+    yield from (
+        finding
+        for finding in inputs.problems.self_check
+        if finding.id != HINT and finding.key not in happened
+    )

@@ -1,6 +1,7 @@
 """What is wrong with a configuration that a daemon accepts? Sources of findings for it and `hbmgr check`.
 
-The daemon reports each fault as an advisory warning, because the cluster still works; it leaves advice out.
+The daemon reports each fault as an advisory warning, because the cluster still works; it leaves advice out,
+except for an unprotected disk, which becomes a note of the status.
 
 Runs in: the thread file-check, or the process of a command.
 """
@@ -133,7 +134,6 @@ class SelfCheck:
             *self._of_witness,
             *notify_findings(files.settings),
             *unfenced_nodes(self._root, files.settings, config),
-            *unprotected_disks(files, config),
             *exceeded_node_limits(config),
             *unfinished_commands(self._root),
             *long_files(self._root),
@@ -141,7 +141,8 @@ class SelfCheck:
             *fence_trials(self._root, files.settings.fences, config),
         )
         faults = [finding for finding in found if finding.severity is not ADVICE]
-        self.findings = tuple(finding._replace(severity=WARNING).as_advisory() for finding in faults)
+        alarms = [finding._replace(severity=WARNING).as_advisory() for finding in faults]
+        self.findings = (*alarms, *unprotected_disks(files, config))
 
     def _examine_witness(self, files: ClusterFiles, node: str) -> None:
         self._witness_due_at = self._clock() + WITNESS_INTERVAL_S

@@ -16,7 +16,7 @@ from opensvc_hb.core.model.config import Config, FenceFallback, TakeoverPolicy
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time
 from opensvc_hb.linux.process.programs import Program
-from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.finding.record import ADVICE, Finding, command
 
 DETECT_LIMIT_S = 10.0
 
@@ -50,7 +50,8 @@ def _is_physical_machine() -> bool:
 
 
 def unprotected_disks(files: ClusterFiles, config: Config) -> Iterator[Finding]:
+    """Yield hints: an alarm would change the exit code of `hbmgr health` for a cluster that works."""
     for service in config.shared_services:
         if service.needs_write_guard and write_guard(files, set(service.nodes) - {config.node}) is None:
             fix = command("hbmgr", "protect", service.svcname)
-            yield Finding.of("disk-unprotected", WARNING, fix, service=service.name).as_advisory()
+            yield Finding.of("hint/disk-unprotected", ADVICE, fix, service=service.name)

@@ -79,7 +79,8 @@ def status_document(
     peers = {node: _peer_document(state, peer, problems, now) for node, peer in state.peers.items()}
     version_notes = _version_notes(state.config.node, peers)
     wait_notes = announced_wait_notes(state)
-    setting_notes = [note.line for note in (*permanent_warnings(state.config), *wait_notes)]
+    hints = [f"{hint.service}: {hint.line}" for hint in problems.self_check if hint.id == HINT]
+    setting_notes = hints + [note.line for note in (*permanent_warnings(state.config), *wait_notes)]
     guard_notes = [note.line for note in safety_notes(state.config)] if has_protection(state.config) else []
     return {
         "schema": STATUS_SCHEMA,

@@ -243,10 +243,6 @@ _NODE = {
         "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why; to end "
         "this alarm:"
     ),
-    "disk-unprotected": (
-        "its shared disk is not reserved. If a paused node wakes after a takeover, its writes can destroy "
-        "the data. To reserve the disk, or to see the other choices:"
-    ),
     "disk-full": "programs cannot write their files here, and services may fail to start: {reason}",
     "guardian-unresponsive": "the guardian does not answer, nothing starts: {reason}; look:",
     "journal-unwritable": "the event journal cannot be written: {reason}; look:",
@@ -688,6 +684,10 @@ _SELF_CHECK = {
     "advice/writable": "<{place}: >{reason}",
     "configuration-error/contradiction": "{reason}",
     "hint/apart": "it stays down if only the node of {subject} is left: see soft_anti_affinity",
+    "hint/disk-unprotected": (
+        "its shared disk is not reserved. If a paused node wakes after a takeover, its writes can destroy "
+        "the data. To reserve the disk, or to see the other choices:"
+    ),
     "hint/follows": "it stays down if {subject} goes to {nodes}",
     "hint/not-obeyed": "{reason}",
     "hint/parent": "it stays down if {host} dies, because it needs {subject} there",

@@ -9,9 +9,13 @@ from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.core.model.config import FenceFallback, Policies, TakeoverPolicy
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.configuration import write_guards
+from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.node.finding.record import WARNING, Finding
+from opensvc_hb.node.findings import remarks_of
 from opensvc_hb.parsing.ini import parse
-from tests.core_builders import make_config
+from tests.core_builders import NOW, make_config, make_node, make_peer
 
 DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /srv/web\n"
 
@@ -41,7 +45,7 @@ def findings(lines, fenced=(), watchdog=None, **policies):
 )
 def test_unprotected_disk_is_advice_with_the_command_that_ends_it(lines):
     (finding,) = findings(lines)
-    assert (finding.id, finding.is_advisory) == ("disk-unprotected", True)
+    assert (finding.id, finding.variant) == ("hint", "disk-unprotected")
     assert finding.line.endswith("hbmgr protect web")
 
 
@@ -77,3 +81,16 @@ def test_watchdog_protects_only_on_a_physical_machine(monkeypatch, tmp_path, is_
     monkeypatch.setattr(write_guards, "resets_in_time", lambda *_: True)
     monkeypatch.setattr(write_guards, "_is_physical_machine", lambda: is_physical)
     assert bool(findings(DISK, watchdog=str(tmp_path / "watchdog"))) != is_physical
+
+
+def test_plain_status_has_the_finding_and_nothing_but_its_notes_changes():
+    (finding,) = findings(DISK)
+    config = make_config(links=("net", "dio"), services=())
+    state = make_node(config, peer=make_peer(config))
+    before = status_document(state, {}, DaemonProblems(), NOW)
+    after = status_document(state, {}, DaemonProblems(self_check=[finding]), NOW)
+    assert f"web: {finding.line}" in remarks_of(after)
+    assert {key for key in after if after[key] != before[key]} == {"notes", "remarks"}
+    fault = Finding.of("notify-fails/missing", WARNING, program="/none")
+    with_fault = status_document(state, {}, DaemonProblems(self_check=[finding, fault]), NOW)
+    assert len(with_fault["alarms"]) == len(before["alarms"]) + 1
