@@ -68,7 +68,7 @@ from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.gateway_check import PingGateway
 from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.admin.services.protect import WriteProtection
-from opensvc_hb.admin.services.protection_choice import AskBeforeTakeover, DescribeMachine
+from opensvc_hb.admin.services.protection_choice import DescribeMachine, SetManualTakeover
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
 from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.data import SettleData
@@ -106,7 +106,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
     (TurnOff, SwitchAway, RequireMounts, ForgetPlans),
     # its shared disk
-    (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, AskBeforeTakeover),
+    (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, SetManualTakeover),
     # its replicated disk
     (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
     (WriteResource, ReadProgress, ReleaseResource, RetimeResource),

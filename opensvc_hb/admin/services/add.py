@@ -45,8 +45,8 @@ from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
 from opensvc_hb.admin.services.protection_choice import (
     Protection,
-    asking_steps,
     choose_protection,
+    manual_takeover_steps,
     risk_steps,
 )
 from opensvc_hb.admin.services.replica_copy import await_copy, replicated_resources, restore_replicas
@@ -170,8 +170,8 @@ class AddCommand:
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name
         config = config_of(self._cluster, name, change.text)
-        if self._protection.asks_first:
-            return steps + asking_steps(self._cluster, name)
+        if self._protection.is_takeover_manual:
+            return steps + manual_takeover_steps(self._cluster, name)
         if has_shared_disk(config) and accepts_late_writes(config) and not reserves_disks(config):
             return steps + risk_steps(self._cluster, name)
         if not self._mounted or not reserves_disks(config) or self._draft.own_facts.dialect:

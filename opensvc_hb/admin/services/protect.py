@@ -19,8 +19,8 @@ from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services.protection_choice import (
     Protection,
     accepted_risk,
-    asking_steps,
     choose_protection,
+    manual_takeover_steps,
     risk_steps,
 )
 from opensvc_hb.admin.services.reservation_trial import VERB, Trial, config_of, end_killed_trial
@@ -100,8 +100,8 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
         return steps, "its disk is reserved for the node that runs it"
     if accepts_late_writes(config):
         return [*risk_steps(cluster, name), *steps], "its file accepts the risk of late writes"
-    if protection.asks_first:
-        steps += asking_steps(cluster, name)
+    if protection.is_takeover_manual:
+        steps += manual_takeover_steps(cluster, name)
     return steps, "its disk is protected without a reservation"
 
 

@@ -48,7 +48,7 @@ class Protection(NamedTuple):
     """What was decided for a disk."""
 
     keyword_lines: Sequence[str] = ()  # for the service's file, as `--kw` takes them
-    asks_first: bool = False  # True if the cluster is to get `takeover = ask`
+    is_takeover_manual: bool = False  # True if the cluster is to get `takeover = ask`
     is_missing: bool = False
 
 
@@ -87,7 +87,7 @@ def _ask_operator(session: Session) -> Protection:
     if choice == "accept":
         return accepted_risk(session)
     if choice == "ask":
-        return Protection(asks_first=True)
+        return Protection(is_takeover_manual=True)
     if choice == "drbd":
         raise Refused("nothing was written: use hbmgr add --replicate, as docs/replicated-disk.md says")
     raise Refused("nothing was written: add the devices as docs/fencing.md says, and repeat this command")
@@ -107,9 +107,9 @@ def risk_steps(cluster: Session, service: str) -> list[Step]:
     return timeout_steps(cluster, max(RISK_TIMEOUT_S, *(link.timeout_s for link in links)))
 
 
-def asking_steps(cluster: Session, service: str) -> list[Step]:
+def manual_takeover_steps(cluster: Session, service: str) -> list[Step]:
     return [
-        Step(f"set takeover = ask on {node}", On(node, AskBeforeTakeover(service)), is_final=True)
+        Step(f"set takeover = ask on {node}", On(node, SetManualTakeover(service)), is_final=True)
         for node in cluster.nodes.names
     ]
 
@@ -134,10 +134,10 @@ class DescribeMachine(Request[Machine]):
 
 
 @dataclass(frozen=True)
-class AskBeforeTakeover(Request[None]):
+class SetManualTakeover(Request[None]):
     """Set `takeover = ask`. A file of its own keeps hb.conf as the package has it."""
 
-    verb = "service ask first"
+    verb = "service manual takeover"
 
     service: str
 
