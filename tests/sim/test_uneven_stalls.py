@@ -59,3 +59,26 @@ def test_confirmation_that_is_not_in_the_slot_is_no_proof():
 def test_pause_below_a_long_timeout_stops_nothing(pause_s):
     text = f"100 stall deb1 \n {100 + pause_s} resume deb1"
     assert is_undisturbed(owners(text, scene="links=net:60,dio:60"))
+
+
+@pytest.mark.parametrize("links", ["net:60,dio:60", "net:60,etcd:60"])
+@pytest.mark.parametrize("pause_s", [34.0, 34.5, 34.9])
+def test_pause_that_ends_too_late_for_a_renewal_stops_nothing(links, pause_s):
+    """The lease is valid when the machines wake, and expires before their links work again."""
+    woke_at = 100 + pause_s
+    text = f"""
+        100  stall deb1
+        100  stall deb2
+        101  cut net deb1<>deb2
+        101  disk all hangs
+        {woke_at}  resume deb1
+        {woke_at}  resume deb2
+        136.2  heal
+        136.2  disk all works
+        """
+    assert is_undisturbed(owners(text, scene=f"links={links}"))
+
+
+def test_node_that_wakes_isolated_just_before_its_lease_expires_is_taken_over():
+    text = "10 stall deb1 \n 10 cut net deb1<>deb2 \n 10 disk deb1 fails \n 12.4 resume deb1"
+    assert is_taken_over(owners(text))

@@ -27,7 +27,7 @@ from typing import Iterator
 from opensvc_hb.core.lease import renewal, waiver
 from opensvc_hb.core.lease.arrival import BACKDATE_MAX_S
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.guardian_schedule import RECHECK_S
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, RECHECK_S, STOP_SHARE
 from opensvc_hb.core.model.node_state import NodeState, Peer, Phase, Recheck
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNS_OR_CHANGES
@@ -36,6 +36,9 @@ from opensvc_hb.core.queries.silence_times import SLOT_WRITE_VALID_SHARE, last_r
 from opensvc_hb.core.turn import Turn
 
 READ_PAUSE_S = 0.05  # between two reads of the peers' slots; their listeners poll too slowly for a recheck
+# If the lease expires only after the stall, nothing is frozen. The recheck then has this fraction of the
+# timeout, so that it ends before the guardian acts.
+UNFROZEN_SHARE = 0.8 * (STOP_SHARE - END_SHARE)
 
 # The daemon counts as stalled if the gap between two steps exceeds STALL_INTERVALS heartbeat intervals
 # (capped at STALL_MAX_S) plus STALL_SLACK_S. The peers rely on that cap.
@@ -59,13 +62,24 @@ def can_recheck(state: NodeState) -> bool:
 
 
 def begin_recheck(turn: Turn, before: NodeState) -> None:
-    """Begin a recheck if the lease has expired in the stall; `before` is the state before the stall."""
+    """Begin a recheck if a stall has made the lease expire; `before` is the state before this step."""
     lease = turn.state.lease
-    if lease.is_expired and not before.lease.is_expired and can_recheck(before):
-        heard = {peer.node: peer for peer in before.peers.values() if peer.heard}
-        waived = frozenset(peer.node for peer in before.peers.values() if _must_not_claim(before, peer))
-        recheck = Recheck(turn.now, turn.next_sequence, heard, waived, next_read_at=turn.now)
-        turn.state = replace(turn.state, lease=replace(lease, recheck=recheck))
+    stalled_at = turn.state.stalled_at
+    if stalled_at is None or not lease.is_expired or before.lease.is_expired or not can_recheck(before):
+        return
+    if lease.until is None or lease.renewed_at is None or lease.renewed_at >= stalled_at:
+        return
+    limit_s = RECHECK_S
+    if stalled_at < lease.until:
+        timeout_s = lease.timeout_s or turn.config.longest_timeout_s
+        limit_s = lease.until + UNFROZEN_SHARE * timeout_s - turn.now
+        if limit_s <= 0:
+            return
+        turn.send()
+    heard = {peer.node: peer for peer in before.peers.values() if peer.heard}
+    waived = frozenset(peer.node for peer in before.peers.values() if _must_not_claim(before, peer))
+    recheck = Recheck(turn.now, limit_s, turn.next_sequence, heard, waived, next_read_at=turn.now)
+    turn.state = replace(turn.state, lease=replace(lease, recheck=recheck))
 
 
 def advance_recheck(turn: Turn) -> None:
@@ -82,8 +96,8 @@ def advance_recheck(turn: Turn) -> None:
         give_up(turn, f"{' and '.join(takers)} has started a service of this node")
     elif not can_recheck(state):
         give_up(turn, "this daemon cannot ask the other nodes")
-    elif turn.now >= recheck.began_at + RECHECK_S:
-        give_up(turn, f"{' and '.join(unproven) or 'a node'} has not answered within {RECHECK_S:g} s")
+    elif turn.now >= recheck.began_at + recheck.limit_s:
+        give_up(turn, f"{' and '.join(unproven) or 'a node'} has not answered within {recheck.limit_s:.2g} s")
     elif unproven:
         _read_slots(turn, recheck)
     else:
@@ -178,4 +192,4 @@ def _is_too_early_for_claim(state: NodeState, peer: Peer, recheck: Recheck) -> b
 def changes_at(state: NodeState) -> Iterator[float]:
     recheck = state.lease.recheck
     if recheck is not None:
-        yield from (recheck.next_read_at, recheck.began_at + RECHECK_S)
+        yield from (recheck.next_read_at, recheck.began_at + recheck.limit_s)

@@ -153,7 +153,8 @@ class SlotWrite:
 class Recheck:
     """The search for proofs that no peer has taken over during a stall. Only `stall` fills it."""
 
-    began_at: float  # the end of the stall
+    began_at: float  # the end of the stall, or of the lease if that was later
+    limit_s: float  # how long the search may take
     sequence: int  # our first beat after the stall
     peers: Mapping[str, Peer]  # the peers as they were before the stall; only those that were heard
     waived: frozenset[str]  # the peers that a waiver or a pledge kept from claiming before the stall
