@@ -48,6 +48,9 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     state = inputs.state
     for name, rule in inputs.rules.items():
         instance = state.instances[name]
+        stale = inputs.problems.stale_mounts.get(name)
+        if stale is not None and stale.is_writable and instance.state is State.STOP_FAILED:
+            continue  # the mount has an alarm of its own, and nobody must "stop what is left"
         if _is_retrying(instance, rule, inputs.now):
             yield _retry_alarm(state, instance, inputs.now)
         elif rule.alarm and instance.state in (State.START_FAILED, State.STOP_FAILED):

@@ -46,7 +46,7 @@ class StaleMount(NamedTuple):
     def text(self) -> str:
         if not self.is_writable:
             return f"{self.cause}. It is read-only: unmount it"
-        return f"{self.cause}. An unmount would damage the data. Reset this node: {' '.join(RESET_COMMAND)}"
+        return f"{self.cause}. An unmount would damage the data. Reset its node: {' '.join(RESET_COMMAND)}"
 
 
 class StaleMounts(NamedTuple):

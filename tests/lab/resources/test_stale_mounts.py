@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from opensvc_hb.errors import ExitCode
 from tests.lab.resources.test_stray_holdings import SERVICE
 from tests.lab.shared_disk import SharedDisk
 
@@ -28,10 +29,10 @@ def test_stale_mount_is_neither_used_nor_unmounted(lab):
         for words in ("reboot -nf", "is a stale mount"):
             lab.wait(lambda words=words: words in str(active.status()), f"n1 shows '{words}'", limit_s=30.0)
 
-        active.shell("! hbmgr switch web && mountpoint /srv/data").check()
-        spare.shell("! svcmgr -s web --cluster stop").check()
+        assert active.hbmgr("switch", "web").status == ExitCode.REFUSED
+        active.shell("mountpoint /srv/data").check()
+        assert spare.agent("web", "--cluster", "stop").status == 1
 
-        active.shell("hbmgr freeze-stop web").check()
-        lab.wait(lambda: "_FAILED" in str(spare.status()["services"]), "the start fails on n2")
-        spare.shell("! hbmgr retry web").check()
+        active.hbmgr("freeze-stop", "web").check()
+        lab.wait(lambda: "STOP_FAILED" in str(spare.status()["services"]), "n2 refuses start and stop")
         spare.shell("mountpoint /srv/data && ! ip address | grep 10.99.99.1/").check()

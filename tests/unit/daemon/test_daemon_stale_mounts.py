@@ -7,7 +7,7 @@ import pytest
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, StrayHoldings
-from opensvc_hb.daemon.alarms.services import stopped_but_up_alarms
+from opensvc_hb.daemon.alarms.services import rule_alarms, stopped_but_up_alarms
 from opensvc_hb.daemon.watchers import stale_mounts
 from opensvc_hb.linux.storage import disks
 from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND, StaleMounts
@@ -45,7 +45,7 @@ class Spare:
         watch.step()
         strays = {name: StrayHoldings(instance.since, ("/db",)) for name in watch.found}
         inputs = AlarmInput(state, NOW, DaemonProblems(strays=strays, stale_mounts=watch.found))
-        return [alarm.fix[0] for alarm in stopped_but_up_alarms(inputs)]
+        return [alarm.fix[0] for alarm in (*rule_alarms(inputs), *stopped_but_up_alarms(inputs)) if alarm.fix]
 
     @property
     def refused(self):
@@ -87,6 +87,11 @@ def test_mount_of_our_own_start_is_not_stale(spare):
     spare.mount()
     spare.hears(State.STARTED, own=make_instance(State.STARTED))
     assert not spare.refused
+
+
+def test_reset_is_the_only_advice_after_the_refused_stop(spare):
+    spare.mount()
+    assert spare.hears(State.STOPPED, own=make_instance(State.STOP_FAILED)) == [RESET_COMMAND]
 
 
 def test_read_only_mount_needs_no_reset(spare):
