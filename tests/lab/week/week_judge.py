@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import os
-from typing import Callable, NamedTuple, Optional
+from typing import Callable, NamedTuple
 
 from tests.lab.week.week_base import BaseWeek, Trait, now_s
 
@@ -26,15 +26,13 @@ class Fault(enum.Enum):
     RESET = "a needless reset"
     LOST_ROWS = "confirmed rows are lost"
     DAMAGE = "the data disk is damaged"
-    DOWN = "the service stayed down until the fault had ended"
     MOVED = "a service has moved"
     RESTARTED = "an application was restarted"
 
 
 class Event(NamedTuple):
     name: str
-    # It ends the fault too, as the world or an administrator would. It returns a fault that only it can see.
-    act: Callable[[BaseWeek], Optional[Fault]]
+    act: Callable[[BaseWeek], None]  # it ends the fault too, as the world or an administrator would
     outcome: Outcome
     needs: Trait = Trait.NONE
     is_compared: bool = True  # False if the plain server is left out, because it would never recover
@@ -45,7 +43,6 @@ class Observation(NamedTuple):
     has_moved: bool
     has_new_processes: bool
     lost_rows: list[int]
-    own_fault: Optional[Fault]  # as the event has returned it
 
 
 def observe(week: BaseWeek, event: Event) -> Observation:
@@ -53,12 +50,12 @@ def observe(week: BaseWeek, event: Event) -> Observation:
     week.gather()
     processes = week.processes()
     began_at = now_s()
-    own_fault = event.act(week)
+    event.act(week)
     week.wait_until_served()
     waits_s = {client: week.longest_wait_s(client, began_at) for client in week.clients}
     week.wait_until_protected()
     has_moved = bool(week.services_on(week.spare))
-    return Observation(waits_s, has_moved, week.processes() != processes, week.lost_rows(), own_fault)
+    return Observation(waits_s, has_moved, week.processes() != processes, week.lost_rows())
 
 
 def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
@@ -72,7 +69,6 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
         Fault.RESET: event.outcome is not Outcome.MAY_RESET and resets,
         Fault.LOST_ROWS: seen.lost_rows,
         Fault.DAMAGE: seen.has_new_processes and week.damage(),
-        Fault.DOWN: seen.own_fault is Fault.DOWN,
         Fault.MOVED: seen.has_moved and not event.outcome.may_move,
         Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
     }

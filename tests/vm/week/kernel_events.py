@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import time
-from typing import Optional
 
 from tests.lab.week.machine_events import cut_all_cables
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Fault
 from tests.nodes import on_each
 from tests.vm.vm import Vm
 from tests.vm.week.kernel_week import KernelWeek, SharedDiskWeek
-from tests.waiting import poll
 
-LONE_START_LIMIT_S = 150.0  # `wait_for_peer` is 90 s
 NAS_BOOT_S = 20.0  # ours would be back in a few seconds
 
 
@@ -61,12 +57,11 @@ def reboot_spare_without_witness(week: KernelWeek) -> None:
     week.set_lease_storage(is_connected=True)
 
 
-def boot_owner_alone(week: KernelWeek) -> Optional[Fault]:
+def boot_owner_alone(week: KernelWeek) -> None:
     on_each(week.pair, Vm.kill)
     week.power_on(week.active)
-    has_started = poll(lambda: week.services_on(week.active), LONE_START_LIMIT_S, pause_s=2.0)
+    week.wait_until_served(3.0)
     week.power_on(week.spare)
-    return None if has_started else Fault.DOWN
 
 
 def reboot_nas(week: SharedDiskWeek) -> None:

@@ -12,8 +12,8 @@ from typing import Iterator
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
 from tests.vm.readme_beds import SERVICE_ADDRESS, CopiesBed, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
-from tests.waiting import poll
 from tests.vm.week.disk_check import block_sums, damage_of
+from tests.waiting import poll
 
 DATA_FOLDER = "/var/lib/postgresql/15/main"
 # Debian's Python has psycopg2.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from tests.lab.week import machine_events
 from tests.lab.week.week_judge import Fault
 from tests.vm.week import kernel_events
-from tests.vm.week.kernel_week import ReplicatedWeek, SharedDiskWeek
+from tests.vm.week.kernel_week import SharedDiskWeek
 
 
 class KnownFault(NamedTuple):
@@ -22,7 +22,4 @@ _HUNG_DISK = KnownFault(
 KNOWN_FAULTS = {
     (SharedDiskWeek, machine_events.reboot_switch): _HUNG_DISK,
     (SharedDiskWeek, kernel_events.lose_network): _HUNG_DISK,
-    (ReplicatedWeek, kernel_events.boot_owner_alone): KnownFault(
-        "nothing proves that the other node has not written since", {Fault.DOWN, Fault.MOVED}
-    ),
 }
