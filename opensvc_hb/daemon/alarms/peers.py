@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.core.lease import waiver
@@ -10,7 +11,7 @@ from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.peers.fencing import fence_proof, wait_reason
-from opensvc_hb.core.queries.claimants import can_claim
+from opensvc_hb.core.queries.claimants import can_claim, has_leased_services
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -61,6 +62,7 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     for peer in inputs.state.peers.values():
         yield from _unreadable_peer_alarms(inputs, peer)
         yield from _confirmation_alarms(inputs, peer)
+        yield from _pledge_alarms(inputs, peer)
         if inputs.state.in_standby(peer.node) and peer.liveness in (Liveness.UNKNOWN, Liveness.WAITING):
             continue  # a node in standby may be powered off, so its silence is no alarm
         alarm = _liveness_alarm(inputs, peer)
@@ -132,6 +134,20 @@ def _single_device_alarms(state: NodeState, peer: Peer) -> Iterator[Finding]:
         lease_device = state.config.lease_links[state.config.node].device
         fix = command("hbmgr", "confirm-dead", peer.node, "--reason", "planned work")
         yield Finding.of("lease-on-one-device", WARNING, fix, subject=peer.node, device=lease_device)
+
+
+def _pledge_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Finding]:
+    """Report that services here run only for as long as the pledge of a peer that has left."""
+    state = inputs.state
+    if peer.pledged_until is None or peer.liveness is not Liveness.UNKNOWN or peer.confirmed_dead:
+        return
+    if has_leased_services(state):
+        device = state.config.lease_links[state.config.node].device
+        minutes = math.ceil((peer.pledged_until - inputs.now) / 60)
+        fix = command("hbmgr", "confirm-dead", peer.node, "--reason", "planned work")
+        yield Finding.of(
+            "lease-on-one-device/pledged", WARNING, fix, subject=peer.node, device=device, minutes=minutes
+        )
 
 
 def _link_down(peer: Peer, link: PeerLink, now: float) -> bool:

@@ -79,6 +79,10 @@ _PEERS = {
         "while {subject} is away, the services here are stopped if {device} hangs or fails; to prevent "
         "that, make sure that {subject} is powered off, and run:"
     ),
+    "lease-on-one-device/pledged": (
+        "{subject} has left and {device} fails, so the services here stop within {minutes} min unless one of "
+        "them is back; if {subject} is powered off and stays off, run:"
+    ),
     "link-down": (
         "{peer} is not heard on {subject}<, and never was: a firewall or a switch may stop UDP {ports} on "
         "the way here>; look:"

@@ -293,6 +293,11 @@ def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
         [f"hbmgr confirm-dead {THERE} --reason 'planned work'"] if state is State.STARTED else []
     )
     assert reported(replace(peer, confirmed_dead=True)) == []
+    pledged = replace(peer, pledged_until=NOW + 590)
+    assert ["10 min" in alarm.line for alarm in reported(pledged)] == (
+        [True] if state is State.STARTED else []
+    )
+    assert reported(replace(pledged, confirmed_dead=True)) == []
 
 
 @pytest.mark.parametrize(
