@@ -28,6 +28,14 @@ def test_node_that_boots_alone_waits_for_its_peer_or_an_order(then, expected):
     assert owners(f"{ALL_OFF_AFTER_TAKEOVER} 30 boot deb1 \n {then}", scene=SCENE)[-1] == expected
 
 
+@pytest.mark.parametrize(("links", "meeting"), [("net:5,dio:5", ""), ("net:5", "55 boot deb1")])
+def test_later_one_of_two_lone_runs_counts_if_a_slot_or_a_meeting_shows_their_order(links, meeting):
+    lone_runs = "10 kill deb1 \n 10 kill deb2 \n 11 boot deb1 \n 30 kill deb1 \n 31 boot deb2 \n"
+    blackout = "\n 60 kill deb1 \n 60 kill deb2 \n 61 boot deb1 \n 61 boot deb2"
+    history = owners(lone_runs + meeting + blackout, scene=f"{SCENE} wait_for_peer_s=8 links={links}")
+    assert history == [["deb1"]] * 4 + [["deb2"]] * 5
+
+
 @pytest.mark.parametrize("order", ["switch svc1 on deb1", "freeze-stop svc1 on deb1", "leave deb1"])
 def test_nobody_waits_for_a_node_that_gives_the_service_away(order):
     assert owners(f"10 {order}", scene=SCENE)[-1] == ["deb2"]

@@ -10,6 +10,7 @@ from __future__ import annotations
 from opensvc_hb.core.commands.standby_commands import adopt_orders
 from opensvc_hb.core.model.events import TableFound
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.queries.newest_data import has_copied_data
 from opensvc_hb.core.turn import Turn
 
 
@@ -24,4 +25,8 @@ def on_table_found(turn: Turn, event: TableFound) -> None:
     table = {entry.service: entry for entry in beat.table}
     turn.put_peer(replace(peer, found_table=table, found_beat=(beat.incarnation, beat.sequence)))
     turn.dirty.update(table)
+    for name, instance in list(turn.instances.items()):
+        is_later = name in table and table[name].highest_epoch > instance.highest_epoch
+        if is_later and has_copied_data(turn.current(), name):  # a start here must count as the last run
+            turn.put(replace(instance, highest_epoch=table[name].highest_epoch))
     adopt_orders(turn, beat.standby)

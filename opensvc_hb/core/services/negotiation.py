@@ -41,7 +41,7 @@ from opensvc_hb.core.rules.situation import (
 )
 from opensvc_hb.core.rules.state_groups import IDLE, OFFERING
 from opensvc_hb.core.rules.table import decide, strictest_rule
-from opensvc_hb.core.services import start_order, target_sync
+from opensvc_hb.core.services import last_run, start_order, target_sync
 from opensvc_hb.core.services.split_brain import (
     goes_first,
     note_launch,
@@ -305,6 +305,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
         _claim_or_fence(turn, instance)
         _note_block(turn, turn.instances[name], rule)
     else:
+        if rule.allows_changes:
+            instance = last_run.renumber_run(turn, instance)
         instance = _end_blocked_order(turn, instance, rule)
         _note_block(turn, start_order.defer_start(turn, instance) if rule.when.peer_first else instance, rule)
 
