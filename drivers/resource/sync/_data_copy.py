@@ -102,7 +102,9 @@ class DataCopy:
         own_files = examination.own_files(self._sources.is_empty(), not_older)
         kept = self._settle(own_files)
         snapshots = self._make_snapshots(own_files.trees.theirs, kept)
-        listing = None if kept else self._renew_listing(left_out=set(with_side_files(snapshots.failures)))
+        left_out = set(with_side_files(snapshots.failures))
+        # A listing waits for the disk. A last copy has little time, so its files go first.
+        listing = None if kept or resource.is_last_copy else self._renew_listing(left_out)
         self._writes.note_examined(kept, kept & own_files.doubted)
         if examination.is_peer_blank and not own_files.trees.theirs:
             self._files.store(NO_FILES)  # what an interrupted first copy leaves is not that node's own
@@ -110,6 +112,8 @@ class DataCopy:
         if kept:
             advice = f"see hbmgr sync {self._context.svcname}"
             raise ActionError(f"{self._peer.node} keeps {files_text(kept)}, which may be newer: {advice}")
+        if resource.is_last_copy:
+            listing = self._renew_listing(left_out)
         if listing is not None:
             self._files.store(listing)
         self._writes.forget_lists()

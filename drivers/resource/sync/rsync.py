@@ -212,21 +212,23 @@ class Rsync(RsyncCopy):
         kept = peer_writes.kept()
         if kept:
             return [f"{node} keeps {files_text(kept)}, which may be newer"]
-        if self.is_first_since_start(node):
-            if peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy():
-                return [f"{node} ran the service and made no last copy{self._age_at_start()}"]
-            if peer_writes.epoch is None and peer_writes.is_silent:
-                return [f"{node} was not heard, and may have newer files{self._age_at_start()}"]
+        if self._may_be_newer(node, peer_writes):
+            return [f"{node} made no last copy, so it may have newer files; {self._age_at_start()}"]
         if self._has_failed(node) and not self._is_overdue(node):
             return [f"the last copy to {node} has failed"]
         return []
 
+    def _may_be_newer(self, node: str, writes: PeerWrites) -> bool:
+        has_run = writes.has_unexamined_run() and not writes.has_sent_last_copy()
+        is_unheard = writes.epoch is None and writes.is_silent
+        return (has_run or is_unheard) and self.is_first_since_start(node)
+
     def _age_at_start(self) -> str:
         copied_s = self.last_sync_s(self.context.node)
         if copied_s is None:
-            return "; this node has had no copy"
+            return "this node has had no copy"
         age_s = started_at(self.context.runtime, self.context.svcname) - copied_s
-        return f"; at the start, the last copy was {synchronize.age_text(age_s)} old"
+        return f"at the start, the last copy was {synchronize.age_text(age_s)} old"
 
     def notes(self) -> Iterator[CopyNote]:
         for node in self._target_nodes():
@@ -241,6 +243,8 @@ class Rsync(RsyncCopy):
                 )
             elif kept:
                 yield CopyNote("data-not-copied/kept", {"peer": node, "files": files_text(kept)})
+            elif writes.is_silent and self._may_be_newer(node, writes):
+                yield CopyNote("data-not-copied/away", {"peer": node, "age": self._age_at_start()})
             yield from writes.notes("gaps")
             for note in writes.notes("conflicts"):
                 if abs(self.wall_clock() - writes.path("conflicts").stat().st_mtime) < CONFLICT_SHOWN_S:
@@ -257,9 +261,7 @@ class Rsync(RsyncCopy):
         except OSError:
             return super().held_back()
         # The stamp was written at the end of its copy, and has got the time of the beginning.
-        is_resting = (
-            0 <= self.wall_clock() - stamp.st_ctime < synchronize.pause_s(stamp.st_ctime - stamp.st_mtime)
-        )
+        is_resting = synchronize.is_resting(stamp.st_mtime, stamp.st_ctime, self.wall_clock())
         return super().held_back() or (f"{synchronize.TOO_SOON} after a long copy" if is_resting else "")
 
     def send(self, peer: Peer) -> str:

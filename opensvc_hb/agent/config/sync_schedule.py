@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import Keyword, Names
+from opensvc_hb.node.copy_pace import pause_s
 from opensvc_hb.parsing.printable import duration_text
 from opensvc_hb.parsing.values import Kind, parse_number
 
@@ -25,8 +26,6 @@ TOO_SOON = "skip sync: too soon"
 # The names of the days, in the order of `time.struct_time.tm_wday`.
 DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
-TIMER_S = 600.0  # the period of opensvc-hb-sync.timer
-PAUSE_FACTOR = 3
 INTERVAL_MIN = 121.0
 MAX_DELAY_MIN = 1500.0
 PERIOD = ("03:59", "05:59")
@@ -77,9 +76,9 @@ def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     return ""
 
 
-def pause_s(took_s: float) -> float:
-    """Return the least time between the end of a copy and the next one, which scans all files again."""
-    return min(PAUSE_FACTOR * took_s, TIMER_S)
+def is_resting(began_s: float, ended_s: float, now_s: float) -> bool:
+    """Tell whether the pause after a copy still lasts."""
+    return 0 <= now_s - ended_s < pause_s(ended_s - began_s)
 
 
 def age_text(age_s: float) -> str:

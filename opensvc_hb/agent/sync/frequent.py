@@ -16,7 +16,7 @@ from typing import Sequence
 
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.config.data_copies import data_sections
-from opensvc_hb.agent.config.sync_schedule import TIMER_S, held_back, schedule_of
+from opensvc_hb.agent.config.sync_schedule import held_back, schedule_of
 from opensvc_hb.agent.resource import Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -28,6 +28,7 @@ from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigte
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
+from opensvc_hb.node.copy_pace import TIMER_S
 
 
 def frequent_copies(service: Service) -> list[ServiceResource]:

@@ -11,7 +11,6 @@ import sys
 from dataclasses import dataclass
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.config.sync_schedule import TIMER_S, pause_s
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.queries.owners import listed_peers
@@ -19,6 +18,7 @@ from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.workers.follower import ServiceFollower
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program
+from opensvc_hb.node.copy_pace import TIMER_S, pause_s
 
 SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.sync.frequent")
 POLL_S = 1.0

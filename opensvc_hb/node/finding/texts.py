@@ -333,6 +333,9 @@ _SERVICES = {
     "data-not-copied": (
         "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; to copy them:"
     ),
+    "data-not-copied/away": (
+        "{subject}: {peer} is not heard, and may have newer files; {age}. Boot {peer}: no copy removes them"
+    ),
     "data-not-copied/kept": "{subject}: {peer} has {files} from before the takeover; to bring that back:",
     "data-not-copied/doubted": (
         "{subject}: {peer} keeps {files}, missing or different here, so no planned move goes there. Say "

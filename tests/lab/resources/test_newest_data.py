@@ -64,28 +64,26 @@ def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_n
     lab.start_daemons()
     lab.hand_over("web")
     lab.wait(lambda: n1.status()["services"]["web"].get("copy_age_s", {}).get("n2"), "the copy has an age")
-    print(n1.hbmgr("status").out)
 
     n1.shell("cd /srv/up; echo 1 | tee b both").check()
     n1.kill()
     wait_for_takeover(lab, TIMEOUT_S)
     n2.shell("cd /srv/up; echo 2 | tee c both; rm gone").check()
-    print(n2.hbmgr("status").out)
+    lab.wait(lambda: "may have newer files" in " ".join(alarms(n2)), "n2 says how old its data are")
     n2.kill()
     site.boot(n1)
     lab.wait(lambda: n1.status()["services"]["web"]["rule"]["id"] == "R17", "n1 waits for newer data")
-    print(n1.hbmgr("status").out)
     site.boot(n2)
     site.expect(n1, "a b both c")
     assert (places(lab), files(n2)) == (["n2"], "a b both c")
     lab.wait(lambda: "'both'" in " ".join(alarms(n2)), "the conflict is named")
-    print(n2.hbmgr("status").out)
 
     lab.cut("n2", "eth1")
     n2.shell(f"touch /srv/up/d; {lab.script_of('web')} stop").check()
     wait_for_takeover(lab, TIMEOUT_S, by="n1")
     assert files(n1) == "a b both c d"
     assert "B7" not in [event["rule"] for event in n2.events("web")]
+    lab.heal("n2", "eth1")
 
     n2.kill()
     for folder in ("etc", "var/lib", "srv"):
@@ -94,7 +92,7 @@ def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_n
         n2.write(f"srv/{name}", "Welcome")
     lab.boot("n2")
     site.prepare(n2)
-    print(n1.hbmgr("setup", "n2", "--yes").check().out)
+    n1.hbmgr("setup", "n2", "--yes").check()
     n2.start_daemon()
     site.expect(n2, "a b both c d")
     assert (n2.root / "srv/conf/site").read_text() == "ours"

@@ -12,6 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.requests import local_client
+from opensvc_hb.admin.sync.data import Settled, SettleData
 from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.sync.frequent import send_due
@@ -72,6 +75,35 @@ def test_changes_of_the_old_node_come_back_and_the_running_version_wins(pair):
     assert pair.aside("deb1") == {("both", "on 1"), ("twin", "on 1"), ("emptied", "")}
     assert len(list(pair.sites["deb1"].root.var.glob("replaced/*.own/*"))) == 1
     assert findings(pair, "deb2") == [("copy-conflict", "")]
+
+
+def test_sync_merges_for_a_file_without_the_line_and_can_be_repeated(tmp_path, monkeypatch):
+    pair = CopiedPair(tmp_path, monkeypatch, policy="")
+    pair.write("deb1", {"both": "0"})
+    pair.copy("deb1")
+    pair.write("deb1", {"both": "1", "new": "1"})
+    pair.run_on("deb2")
+    pair.write("deb2", {"both": "22"})
+    assert not pair.copy_from("deb2").send_first()
+    assert findings(pair, "deb2") == [("data-not-copied", "kept")]
+    monkeypatch.setattr("opensvc_hb.admin.sync.data.Loader", lambda _root, node: pair.loader(node))
+    nodes = Nodes({"deb2": local_client(pair.sites["deb2"].root, "deb2")})
+    settled = nodes.send("deb2", SettleData("svc", "deb1"))
+    assert (settled.is_equal, len(settled.lines)) == (True, 1)
+    assert pair.files("deb1") == pair.files("deb2") == {"both": "22", "new": "1"}
+    assert nodes.send("deb2", SettleData("svc", "deb1")) == Settled()
+    assert nodes.send("deb2", SettleData("svc", "deb1", Settlement.OURS)).is_equal
+
+
+def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
+    pair.write("deb1", {"a": "0"})
+    pair.copy("deb1")
+    site = pair.sites["deb2"]
+    site.answers["instance"] = {"epochs": {"deb2": 3}, "nodes": {"deb1": "UNKNOWN"}}
+    site.root.run.mkdir(parents=True)
+    (site.root.run / "svc.started").touch()
+    assert findings(pair, "deb2") == [("data-not-copied", "away")]
+    assert pair.notes("deb2")["data-not-copied/away"]["age"].endswith(" old")
 
 
 def test_merge_follows_no_link_and_spares_a_file_that_is_open_for_writing(pair):

@@ -1,0 +1,11 @@
+"""How soon may one copy of a service's data follow another? The daemon and the timer both ask. Pure."""
+
+from __future__ import annotations
+
+TIMER_S = 600.0  # the period of opensvc-hb-sync.timer
+PAUSE_FACTOR = 3
+
+
+def pause_s(took_s: float) -> float:
+    """Return the least time between the end of a copy and the next one, which scans all files again."""
+    return min(PAUSE_FACTOR * took_s, TIMER_S)
