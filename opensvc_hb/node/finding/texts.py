@@ -389,7 +389,7 @@ _SERVICES = {
     ),
     "up-though-stopped/stale": (
         "{place} was mounted here while {owner} had the service, which cannot start here now. An unmount or "
-        "a normal reboot would write outdated blocks to the disk. Reset this node, with all that runs on it:"
+        "a normal reboot would write outdated blocks to the disk. Reset the whole node that has the mount:"
     ),
     "up-though-stopped/stray": (
         "it is stopped here, but a part of it is up ({parts}): if the other node runs it, both use that "
