@@ -32,7 +32,9 @@ _RESERVE_LINE = "DEFAULT.scsireserv=true"
 _NO_ABORT_LINE = "DEFAULT.no_preempt_abort=true"
 _NO_ABORT_TEXT = """\
 The disk refuses to abort a node's commands. After a takeover it refuses the old
-node's new writes, but still completes those that it had already accepted."""
+node's new writes, but still completes those that it had already accepted.
+If the target is tgt, a lost connection can also fail the owner's file system:
+see docs/storage.md."""
 _RISK_TEXT = """\
 If a node is paused until another one has taken over, it writes to the disk when
 it wakes. That can destroy the data, so that the application starts on no node."""
