@@ -95,7 +95,8 @@ class Examination:
             return False
         if self.writes.epoch is None or self.writes.is_silent:
             raise ActionError("it has other files and no copy yet, and its daemon is not heard: start that")
-        return self.writes.epoch == 0
+        # The epoch may still be that of the former machine. Only a run whose files we lack makes a source.
+        return self.writes.epoch == 0 or not self.writes.is_unsettled()
 
     def _is_this_node_new(self) -> bool:
         is_blank = self.listing is None and self.copied_at is None

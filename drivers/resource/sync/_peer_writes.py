@@ -68,6 +68,10 @@ class PeerWrites:
         path = Path(self._context.var, synchronize.last_copy_name(self._node, self._context.svcname))
         return text_of(path).strip() == str(self.epoch)
 
+    def is_unsettled(self) -> bool:
+        """Tell whether the node may have files of a run that this node lacks."""
+        return bool(self.kept()) or (self.has_unexamined_run() and not self.has_sent_last_copy())
+
     def note_examined(self, kept: Collection[bytes], doubted: Collection[bytes]) -> None:
         """What the following copy brings must not count as the node's own, even if it is interrupted."""
         if kept or self.kept():

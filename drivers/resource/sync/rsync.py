@@ -251,8 +251,7 @@ class Rsync(RsyncCopy):
                     yield note
 
     def is_unsettled(self, node: str) -> bool:
-        writes = PeerWrites(self.context, self.rid, node)
-        return bool(writes.kept()) or (writes.has_unexamined_run() and not writes.has_sent_last_copy())
+        return PeerWrites(self.context, self.rid, node).is_unsettled()
 
     def held_back(self) -> str:
         """A copy that takes longer than its interval is followed by a pause."""

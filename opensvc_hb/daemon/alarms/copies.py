@@ -7,7 +7,13 @@ from typing import Iterator, Optional
 from opensvc_hb.core.queries.status_record import CopyReport, StatusRecord
 from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
 
-COPY_FINDINGS = ("data-not-copied", "copy-conflict", "copy-incomplete", "copy-of-database")
+_KINDS = (
+    Finding("data-not-copied", WARNING),
+    Finding("copy-conflict", WARNING),
+    Finding("copy-incomplete", WARNING),
+    Finding("copy-of-database", WARNING),
+)
+COPY_FINDINGS = {kind.id: kind for kind in _KINDS}
 
 
 def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
@@ -17,7 +23,11 @@ def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Findi
     needed_rids = {copy.rid for copy in status.late_copies if copy.needed}
     for report in status.copy_reports:
         fix = _fix(svcname, report)
-        finding = Finding.of(report.kind, WARNING, fix, name, report.rid, svcname=svcname, **report.facts)
+        finding_id, _, variant = report.kind.partition("/")
+        finding = COPY_FINDINGS[finding_id]._replace(
+            service=name, subject=report.rid, fix=fix, variant=variant
+        )
+        finding = finding.with_facts(svcname=svcname, **report.facts)
         findings.setdefault(finding.key, finding)
     for copy in status.late_copies:
         fix = command("svcmgr", "-s", svcname, "syncnodes", "--force")

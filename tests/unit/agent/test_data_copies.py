@@ -159,6 +159,16 @@ def test_node_that_took_over_without_a_copy_replaces_nothing_until_a_person_deci
     assert findings(pair, "deb2") == []
 
 
+def test_reinstalled_node_is_no_source_while_the_daemon_has_the_epoch_of_the_former_machine(pair):
+    pair.write("deb1", {"index": "our page"})
+    assert pair.copy_from("deb1").send_last()
+    pair.run_on("deb2")
+    pair.install("deb1")
+    pair.write("deb1", {"stock": "Welcome"})
+    pair.copy("deb2")
+    assert pair.files("deb1") == pair.files("deb2") == {"index": "our page"}
+
+
 def test_volume_that_is_no_longer_mounted_stops_the_copies(pair, monkeypatch):
     mounts = [SimpleNamespace(mount_point=str(pair.data("deb1") / "photos"))]
     monkeypatch.setattr(_data_copy, "read_mounts", lambda: mounts)
