@@ -188,6 +188,7 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     assert deb1.state(WEB) == "STARTED"
     tell("deb2 has all, and the service ran on")
 
+    deb2.run(f"hbmgr hold {WEB}").check()  # otherwise the daemons reconnect the copies
     deb2.run("drbdadm disconnect web").check()
     cluster.wait_unfit(deb2, "its data here are old", seen_by=deb1)
     cluster.writes(deb1)

@@ -200,11 +200,17 @@ class Setup:
         text = f"check {own} and {peer}"
         if is_new_cluster:
             return [Step(text, CheckNodes((own, peer))), *starts]
-        return [*starts, *self._fills, Step(text, lambda _session: self._name_remaining_work(own, peer))]
+        check = Step(text, lambda _session: self._name_remaining_work(own, peer))
+        if not self._will_have_daemons(own, peer):
+            return [*starts, check, *self._fills]  # a fill cannot be undone, so it comes last
+        return [*starts, *self._fills, check]
+
+    def _will_have_daemons(self, *nodes: str) -> bool:
+        return all(self._facts[node].runs or self._facts[node].can_start for node in nodes)
 
     def _name_remaining_work(self, own: str, peer: str) -> None:
         """A new or replaced node may lack applications and replicas. That is no failure of this command."""
-        if all(self._facts[node].runs or self._facts[node].can_start for node in (own, peer)):
+        if self._will_have_daemons(own, peer):
             self._hear_each_other(own, peer)
         if not CheckNodes((own, peer))(self._session).is_right:
             self._report("A takeover still needs what hbmgr check has named above.")

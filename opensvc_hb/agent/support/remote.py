@@ -71,6 +71,12 @@ def as_root(node: str, words: Sequence[str]) -> str:
     return shlex.join(words if login_file(node) is None else (*SUDO, *words))
 
 
+def login_options(node: str) -> list[str]:
+    """Return the options that a person's rsync needs for a node. Sites' drivers may use this."""
+    settings = login_file(node)
+    return [] if settings is None else ["-e", f"ssh -F {settings}", "--rsync-path=sudo rsync"]
+
+
 def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
     """Return the command line of ssh, quoted for the shell of the other node."""
     return (*ssh_words(node), "--", node, as_root(node, words))

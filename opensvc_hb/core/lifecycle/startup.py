@@ -181,7 +181,6 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
-        last_owner=LastOwner.RECORDED if booted and record.runs_on_good_replica else LastOwner.NO,
         monitored=MonitoredResources(
             moves=move_times, owed_to=frozenset(record.owed_to), failbacks=record.failbacks
         ),
@@ -190,6 +189,8 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     instance = pending_stop.set_outcome(instance, record.ends_as, freeze if will_freeze else None)
     instance = pending_stop.stop_children_first(instance, record.stops_children)
     instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
+    if booted and record.runs_on_good_replica:
+        instance = instance_health.note_last_owner(instance, LastOwner.RECORDED)
     turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, stored_state, VERIFY_LIMIT_S)
 
 

@@ -304,6 +304,7 @@ class InstanceHealth:
     status_unknown: bool = False  # whether the probe of a frozen, stopped service failed; peers see UNKNOWN
     force_started: bool = False  # whether the service is up only according to `force-start`; no restarts
     after_boot: bool = False  # whether any active resources can only have been activated by the node's boot
+    last_owner: LastOwner = LastOwner.NO  # set at a boot; then `storage/last_owner` decides
 
 
 @dataclass(frozen=True)
@@ -328,7 +329,6 @@ class Instance:
     monitored: MonitoredResources = NO_RECORDS  # the monitored resources, and the automatic moves
     target: Optional[TargetOrder] = None  # the newest operator's order on, off or hold; None if none
     replica: Optional[Replica] = None  # this node's copy of replicated disks; None before the first probe
-    last_owner: LastOwner = LastOwner.NO  # set at a boot; then only `storage/last_owner` changes it
     uninformed: frozenset[str] = frozenset()  # peers that do not know yet that this node has the service
     pending_stop: PendingStop = PendingStop()  # the stop that is due or under way
     next_start: NextStart = NextStart()  # the conditions of the next start
@@ -369,6 +369,6 @@ def obstacle(service: Service, instance: Instance) -> str:
         return REPLICA_UNPROBED
     if instance.replica.must_outdate:
         return "its data may be old: the other node may have gone on without this one"
-    if instance.last_owner is LastOwner.PROVEN:
+    if instance.health.last_owner is LastOwner.PROVEN:
         return ""
     return instance.replica.problem

@@ -18,12 +18,12 @@ from typing import Sequence
 from opensvc_hb.core.lease import claim, renewal
 from opensvc_hb.core.model.instance import Instance, LastOwner, Replica
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
-from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING
 from opensvc_hb.core.queries.silence_times import slot_problem
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers.instance_health import note_last_owner
 
 _UNHEARD = OVERDUE | {Liveness.UNPROVEN}
 _COMING_UP = (ReplicaCondition.ABSENT, ReplicaCondition.NO_DATA, ReplicaCondition.CATCHING_UP)
@@ -47,19 +47,21 @@ def _was_in_step(peer: Peer) -> bool:
 def advance(turn: Turn, instance: Instance, peers: Sequence[Peer]) -> None:
     """Seek the proof for an instance that was the last owner, or give up for good."""
     condition = ReplicaCondition.ABSENT if instance.replica is None else instance.replica.report.condition
-    is_coming_up = condition in _COMING_UP and instance.last_owner is LastOwner.RECORDED
+    is_coming_up = condition in _COMING_UP and instance.health.last_owner is LastOwner.RECORDED
     needs_proof = is_coming_up or condition is ReplicaCondition.UNPROVEN
     if not needs_proof or len(peers) != 1 or _may_have_written(turn.state, peers[0]):
-        turn.put(replace(instance, last_owner=LastOwner.NO))
+        turn.put(note_last_owner(instance, LastOwner.NO))
         return
     peer = peers[0]
-    is_idle = instance.last_owner is LastOwner.PROVEN and instance.state not in RUNNING
+    is_idle = instance.health.last_owner is LastOwner.PROVEN and instance.state not in RUNNING
     if is_coming_up or is_idle or peer.liveness not in OVERDUE:
         return
     if claim.lease_proof(turn.state, peer, turn.now) is ProofState.WANTED:
         claim.begin(turn, peer.node)
-    if instance.last_owner is LastOwner.RECORDED and is_proven(turn.state, turn.peers[peer.node], turn.now):
-        turn.put(replace(turn.instances[instance.service], last_owner=LastOwner.PROVEN))
+    if instance.health.last_owner is LastOwner.RECORDED and is_proven(
+        turn.state, turn.peers[peer.node], turn.now
+    ):
+        turn.put(note_last_owner(turn.instances[instance.service], LastOwner.PROVEN))
         reason = f"it ran here last, and the slot of {peer.node} shows that it has not written since"
         turn.journal(instance.service, "replica", "its copy here is the newest", reason)
 

@@ -104,7 +104,7 @@ def update_replicas(turn: Turn) -> None:
         turn.state = replace(turn.state, lease_since=turn.now)
     for name in turn.config.replicated:
         instance = turn.instances.get(name)
-        if instance is not None and instance.last_owner is not LastOwner.NO:
+        if instance is not None and instance.health.last_owner is not LastOwner.NO:
             last_owner.advance(turn, instance, mirror_peers(turn.current(), instance))
             instance = turn.instances[name]
         replica = None if instance is None else instance.replica
@@ -175,7 +175,10 @@ def write_permit(state: NodeState, name: str, now: float) -> MayWrite:
 
 
 def _last_owner_permit(state: NodeState, instance: Instance, now: float) -> MayWrite:
-    if instance.last_owner is not LastOwner.PROVEN or instance.state not in (State.STARTING, State.STARTED):
+    if instance.health.last_owner is not LastOwner.PROVEN or instance.state not in (
+        State.STARTING,
+        State.STARTED,
+    ):
         return MayWrite.NOT_WANTED  # DRBD does not connect while a promotion waits for the handler
     is_proven = all(last_owner.is_proven(state, peer, now) for peer in mirror_peers(state, instance))
     return MayWrite.LAST_OWNER if is_proven else MayWrite.NONE

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.instance import CheckRound, DiskQuestion, Instance, InstanceHealth
+from opensvc_hb.core.model.instance import CheckRound, DiskQuestion, Instance, InstanceHealth, LastOwner
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import NODE_FAULTS, UP, Cause, State
 
@@ -16,6 +16,10 @@ def note_failures(instance: Instance, failed_reports: tuple[ResourceReport, ...]
 
 def note_lost_storage(instance: Instance, is_lost: bool) -> Instance:
     return replace(instance, health=replace(instance.health, has_lost_storage=is_lost))
+
+
+def note_last_owner(instance: Instance, last_owner: LastOwner) -> Instance:
+    return replace(instance, health=replace(instance.health, last_owner=last_owner))
 
 
 def note_missing_prerequisite(instance: Instance, prerequisite: str) -> Instance:

@@ -36,7 +36,7 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report replicated disks that need an operator, or cannot be used here."""
     state = inputs.state
     for name, instance, replica, peer in _replicated_instances(state):
-        if instance.last_owner is LastOwner.PROVEN:
+        if instance.health.last_owner is LastOwner.PROVEN:
             continue
         if replica.report.is_split:
             yield Finding.of(

@@ -107,7 +107,7 @@ def _add_copy_ages(status_doc: NodeStatus, statuses: Mapping[str, FreshStatus]) 
         for node, moment in copied_at.items():
             if (node != own_node) if runs_here else (node == own_node):
                 age_s = None if moment is None else round(max(0.0, time.time() - moment), 1)
-                service.setdefault("copy_age_s", {})[node] = age_s
+                service["copy_age_s"][node] = age_s
 
 
 class _Refused(Exception):

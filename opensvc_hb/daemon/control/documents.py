@@ -285,6 +285,7 @@ def service_document(
         "placement": _placement_status(state, instance, now),
         "relations": list(_relation_statuses(state, instance.service)),
         "cannot_start": start_obstacles(state, instance),
+        "copy_age_s": {},  # `answers` adds the ages, which the core does not know
         "protection": verdict.protection.value,
         "readiness": {
             node: st.ReadinessStatus(
