@@ -58,9 +58,8 @@ def advance(turn: Turn, instance: Instance, peers: Sequence[Peer]) -> None:
         return
     if claim.lease_proof(turn.state, peer, turn.now) is ProofState.WANTED:
         claim.begin(turn, peer.node)
-    if instance.health.last_owner is LastOwner.RECORDED and is_proven(
-        turn.state, turn.peers[peer.node], turn.now
-    ):
+    is_recorded = instance.health.last_owner is LastOwner.RECORDED
+    if is_recorded and is_proven(turn.state, turn.peers[peer.node], turn.now):
         turn.put(note_last_owner(turn.instances[instance.service], LastOwner.PROVEN))
         reason = f"it ran here last, and the slot of {peer.node} shows that it has not written since"
         turn.journal(instance.service, "replica", "its copy here is the newest", reason)

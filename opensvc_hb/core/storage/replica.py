@@ -175,10 +175,8 @@ def write_permit(state: NodeState, name: str, now: float) -> MayWrite:
 
 
 def _last_owner_permit(state: NodeState, instance: Instance, now: float) -> MayWrite:
-    if instance.health.last_owner is not LastOwner.PROVEN or instance.state not in (
-        State.STARTING,
-        State.STARTED,
-    ):
+    is_wanted = instance.state in (State.STARTING, State.STARTED)
+    if instance.health.last_owner is not LastOwner.PROVEN or not is_wanted:
         return MayWrite.NOT_WANTED  # DRBD does not connect while a promotion waits for the handler
     is_proven = all(last_owner.is_proven(state, peer, now) for peer in mirror_peers(state, instance))
     return MayWrite.LAST_OWNER if is_proven else MayWrite.NONE
