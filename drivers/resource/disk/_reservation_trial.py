@@ -30,7 +30,7 @@ class ReservationTrial:
     reservations: Reservations
     disks: Sequence[ScsiDisk]
     keys: Collection[int]  # the keys of all nodes in the trial
-    refuses_write: Callable[[str, bool], bool]  # as in `_write_probe`
+    refuses_write: Callable[[str], bool]  # as in `_write_probe`
 
     def register(self) -> None:
         for view in self._views():
@@ -52,11 +52,11 @@ class ReservationTrial:
                 self.reservations.preempt(view.disk, key, with_abort)
             self.reservations.require_exclusive(self.reservations.view(view.disk))
 
-    def require_refused_write(self, is_in_use: bool) -> None:
+    def require_refused_write(self) -> None:
         for view in self._views():
             for path in view.live_paths:
                 with os_errors_as(f"a write to {path.path} cannot be tried"):
-                    if not self.refuses_write(path.path, is_in_use):
+                    if not self.refuses_write(path.path):
                         raise ActionError(
                             f"{path.path} accepts a write although another node has reserved it"
                         )

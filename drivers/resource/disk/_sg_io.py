@@ -1,7 +1,6 @@
 """A disk's reservation, read directly through the kernel: SCSI's PERSISTENT RESERVE IN by SG_IO.
 
-For callers that poll every second and cannot start a program each time. A write of no blocks asks whether the
-disk would refuse this node.
+For callers that poll every second and cannot start a program each time.
 Source: SPC-4, 6.15 (PERSISTENT RESERVE IN); sg_io_hdr in the kernel's include/scsi/sg.h.
 """
 
@@ -15,17 +14,14 @@ from dataclasses import dataclass
 from typing import Callable, Optional
 
 SG_IO = 0x2285
-SG_DXFER_NONE = -1
 SG_DXFER_FROM_DEV = -3
 RESERVE_IN_OPCODE = 0x5E
-WRITE_OPCODE = 0x2A
 READ_KEYS = 0
 READ_RESERVATION = 1
 REPLY_BYTES = 8192
 SENSE_BYTES = 64
 STATUS_GOOD = 0x00
 CHECK_CONDITION = 0x02
-RESERVATION_CONFLICT = 0x18
 UNIT_ATTENTION = 6
 MAX_TRIES = 5  # a command is retried after a Unit Attention, or if two replies differ in generation
 SG_IO_TIMEOUT_S = 5.0
@@ -71,36 +67,20 @@ class ReservationState:
     holder: Optional[int]
 
 
-class ConflictError(OSError):
-    """A disk has refused a command because of a reservation."""
-
-
 def reserve_in(device: str, service_action: int) -> bytes:
-    cdb = struct.pack(">BB5xHB", RESERVE_IN_OPCODE, service_action, REPLY_BYTES, 0)
-    return _send(device, cdb, REPLY_BYTES)
-
-
-def refuses_empty_write(device: str) -> bool:
-    try:
-        _send(device, struct.pack(">B9x", WRITE_OPCODE), 0)
-    except ConflictError:
-        return True
-    return False
-
-
-def _send(device: str, cdb: bytes, reply_bytes: int) -> bytes:
-    reply_buffer = ctypes.create_string_buffer(reply_bytes)
+    reply_buffer = ctypes.create_string_buffer(REPLY_BYTES)
     sense_data = ctypes.create_string_buffer(SENSE_BYTES)
+    cdb = struct.pack(">BB5xHB", RESERVE_IN_OPCODE, service_action, REPLY_BYTES, 0)
     command = ctypes.create_string_buffer(cdb, len(cdb))
     device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         for _ in range(MAX_TRIES):
             sg_io_header = SgIo(
                 interface_id=ord("S"),
-                direction=SG_DXFER_FROM_DEV if reply_bytes else SG_DXFER_NONE,
+                direction=SG_DXFER_FROM_DEV,
                 command_bytes=len(cdb),
                 sense_bytes=SENSE_BYTES,
-                answer_bytes=reply_bytes,
+                answer_bytes=REPLY_BYTES,
                 answer=ctypes.addressof(reply_buffer),
                 command=ctypes.addressof(command),
                 sense=ctypes.addressof(sense_data),
@@ -113,8 +93,7 @@ def _send(device: str, cdb: bytes, reply_bytes: int) -> bytes:
                 break
     finally:
         os.close(device_fd)
-    error_class = ConflictError if sg_io_header.status == RESERVATION_CONFLICT else OSError
-    raise error_class(f"status {sg_io_header.status:#x}, host {sg_io_header.host_status:#x}")
+    raise OSError(f"status {sg_io_header.status:#x}, host {sg_io_header.host_status:#x}")
 
 
 def _sense_key(sense_data: bytes) -> int:

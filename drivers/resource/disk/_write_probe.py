@@ -8,15 +8,11 @@ from contextlib import closing
 
 from opensvc_hb.linux.storage.disk_file import DiskFile
 
-from ._sg_io import refuses_empty_write
-
 SECTOR_BYTES = 4096  # a whole sector of any disk
 
 
-def refuses_write(device: str, is_in_use: bool) -> bool:
-    """Write the first sector as it is, unless another node may change it meanwhile; raises OSError."""
-    if is_in_use:
-        return refuses_empty_write(device)
+def refuses_write(device: str) -> bool:
+    """Write the first sector as it is; no node may be using the disk. Raises OSError."""
     with closing(DiskFile()) as file:
         file.open(device, os.O_RDWR | os.O_DIRECT)
         sector = file.read(0, SECTOR_BYTES)

@@ -83,7 +83,6 @@ class DoTrialStep(Request[TrialAnswer]):
     text: str  # the service's file, with `scsireserv`
     step: TrialStep
     keys: tuple[int, ...] = ()  # those of all nodes in the trial
-    is_in_use: bool = True  # False if no node can be writing to the disks
 
     def answer(self, root: Root, node: str) -> TrialAnswer:
         try:
@@ -94,7 +93,7 @@ class DoTrialStep(Request[TrialAnswer]):
                 TrialStep.RESERVE: trial.reserve,
                 TrialStep.PREEMPT_AND_ABORT: partial(trial.preempt, with_abort=True),
                 TrialStep.PREEMPT: partial(trial.preempt, with_abort=False),
-                TrialStep.WRITE: partial(trial.require_refused_write, self.is_in_use),
+                TrialStep.WRITE: trial.require_refused_write,
                 TrialStep.RELEASE: trial.release,
                 TrialStep.CLEAR: trial.clear,
             }

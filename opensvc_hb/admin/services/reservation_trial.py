@@ -137,12 +137,16 @@ class Trial:
         except DiskRefused:
             can_abort = False
             self._do(session, taker, TrialStep.PREEMPT)
-        self._do(session, loser, TrialStep.WRITE)
+        if self.users:
+            # A real write could undo one of the owner's, and Linux's target accepts a write of no blocks.
+            session.report(f"The disk is in use, so no write from {loser} is tried.")
+        else:
+            self._do(session, loser, TrialStep.WRITE)
         self._do(session, taker, TrialStep.CLEAR)
         return can_abort
 
     def _do(self, session: Session, node: str, step: TrialStep) -> None:
-        DiskStep(node, DoTrialStep(self.service, self.text, step, self._keys, bool(self.users)))(session)
+        DiskStep(node, DoTrialStep(self.service, self.text, step, self._keys))(session)
 
 
 def end_killed_trial(session: Session, service: str) -> bool:

@@ -11,6 +11,7 @@ from typing import Callable
 from tests.lab.week.week_base import BaseWeek, Trait, type_on
 from tests.nodes import on_each
 
+SHOW_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 SIGNAL_DAEMON = "systemctl kill --kill-whom main --signal {signal} opensvc-hb"
 
 
@@ -62,9 +63,11 @@ def hang_daemon(week: BaseWeek) -> None:
     main_pid = "systemctl show --property MainPID --value opensvc-hb"
     history = f"hbmgr events {week.services[0]} --last 20"
     hung_pid = node.status(main_pid)
+    boot_id = node.status(SHOW_BOOT_ID)
     type_on([node], SIGNAL_DAEMON.format(signal="STOP"))
-    node.wait_for(lambda: node.status(main_pid) not in (hung_pid, "0"), "a new daemon")
-    node.wait_for(lambda: "the guardian" in node.status(history), "its reports")
+    node.wait_for(lambda: node.status(main_pid) not in (hung_pid, "0", ""), "a new daemon")
+    if node.status(SHOW_BOOT_ID) == boot_id:  # otherwise the judge reports the reset
+        node.wait_for(lambda: "the guardian" in node.status(history), "its reports")
 
 
 def restart_both_daemons(week: BaseWeek) -> None:

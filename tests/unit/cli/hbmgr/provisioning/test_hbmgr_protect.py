@@ -106,6 +106,13 @@ def test_running_service_is_reserved_after_all_nodes_have_the_line_and_never_los
     assert not site.type("protect").changed
 
 
+def test_disk_in_use_is_reserved_without_a_trial_write(site, monkeypatch):
+    """The only harmless write has no blocks, and Linux's target accepts that from any node."""
+    monkeypatch.setattr(driver("disk.scsireserv"), "refuses_write", lambda *_: False)
+    site.type("protect")
+    assert site.disk.holder == site.nodes["n2"].key
+
+
 def test_spare_gets_the_line_that_only_the_owner_has(site):
     (site.roots["n2"].etc / "web.env").write_text(f"{FILE}scsireserv = true\n")
     site.type("protect")
@@ -121,6 +128,8 @@ def test_disk_that_cannot_abort_gets_no_preempt_abort_after_an_explanation(site)
 @pytest.mark.parametrize("fault", ["accepts writes", "cannot preempt", "cannot register"])
 def test_disk_that_fails_the_trial_keeps_no_key_and_yes_accepts_no_risk(site, fault):
     if fault == "accepts writes":
+        site.running = []  # a write is tried only on a disk that is not in use
+        site.nodes["n2"].in_use = False
         site.disk.registrations.lets_write = lambda _nexus: True
     elif fault == "cannot preempt":
         site.disk.refused_options = {"--preempt", "--preempt-abort"}
