@@ -191,7 +191,7 @@ class SharedDiskWeek(DatabaseWeek):
 
     def begin(self) -> None:
         """Both nodes get the line of fstab that earlier releases advised."""
-        line = f"{self.bed.data_disk} /var/lib/postgresql ext4 noauto 0 2"
+        line = f"{self.bed.data_disk} /var/lib/postgresql ext4 noauto,_netdev 0 2"
         type_on(self.pair, f"echo {line} >>/etc/fstab; sync; systemctl daemon-reload")
         super().begin()
 
