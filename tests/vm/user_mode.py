@@ -29,7 +29,8 @@ KERNEL_SETTINGS = (
 OWN_PROCESSES = ("unshare", "--pid", "--fork", "--kill-child")
 # For a reset, the kernel executes the program by whose name it was called. That program tells us.
 UNDER_ANOTHER_NAME = ("bash", "-c", 'ulimit -c 0; (exec -a "$0" "$@"); exit')
-PANIC_STATUS = 128 + signal.SIGABRT  # a reset by softdog ends so too
+# A reset by softdog or sysrq may crash this kernel on its way out. A panic reboots any other machine too.
+CRASH_STATUSES = (128 + signal.SIGABRT, 128 + signal.SIGSEGV)
 PROBE_LIMIT_S = 60
 
 
@@ -57,7 +58,7 @@ class UserModeVm(Vm):
         with self._kernel, self.console.open("ab", buffering=0) as console:
             while output := self._kernel.stdout.read1():
                 console.write(output)
-        return self._kernel.returncode in (RESET_STATUS, PANIC_STATUS)
+        return self._kernel.returncode in (RESET_STATUS, *CRASH_STATUSES)
 
     def _argv(self) -> list[str]:
         processors = sorted(os.sched_getaffinity(0))
