@@ -10,9 +10,9 @@ This module does what the administrators of the storage and the network have don
 from __future__ import annotations
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, ClassVar, Mapping, TypeVar
 
+from tests.nodes import on_each
 from tests.vm.bed import ARRAY_NUMBER, NETWORKS, Bed
 from tests.vm.cluster import hosts_file
 from tests.vm.vm import File, Vm, wait
@@ -91,8 +91,7 @@ class SanBed(Bed):
 
     def on_both(self, task: Callable[[Vm], Result]) -> list[Result]:
         """Do something on both nodes at the same time."""
-        with ThreadPoolExecutor() as pool:
-            return list(pool.map(task, self.nodes))
+        return on_each(self.nodes, task)
 
     def _connect(self, node: Vm) -> None:
         number = self.nodes.index(node) + 1
