@@ -56,7 +56,7 @@ class KernelWeek(BaseWeek):
         rows = wait(
             lambda: subprocess.run(argv, stdout=subprocess.PIPE).stdout, LIMIT_S, "the rows are listed"
         )
-        return set(map(int, rows.split()))
+        return {int(name) for name in rows.split() if name.isdigit()}  # a merge has a folder there meanwhile
 
     def take_resets(self) -> list[str]:
         """Each boot counts for which nobody has turned the power on."""
