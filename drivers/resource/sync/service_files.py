@@ -9,11 +9,12 @@ Directories above what is sent keep their permissions.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import time
 from pathlib import Path
-from typing import Mapping
+from typing import TYPE_CHECKING, Mapping
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -26,6 +27,9 @@ from opensvc_hb.agent.resource import (
 
 from .._keywords import argument_list
 from ._rsync import RsyncCopy
+
+if TYPE_CHECKING:
+    from ._peer_files import PeerFiles
 
 DIR_EXTS = (".dir", ".d")
 # The suffixes of a service's files in `etc/opensvc`; those that exist are sent.
@@ -126,26 +130,43 @@ class InternalSync(RsyncCopy):
         extra = self._driver_files()
         newer_scripts = [] if self.context.force else self._newer_scripts(peer, f"{peer_root}/")
         if not self.top and not peer_root:
-            rsync_output = self.rsync_without(newer_scripts, options, [*own, *extra], f"{peer.node}:/")
-            return _backup_note(peer.node, backup, suffix, rsync_output)
-        result = self.rsync_without(newer_scripts, options, own, f"{peer.node}:{peer_root}/")
-        if extra:
-            self.rsync(options, extra, f"{peer.node}:/")
+            result = self.rsync_without(newer_scripts, options, [*own, *extra], f"{peer.node}:/")
+        else:
+            result = self.rsync_without(newer_scripts, options, own, f"{peer.node}:{peer_root}/")
+            if extra:
+                self.rsync(options, extra, f"{peer.node}:/")
+        with contextlib.suppress(ActionError):  # the copy is made, and the next one can record it
+            self._judge_by_records(peer, f"{peer_root}/")
         return _backup_note(peer.node, backup, suffix, result)
 
-    def _newer_scripts(self, peer: Peer, peer_root: str) -> list[bytes]:
-        """Return the scripts that may be newer on a peer, as after a takeover, and warn of them."""
-        folders = [path for path in self._service_files() if path.endswith(DIR_EXTS)]
-        if not folders:
-            return []
-        options = (*RELATIVE_FLAGS, *self.options["options"])
-        not_older = sorted(self.files_not_older(options, folders, f"{peer.node}:{peer_root}"))
-        if not not_older:
-            return []
+    def _script_folders(self) -> list[str]:
+        return [path for path in self._service_files() if path.endswith(DIR_EXTS)]
+
+    def _files_on(self, peer: Peer, peer_root: str) -> PeerFiles:
         from ._peer_files import PeerFiles  # imported late for speed: a status does not need it
 
-        files = PeerFiles(self.context, self.rid, peer, peer_root, self.transfer_limit_s).describe(not_older)
-        newer = [name for name in files if not self._was_deleted_after(name, files[name].changed_at)]
+        return PeerFiles(self.context, self.rid, peer, peer_root, self.transfer_limit_s)
+
+    def _judge_by_records(self, peer: Peer, peer_root: str) -> dict[bytes, bool]:
+        """Record the equal scripts; tell for the others, if a record knows them, whether the peer's stay."""
+        folder_names = [Path(folder).name for folder in self._script_folders()]
+        if not folder_names:
+            return {}
+        record, digests = self._files_on(peer, peer_root).script_versions(folder_names)
+        must_stay = peer.judge_scripts(f"{self.top}/", record, digests)
+        return {os.fsencode(f"etc/opensvc/{name}"): stays for name, stays in must_stay.items()}
+
+    def _newer_scripts(self, peer: Peer, peer_root: str) -> list[bytes]:
+        """Return the scripts that may be newer on a peer, and warn. Times count only without a record."""
+        folders = self._script_folders()
+        if not folders:
+            return []
+        must_stay = self._judge_by_records(peer, peer_root)
+        options = (*RELATIVE_FLAGS, *self.options["options"])
+        unrecorded = self.files_not_older(options, folders, f"{peer.node}:{peer_root}") - must_stay.keys()
+        for name, file in self._files_on(peer, peer_root).describe(sorted(unrecorded)).items():
+            must_stay[name] = not self._was_deleted_after(name, file.changed_at)
+        newer = sorted(name for name, stays in must_stay.items() if stays)
         if newer:
             names = ", ".join(f"/{name.decode(errors='replace')}" for name in newer)
             self.context.warning(

@@ -3,7 +3,8 @@
 Each node keeps a record for each peer. A record names only versions that both nodes have had. So an outdated
 record causes a question, and never the loss of a version that only one node has written.
 
-A file's name is its path, relative if it lies in `etc/opensvc`. Called by the comparison and `hbmgr sync`.
+A file's name is its path, relative if it lies in `etc/opensvc`. Called by the comparison, `hbmgr sync` and
+`peer_scripts`.
 """
 
 from __future__ import annotations
@@ -43,6 +44,9 @@ class LastEqual:
 
     versions: Mapping[str, str] = field(default_factory=dict)  # a file's digest or an image's ID, by name
     trees: tuple[str, ...] = ()  # the directories that had no file but those in `versions`
+
+
+_DAMAGED = LastEqual(trees=("/",))  # each file counts as changed until it is equal again
 
 
 def has_changed(records: Sequence[LastEqual], name: str, version: str) -> Optional[bool]:
@@ -111,13 +115,19 @@ def _record_path(root: Root, peer: str) -> Path:
 
 
 def read_last_equal(root: Root, peer: str) -> LastEqual:
-    """Return this node's record. If it is damaged, each file counts as changed until it is equal again."""
     try:
-        return read_record(LastEqual, json.loads(_record_path(root, peer).read_bytes()))
+        return decode_last_equal(_record_path(root, peer).read_bytes())
     except FileNotFoundError:
         return LastEqual()
-    except (OSError, ValueError):
-        return LastEqual(trees=("/",))
+    except OSError:
+        return _DAMAGED
+
+
+def decode_last_equal(content: bytes) -> LastEqual:
+    try:
+        return read_record(LastEqual, json.loads(content))
+    except ValueError:
+        return _DAMAGED
 
 
 def remember(root: Root, peer: str, equal: LastEqual) -> None:

@@ -609,7 +609,8 @@ def test_replaced_file_is_backed_up_on_remote_node(pair):
     assert not any("another" in line for line in pair.sync()[1])
 
 
-def test_only_a_forced_copy_replaces_or_removes_a_script_that_the_other_node_has_written(pair):
+@pytest.mark.parametrize("has_record", [True, False], ids=["misleading times", "no record"])
+def test_only_a_forced_copy_replaces_or_removes_a_script_that_the_other_node_has_written(pair, has_record):
     def sync_when_due():
         (pair.n1.root.var / last_sent_name("svc", "sync#i0")).unlink()
         return pair.sync("syncnodes")
@@ -625,6 +626,11 @@ def test_only_a_forced_copy_replaces_or_removes_a_script_that_the_other_node_has
     (here / "deleted-here").unlink()
     for path in (here / "edited-here", there / "edited-there", there / "made-there"):
         path.write_text("new")
+    if has_record:
+        for path in (here, here / "edited-here", there / "edited-there"):
+            os.utime(path, (0, 0))
+    else:
+        (pair.n1.root.var / "hb/last-equal/n2.json").unlink()
     code, lines = sync_when_due()
     assert code == 0
     assert any("--fetch-from n2" in line for line in lines)
