@@ -63,6 +63,11 @@ def check_files(root: Root, node: str, check_machine: bool) -> CheckReport:
     return _ConfigChecker(root, node, check_machine).report()
 
 
+def file_errors(root: Root, node: str, check_machine: bool) -> tuple[str, ...]:
+    """Return only the errors of the files, for which no daemon, disk or device is asked."""
+    return _ConfigChecker(root, node, check_machine).file_errors()
+
+
 class _ConfigChecker:
     """One check, which collects the findings of all sources. It rates none of them."""
 
@@ -89,6 +94,14 @@ class _ConfigChecker:
             return CheckReport(self._node, summary, self._file_errors, self._found)
         self._check_node(declarations)
         return self._report_with_daemon(summary)
+
+    def file_errors(self) -> tuple[str, ...]:
+        cluster_files = self._read_files()
+        declarations = local_declarations(self._root, self._node)
+        self._add_declaration_errors(declarations.findings)
+        if cluster_files is not None:
+            self._compose(cluster_files, declarations.services)
+        return CheckReport(self._node, "", self._file_errors, []).errors
 
     def _add(self, findings: Iterable[Finding]) -> None:
         self._found += self._new(findings)
@@ -126,11 +139,15 @@ class _ConfigChecker:
         new = [error for error in errors if error.facts.get("file") not in wrong_files]
         self._add_file_errors(first_of_each_file(new, ERRORS_PER_FILE))
 
-    def _check_configuration(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> None:
-        """Check the configuration as a whole and, if requested, this machine against it."""
+    def _compose(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> Config:
         self._add_file_errors(unmanaged_service_notes(files, services))
         config = compose_config(self._node, files, services)
         self._add_file_errors(located_errors(protocol_errors(self._root, files, config)))
+        return config
+
+    def _check_configuration(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> None:
+        """Check the configuration as a whole and, if requested, this machine against it."""
+        config = self._compose(files, services)
         self._check_limits(config)
         self._add(permanent_warnings(config))
         config = self._with_fence_limits(config, files.settings)

@@ -10,8 +10,8 @@ from pathlib import Path
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import print_json, print_result
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
-from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, migrate_from_openha
-from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
+from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration
+from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_or_return, migrate_to_openha
 from opensvc_hb.cli.hbmgr.importing.source import find_openha_setup
 from opensvc_hb.cli.openha import compat as openha_compat
 from opensvc_hb.client import DaemonDown
@@ -47,7 +47,7 @@ def _run_migrate(options: argparse.Namespace, root: Root) -> ExitCode:
     openha = find_openha_setup(options.directory.absolute(), root, os.environ)
     migration = Migration(openha, root, node_name(), lambda message: query_daemon(root, message), report)
     try:
-        steps = migrate_to_openha(migration) if options.back else migrate_from_openha(migration)
+        steps = migrate_to_openha(migration) if options.back else migrate_or_return(migration)
     except KeyboardInterrupt:
         command = f"{migration.command}{' --back' if options.back else ''}"
         raise MigrateFailed(f"interrupted: the services run on. To go on where this was: {command}") from None

@@ -25,6 +25,7 @@ from typing import Any, Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
+from opensvc_hb.cli.hbmgr.importing.rehearsal import rehearsed
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.cli.hbmgr.importing.source import find_openha_setup
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha
@@ -76,7 +77,9 @@ def run_import(
         openha = find_openha_setup(openha_dir, root, os.environ)
         openha_processes = programs()
         plan = make_plan(openha, root, node, openha_runs=bool(openha_processes))
-        if not dry_run:
+        if dry_run:
+            plan = rehearsed(plan, root, node, openha_processes)
+        else:
             refuse_while_running(root, openha_processes, plan)
     except OSError as error:
         path = str(error.filename or openha_dir)
@@ -219,7 +222,7 @@ def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
     if silent:
         raise ImportRefused(
             f"{', '.join(silent)} is not heard: nothing was unfrozen, since this node would start what runs "
-            "there; see hbmgr links, then again, or unfreeze by hand: hbmgr unfreeze SVC"
+            "there; see hbmgr links, then again"
         )
     instances = ask_daemon({"request": "instances"})["instances"]
     to_thaw: list[str] = []
@@ -262,6 +265,18 @@ def _verified_status(ask_daemon: QueryDaemon) -> NodeStatus:
 def is_imported(root: Root) -> bool:
     """Tell whether an installation was imported on this node."""
     return (root.var / RECORD_NAME).exists()
+
+
+def is_as_imported(root: Root, local_states: Mapping[str, str]) -> bool:
+    """Tell whether all is frozen here, and each service that runs has been so since the import."""
+    if not is_imported(root) or not set(local_states.values()) <= {"FROZEN_START", "FROZEN_STOP"}:
+        return False
+    saved_states = _read_saved_states(root)
+    return all(name in saved_states for name, state in local_states.items() if state == "FROZEN_START")
+
+
+def stopped_at_import(root: Root) -> set[str]:
+    return {name for name, state in _read_saved_states(root).items() if state == "STOPPED"}
 
 
 def _save(root: Root, states: Mapping[str, str]) -> None:

@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from typing import Callable
 
 from opensvc_hb.agent.run_tool import run_systemctl
-from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.cli.hbmgr.check.command import file_errors
 from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unfreeze_imported, write_plan
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
+from opensvc_hb.cli.hbmgr.importing.rehearsal import rehearsed
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha, start_openha
 from opensvc_hb.cli.openha.init import UNIT, DaemonStarter, await_daemon, has_systemd_unit
@@ -48,6 +49,10 @@ class MigrateFailed(HbError):
     """A migration step failed; the text says which daemon runs now, and what to do next."""
 
 
+class PeerNotHeard(MigrateFailed):
+    """Our daemon runs, but hears nothing of the other node; nothing was unfrozen."""
+
+
 @dataclass(frozen=True)
 class Migration:
     """The context shared by `migrate` and `migrate --back`."""
@@ -74,8 +79,11 @@ class Migration:
 
     def peer_command(self, status: NodeStatus, node: str, action: str, service: str) -> str:
         """Return a command as it is typed on another node, which runs OpenHA or our daemon."""
+        with_openha = f"on {node}: {self.source.service_command} -A {service} {action}"
         if status["peers"][node]["runs_openha"]:
-            return f"on {node}: {self.source.service_command} -A {service} {action}"
+            return with_openha
+        if not _is_heard(status, node):
+            return f"{with_openha} (where opensvc-hb runs: hbmgr {action} {service})"
         return f"on {node}: hbmgr {action} {service}"
 
     def peer_unfreeze_step(self, status: NodeStatus, node: str, service: str) -> str:
@@ -94,11 +102,15 @@ def migrate_from_openha(migration: Migration) -> tuple[str, ...]:
     if openha_processes or not is_imported(migration.root) or any(map(has_executable_daemon, plan.programs)):
         if is_daemon_running:
             raise MigrationRefused("our daemon runs here already: hbmgr status")
-        _import_files(migration, plan, openha_processes)
+        _import_files(
+            migration, rehearsed(plan, migration.root, migration.node, openha_processes), openha_processes
+        )
     else:
         _resume_migration(migration, plan)
     try:
         return _unfreeze_services(migration, plan)
+    except PeerNotHeard:
+        raise
     except HbError as error:
         state_text = "opensvc-hb runs here now, and what it took over is frozen still. Next:"
         raise MigrateFailed(f"{error}\n{state_text} {migration.command}") from error
@@ -171,7 +183,7 @@ def _import_and_start(job: Migration) -> None:
     job.report(f"imported from {job.source.directory}{f'; what was there is in {backup}' if backup else ''}")
     for note in plan.notes:
         job.report(f"note: {note}")
-    errors = check_files(job.root, job.node, check_machine=True).errors
+    errors = file_errors(job.root, job.node, check_machine=True)
     if errors:  # report these now; systemd would only say that the daemon failed
         raise MigrateFailed("\n".join(errors))
     start_daemon(job)
@@ -204,10 +216,7 @@ def _unfreeze_services(migration: Migration, plan: ImportPlan) -> tuple[str, ...
             nodes += service.line.nodes
     peer_names = [name for name in dict.fromkeys(nodes) if name != migration.node]
     if not wait_until(lambda: all(_is_heard(migration.status(), name) for name in peer_names), PEER_WAIT_S):
-        return (
-            f"{' and '.join(peer_names)}: not heard yet, so all is still frozen here: see hbmgr links",
-            "then: hbmgr import --unfreeze",
-        )
+        raise PeerNotHeard(f"our daemon has not heard {' and '.join(peer_names)} within {PEER_WAIT_S:g} s")
     unfreeze_result = unfreeze_imported(migration.root, migration.query)
     migration.report(f"unfrozen: {', '.join(unfreeze_result.unfrozen) or 'nothing'}")
     status = migration.status()

@@ -16,9 +16,10 @@ from typing import Mapping, Sequence
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing import migrate
-from opensvc_hb.cli.hbmgr.importing.command import give_order
+from opensvc_hb.cli.hbmgr.importing.command import give_order, is_as_imported, stopped_at_import
 from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, MigrationRefused, start_daemon
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
+from opensvc_hb.cli.hbmgr.importing.rehearsal import WITH_STOPPED_SERVICES
 from opensvc_hb.cli.hbmgr.importing.source import read_state
 from opensvc_hb.cli.hbmgr.importing.switch import UNIT, disable_openha, enable_openha, start_openha
 from opensvc_hb.client import is_locked
@@ -35,6 +36,28 @@ OPENHA_MONITOR_LIMIT_S = 10.0
 STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
 # The numbers by which OpenHA's state files represent these states.
 OPENHA_STATE_NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN_STOP: 6}
+
+
+def migrate_or_return(job: Migration) -> tuple[str, ...]:
+    """Migrate this node to our daemon, and back to OpenHA if that daemon does not hear the other node."""
+    is_repeated = is_locked(str(job.root.lock))  # the migration may have succeeded long ago
+    try:
+        return migrate.migrate_from_openha(job)
+    except migrate.PeerNotHeard as error:
+        advice = f"unfreeze nothing here: see hbmgr links, or return to OpenHA: {job.command} --back"
+        if is_repeated:
+            raise MigrateFailed(f"{error}; {advice}") from error
+        job.report(f"{error}: this node returns to OpenHA")
+        try:
+            steps = migrate_to_openha(job)
+        except MigrationRefused as refusal:
+            raise MigrateFailed(f"{refusal}\nopensvc-hb still runs here; {advice}") from error
+        lines = [
+            f"{error}, so OpenHA runs here again",
+            *steps,
+            f"check the key and the firewall; for an OpenHA before 0.4.4, {WITH_STOPPED_SERVICES}",
+        ]
+        raise MigrateFailed("\n".join(lines)) from error
 
 
 def migrate_to_openha(job: Migration) -> tuple[str, ...]:
@@ -74,7 +97,10 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
         run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
-    stopped_names = [name for name, state in local_states.items() if state == "STOPPED" and name in in_openha]
+    was_stopped = {name for name, state in local_states.items() if state == "STOPPED"}
+    if _silent_peers(status):  # only the import has frozen these
+        was_stopped = stopped_at_import(job.root) - set(running_names)
+    stopped_names = [name for name in local_states if name in was_stopped and name in in_openha]
     steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running_names]
     return (*steps, *_unfreeze_services(job, status, stopped_names, old_mtimes))
 
@@ -162,7 +188,8 @@ def _silent_peers(status: NodeStatus) -> list[str]:
 def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[str, str]) -> None:
     """Raise MigrationRefused if a service could run twice, or on no node, during the migration."""
     silent = _silent_peers(status)
-    if silent:
+    # The import has found the running services frozen on the other node, and no step since has said to thaw.
+    if silent and not is_as_imported(job.root, local_states):
         raise MigrationRefused(f"{', '.join(silent)} is not heard: what it would do is unknown: hbmgr links")
     openha_names = _services_in_openha(job, status)
     problems: list[str] = []
@@ -172,7 +199,7 @@ def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[
             problems.append(f"{name} is {state} here: have it run or stopped first (hbmgr status)")
         elif name not in openha_names and state in UP:
             problems.append(f"{name} is not in {job.source.services}: add it there, or stop it here first")
-        elif state in UP:
+        elif state in UP and not silent:
             peer_node = other_node(job, status, name)
             if status["services"][name]["instances"][peer_node]["state"] != "FROZEN_STOP":
                 freeze_steps.append(job.peer_command(status, peer_node, "freeze-stop", name))

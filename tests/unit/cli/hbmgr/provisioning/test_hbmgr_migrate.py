@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back
-from opensvc_hb.cli.hbmgr.importing.command import is_imported
+from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back, rehearsal
+from opensvc_hb.cli.hbmgr.importing.command import is_imported, run_import
 from opensvc_hb.cli.hbmgr.importing.migrate import (
     MigrateFailed,
     Migration,
@@ -20,7 +19,8 @@ from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
 from opensvc_hb.cli.hbmgr.importing.source import find_openha_setup
 from opensvc_hb.daemon.configuration.directories import separate_from_agent
 from opensvc_hb.daemon.openha.beside import has_executable_daemon
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
+from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 from tests.unit.openha_field import Field
@@ -38,6 +38,7 @@ def field(tmp_path):
     for service, states in (("registry", "26"), ("busybox", "62")):
         for node, state in zip(("n1", "n2"), states):
             field.state(service, node, f"{state}\0".encode())
+    field.write("monitor", "n1 unicast lo 127.0.0.1 5010 10\nn2 unicast lo 127.0.0.1 5011 10\n")
     init = field.directory / "ezha"
     init.write_text(INIT)
     init.chmod(0o755)
@@ -50,17 +51,21 @@ def move(field, ask=None, programs=lambda: ()):
     return Migration(source, field.root, "n1", ask, lambda line: None, programs)
 
 
-def write_key(field, text="not a key\n"):
+def write_key(field, text=None):
     field.root.hb.mkdir(parents=True, exist_ok=True)
-    (field.root.hb / "key").write_text(text)
+    (field.root.hb / "key").write_text(text or keyring.render(keyring.generate()))
     (field.root.hb / "key").chmod(0o600)
 
 
-def test_migration_restarts_openha_if_our_daemon_cannot_start(field):
+def test_migration_restarts_openha_if_our_daemon_cannot_start(field, monkeypatch):
+    def fail(_migration):
+        raise HbError("no daemon")
+
+    monkeypatch.setattr(migrate, "start_daemon", fail)
     write_key(field)
     nmond = subprocess.Popen(["sleep", "600"])
     states = {path: path.read_bytes() for path in field.states.glob("*/*")}
-    with pytest.raises(MigrateFailed, match=r"key(.|\n)*so OpenHA runs here again, as before"):
+    with pytest.raises(MigrateFailed, match=r"no daemon\nso OpenHA runs here again, as before"):
         migrate_from_openha(
             move(field, programs=lambda: [(nmond.pid, "nmond")] if nmond.poll() is None else [])
         )
@@ -181,7 +186,6 @@ class Moved:
         for name in ("write_plan", "disable_openha", "unfreeze_imported"):
             monkeypatch.setattr(migrate, name, self.cuttable(name, getattr(migrate, name)))
         monkeypatch.setattr(migrate, "is_locked", lambda _path: self.ours)
-        monkeypatch.setattr(migrate, "check_files", lambda *_words, **_more: SimpleNamespace(errors=()))
 
     def cuttable(self, name, deed):
         def cut(*words):
@@ -263,3 +267,71 @@ def test_saved_import_state_is_found_after_daemon_has_moved_its_directory(field)
     separate_from_agent(Root(field.top))
     assert field.root.var.name == "opensvc-hb"
     assert is_imported(field.root)
+
+
+def wrong_order(field):
+    field.root.etc.joinpath("busybox.env").write_text("[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n")
+
+
+def absent_interface(field):
+    field.write("monitor", "n1 net absent0 239.1.1.1 5010 10\nn2 net absent0 239.1.1.2 5011 10\n")
+
+
+def silent_peer(field):
+    for service in ("registry", "busybox"):
+        field.state(service, "n2", b"8\0")
+
+
+@pytest.mark.parametrize(
+    ("spoil", "packet_bytes", "place"),
+    [
+        (wrong_order, 9384, "cluster/conf/services:2"),
+        (absent_interface, 9384, "cluster/conf/monitor:1"),
+        (silent_peer, 9384, "does not hear n2"),
+        (lambda field: write_key(field, "not a key\n"), 9384, "etc/opensvc/hb/key"),
+        (lambda _field: None, 3240, "older than 0.4.4"),
+    ],
+)
+def test_dry_run_and_migration_refuse_alike_before_any_change(
+    field, monkeypatch, capsys, spoil, packet_bytes, place
+):
+    write_key(field)
+    spoil(field)
+    kernel_files = {
+        "/proc/1/maps": "7f00-7f0d rw-s 00000000 00:01 4 /SYSV00011a2b (deleted)\n7f10-7f11 rw-p 0 00:00 0",
+        "/proc/sysvipc/shm": f"key shmid perms size\n72235 4 644 {16 * packet_bytes} 9\n5 6 600 9384 9",
+    }
+    monkeypatch.setattr(rehearsal, "text_of", kernel_files.get)
+    node = Moved(field, monkeypatch)
+    exit_code = run_import(field.directory, field.root, "n1", lambda: [(1, "nmond")], True, False)
+    assert exit_code is ExitCode.CONFIGURATION
+    assert place in capsys.readouterr().err
+    with pytest.raises(ConfigurationErrors, match=place):
+        node.move()
+    assert node.deeds == []
+    assert [path.name for path in field.root.hb.iterdir()] == ["key"]
+
+
+def test_node_returns_to_openha_if_the_peer_is_not_heard(field, monkeypatch):
+    write_key(field)
+    field.state("busybox", "n1", b"0\0")
+    node = Moved(field, monkeypatch)
+    monkeypatch.setattr(migrate, "PEER_WAIT_S", 0.0)
+    monkeypatch.setattr(migrate, "stop_daemon", lambda _root: setattr(node, "ours", False))
+    monkeypatch.setattr(migrate_back, "is_locked", lambda _path: node.ours)
+    monkeypatch.setattr(migrate_back, "start_openha", node.back)
+
+    def ask(message):
+        assert message.get("verb") != "unfreeze"
+        services = {
+            name: {"nodes": ["n1", "n2"], "instances": {"n1": {"state": state}, "n2": {"state": "UNKNOWN"}}}
+            for name, state in node.states.items()
+        }
+        peers = {"n2": {"liveness": "unknown", "runs_openha": False}}
+        return {"ok": True, "status": {"peers": peers, "services": services}}
+
+    with pytest.raises(MigrateFailed, match="so OpenHA runs here again"):
+        migrate_back.migrate_or_return(move(field, ask, lambda: [(1, name) for name in node.openha]))
+    assert (node.openha, node.ours, has_executable_daemon(field.programs)) == (["nmond"], False, True)
+    states = [(field.states / name / "STATE.n1").read_bytes() for name in ("registry", "busybox")]
+    assert states == [b"2\0", b"6\0"], "OpenHA must not start what it has not heard of"

@@ -1,0 +1,105 @@
+"""What would make a migration fail after OpenHA has ended? It is found before, and nothing is changed.
+
+`hbmgr migrate` and `hbmgr import --dry-run` both ask here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+from typing import Iterator
+
+from opensvc_hb.cli.hbmgr.check.command import file_errors
+from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan
+from opensvc_hb.cli.hbmgr.importing.source import read_state
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.openha.beside import Programs
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.links.openha.packet import PACKET_BYTES
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.paths import Root
+
+WITH_STOPPED_SERVICES = 'see "With stopped services" in docs/migration.md'
+
+
+class _RehearsalRoot(Root):
+    """This node, with the cluster's files in another folder."""
+
+    def __init__(self, root: Root, folder: Path) -> None:
+        super().__init__(root.top)
+        self._folder = folder
+
+    @property
+    def hb(self) -> Path:
+        return self._folder
+
+
+def rehearsed(plan: ImportPlan, root: Root, node: str, openha_processes: Programs) -> ImportPlan:
+    """Return the plan with those errors too. Only a running OpenHA shows its version, and whom it hears."""
+    if _has_other_packets(openha_processes):
+        problem = "this OpenHA is older than 0.4.4, and does not understand our heartbeats, so the nodes "
+        problem += f"cannot move one by one: {WITH_STOPPED_SERVICES}"
+        return replace(
+            plan, errors=(ConfigurationError(str(plan.source.programs), 0, "", problem),), notes=()
+        )
+    if plan.errors:
+        return plan
+    errors = list(_errors_of_daemon(plan, root, node, check_machine=bool(openha_processes)))
+    if openha_processes:
+        errors += _silent_peers(plan, node)
+    return replace(plan, errors=tuple(errors))
+
+
+def _has_other_packets(openha_processes: Programs) -> bool:
+    """OpenHA has no option that tells its version. But its daemons share memory that holds whole packets."""
+    segment_ids = set()
+    for pid, _ in openha_processes:
+        for columns in map(str.split, text_of(f"/proc/{pid}/maps").splitlines()):
+            if columns[5:] and columns[5].startswith("/SYSV"):
+                segment_ids.add(columns[4])  # the place of a file's inode
+    segments = map(str.split, text_of("/proc/sysvipc/shm").splitlines())
+    sizes = [int(size) for _key, segment_id, _mode, size, *_ in segments if segment_id in segment_ids]
+    return bool(sizes) and all(size % PACKET_BYTES for size in sizes)
+
+
+def _silent_peers(plan: ImportPlan, node: str) -> Iterator[ConfigurationError]:
+    states: dict[str, list[object]] = {}
+    for service in plan.services:
+        if service.is_ours:
+            for peer in set(service.line.nodes) - {node}:
+                states.setdefault(peer, []).append(read_state(plan.source, service.line.name, peer))
+    for peer in sorted(states):
+        if all(state is State.UNKNOWN for state in states[peer]):
+            problem = f"OpenHA does not hear {peer}, so our daemon would not either: first bring {peer} back"
+            yield ConfigurationError(str(plan.source.monitor), 0, "", problem)
+
+
+def _errors_of_daemon(
+    plan: ImportPlan, root: Root, node: str, check_machine: bool
+) -> Iterator[ConfigurationError]:
+    """Check the planned files together with the services' own; an error names the file to correct."""
+    openha = plan.source
+    originals = {"nodes": openha.nodes, "monitor": openha.monitor, "services": openha.services}
+    with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
+        _stage(plan, root, Path(folder))
+        lines = file_errors(_RehearsalRoot(root, Path(folder)), node, check_machine)
+    for line in lines:
+        text = line
+        for name, path in originals.items():
+            text = text.replace(f"{folder}/{name}", str(path))
+        yield ConfigurationError(node, 0, "", text.replace(folder, str(root.hb)))
+
+
+def _stage(plan: ImportPlan, root: Root, folder: Path) -> None:
+    for file in plan.files:
+        (folder / file.path.name).write_bytes(file.content)
+    with contextlib.suppress(FileNotFoundError):
+        shutil.copytree(root.hb / "conf.d", folder / "conf.d")
+    if (root.hb / "key").exists():
+        shutil.copy(root.hb / "key", folder / "key")
+    else:  # the next steps name the missing key
+        keyring.write(folder / "key", keyring.generate())
