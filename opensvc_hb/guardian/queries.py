@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from typing import Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
-from opensvc_hb.linux.containers.declared import Containers, includes
-from opensvc_hb.linux.containers.direct_stop import containers_in_files
+from opensvc_hb.linux.containers.declared import Containers, includes, known_without_engine
 from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.containers.engine_files import containers_in_files
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.process.bounded_io import CommandResult, TooLongError
 from opensvc_hb.linux.process.programs import Program
@@ -59,12 +59,12 @@ def _containers_in_files() -> Optional[Sequence[Container]]:
 
 
 def find_containers(holding: Holding) -> Sequence[Found]:
-    """For a compose project, docker's files answer first: the daemon is slow after many containers end."""
-    stored = _containers_in_files() if holding.kind is HoldingKind.PROJECT else None
+    """The files answer first: docker is slow after many containers end, and podman on a busy node."""
+    stored = _containers_in_files() if holding.kind is HoldingKind.PROJECT else known_without_engine(holding)
     if stored is None:
         containers = Containers([holding], _run_command).existing()
     else:
-        containers = [each for each in stored if includes(holding, "docker", each.name, each.labels)]
+        containers = [each for each in stored if includes(holding, each.engine, each.name, each.labels)]
     return [
         Found(container.id, container.engine == "docker" and container.restart_policy != "no")
         for container in containers

@@ -36,7 +36,8 @@ from opensvc_hb.agent.resource import (
     seconds,
 )
 from opensvc_hb.linux.containers.clients import PodmanClient
-from opensvc_hb.linux.containers.docker_engine import restart_warning
+from opensvc_hb.linux.containers.declared import known_without_engine, signal_first_process
+from opensvc_hb.linux.containers.docker_engine import Container, restart_warning
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
@@ -106,6 +107,7 @@ class ManagedContainer(ExternallyManaged):
         self._records_dir = container_notes(context.runtime, context.svcname)
         self._container_id = ""
         self._signalled_start: Optional[str] = None  # the start time of the run that has had its stop signal
+        self._has_direct_signal = False  # True if this stop has signalled the container without podman
         self.restart_warning = ""  # a warning if the last inspect found a restart policy, else ""
 
     def inspect(self) -> Optional[_Inspection]:
@@ -125,6 +127,8 @@ class ManagedContainer(ExternallyManaged):
         try:
             found = self.inspect()
         except ActionError as error:
+            for container in self._running_by_files():  # one that was adopted while it ran has no record
+                self._container_id = container.id
             return reply_without_manager(self, str(error))
         podman_state = found.state if found else ""
         is_alive = bool(self.processes())
@@ -164,7 +168,26 @@ class ManagedContainer(ExternallyManaged):
         self.record()
         run_ok(self._context, self._podman.start_command(self.name), limit_s, masked=without_quotations)
 
+    def begin_stop(self, deadline: float) -> None:
+        self._has_direct_signal = False
+
     def order_stop(self) -> None:
+        """If podman fails, the container still gets its stop signal, so that it can save its data."""
+        if self._has_direct_signal:
+            return
+        try:
+            self._stop_by_podman()
+        except (ActionError, ManagerError):
+            if self._signalled_start is None:
+                for container in self._running_by_files():
+                    signal_first_process(container)
+                    self._has_direct_signal = True
+            raise
+
+    def _running_by_files(self) -> Sequence[Container]:
+        return known_without_engine(Holding(HoldingKind.CONTAINER, f"podman:{self.name}")) or ()
+
+    def _stop_by_podman(self) -> None:
         """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""
         found = self.inspect()
         started_at = found.started_at if found else ""

@@ -1,7 +1,8 @@
 """The containers that a service declares by name or by compose project: how are they, and how are they ended?
 
-The engine is asked each time, so a container that was replaced is found. If docker's daemon is gone, its
-files tell whose containers still run. Runs in: the process of an action or a query; a child of the guardian.
+The engine is asked each time, so a container that was replaced is found. If the engine is gone, or fails
+during a stop, its files tell whose containers still run.
+Runs in: the process of an action or a query; a child of the guardian.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ import os
 import re
 import time
 from dataclasses import replace
-from typing import Any, Collection, Iterator, Mapping, Sequence
+from typing import Any, Collection, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, QUERY_S, Container, Engine, parse_entry
+from opensvc_hb.linux.containers.engine_files import containers_in_files, running_in_podman
 from opensvc_hb.linux.containers.restart_policies import STABLE_S, RestartPolicies
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, LogLine, ManagerReply, ReportedState
@@ -38,6 +40,7 @@ DEFAULT_GRACE_S = 10  # docker's and podman's stop timeout for a container that 
 FIRST_WATCH_S = 1.0  # how long a start watches containers with a restart policy, if none exits
 # How long a start restarts a failing container if no container that it may wait for is starting.
 ALONE_LIMIT_S = 3.0
+_ENGINE_REST_S = 2.0  # an engine that has failed is not asked again by a call that follows so soon
 _WATCH_PAUSE_S = 0.2
 _RESTART_PAUSE_MAX_S = 3.0
 _CTR_ID = re.compile(r"[0-9a-f]{64}")
@@ -128,6 +131,47 @@ def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
     return tuple(process for process in processes if process.alive and in_container(process.pid))
 
 
+def signal_first_process(container: Container) -> None:
+    """Send a container its stop signal without its engine, which also leaves the children to their parent."""
+    processes = [process for process in processes_of({container.id}) if process.name != "conmon"]
+    pids = {process.pid for process in processes}
+    for process in processes:
+        if process.parent not in pids:
+            signal_process(process, container.stop_signal_number)
+
+
+def known_without_engine(holding: Holding) -> Optional[list[Container]]:
+    """Return the containers of a declaration by the engines' files; None if a kill may not end them for good.
+
+    A docker that wakes up would obey a restart policy, and a start that it has been asked for. No start can
+    be waiting if its files show all containers running, except the jobs that have finished.
+    """
+    if _may_be_podmans(holding):
+        in_podman = _declared_among(running_in_podman(), holding)
+        if holding.name.startswith("podman:") or in_podman is None:
+            return in_podman
+        if in_podman:  # docker may have a container of that name too
+            return None
+    containers = _declared_among(containers_in_files(), holding) or []
+    running = [container for container in containers if container.is_alive]
+    for container in containers:
+        is_job = is_one_off(container) or any(_depends_on(other, container) for other in running)
+        is_settled = container.is_alive or (is_job and not container.has_failed)
+        if container.restart_policy != "no" or not is_settled:
+            return None
+    return [each if processes_of({each.id}) else replace(each, state="dead") for each in running] or None
+
+
+def _declared_among(containers: Optional[list[Container]], holding: Holding) -> Optional[list[Container]]:
+    if containers is None:
+        return None
+    return [each for each in containers if includes(holding, each.engine, each.name, each.labels)]
+
+
+def _may_be_podmans(holding: Holding) -> bool:
+    return holding.kind is HoldingKind.CONTAINER and not holding.name.startswith("docker:")
+
+
 class Containers(ExternallyManaged):
     """Declared containers. `query` reports a silent engine; other methods raise ActionError."""
 
@@ -145,6 +189,7 @@ class Containers(ExternallyManaged):
         self._policies = RestartPolicies(var_dir)
         self.was_stopped = False  # True if the last query found no crashed container, or no docker daemon
         self._docker_error = ""  # why the docker daemon could not be queried
+        self._engine_rests_until = -math.inf
         self.is_stopping = False  # set for a stop: then the containers are up while any of them runs
         self.failed: list[
             Container
@@ -157,7 +202,37 @@ class Containers(ExternallyManaged):
 
     def existing(self) -> list[Container]:
         """Return the containers that exist, whether they run or not."""
-        return [*self._docker_containers(), *self._podman_containers()]
+        return self._find(self.is_stopping)
+
+    def _find(self, is_for_stop: bool) -> list[Container]:
+        containers = self._from_files(is_for_stop) if self._is_engine_resting else None
+        if containers is not None:
+            return containers
+        try:
+            return [*self._docker_containers(), *self._podman_containers()]
+        except ActionError:
+            containers = self._from_files(is_for_stop)
+            if containers is None:
+                raise
+            return containers
+
+    @property
+    def _is_engine_resting(self) -> bool:
+        return boottime() < self._engine_rests_until
+
+    def _from_files(self, is_for_stop: bool) -> Optional[list[Container]]:
+        """Answer for an engine that has failed. Only a stop learns of running containers in this way."""
+        containers = []
+        for holding in self._declarations:
+            known = known_without_engine(holding)
+            if known is None:
+                return None
+            containers += known
+        if not is_for_stop and any(container.is_alive for container in containers):
+            return None
+        if self.is_stopping or not self._is_engine_resting:
+            self._engine_rests_until = boottime() + _ENGINE_REST_S
+        return containers
 
     def _affects_state(self, container: Container) -> bool:
         """Tell whether a container has a part in the state."""
@@ -192,7 +267,7 @@ class Containers(ExternallyManaged):
     def _podman_containers(self) -> Iterator[Container]:
         names = []
         for holding in self._declarations:
-            if holding.kind is HoldingKind.CONTAINER and not holding.name.startswith("docker:"):
+            if _may_be_podmans(holding):
                 names.append(holding.name.removeprefix("podman:"))
         # shutil.which would load three compression libraries into the guardian's locked memory.
         if not names or not any(os.access(f"{folder}/podman", os.X_OK) for folder in os.get_exec_path()):
@@ -238,7 +313,7 @@ class Containers(ExternallyManaged):
         return ManagerReply(ReportedState.DOWN if self.has_failed else ReportedState.UP, reason)
 
     def processes(self) -> tuple[Process, ...]:
-        return processes_of({container.id for container in self.existing()})
+        return processes_of({container.id for container in self._find(is_for_stop=True)})
 
     def clear_restart_policies(self) -> list[Container]:
         """Remove the policies, and return the containers. The engine would start them on any node."""
@@ -358,26 +433,26 @@ class Containers(ExternallyManaged):
             if has_dependents or (container.id, container.started_at) in self._signalled:
                 continue
             self._grace_ends.setdefault(container.id, now + _grace_s(container))
-            if self._send_stop_signal(container):
-                self._signalled.add((container.id, container.started_at))
+            if self._is_engine_resting or not self._signal_by_engine(container):
+                signal_first_process(container)
+            self._signalled.add((container.id, container.started_at))
 
-    def _send_stop_signal(self, container: Container) -> bool:
+    def _signal_by_engine(self, container: Container) -> bool:
         """Tell whether the container has its signal now. `docker stop` would also kill it after 10 s."""
-        if container.engine == "podman":
-            return self._podman.send_signal(container.id, container.stop_signal).status == 0
-        with contextlib.suppress(ActionError):  # without the events, a second signal is better than none
-            # The application's own stop, or an earlier stop of ours, may have sent the signal.
-            if container.state != "paused" and self._docker.has_sent_stop_signal(container):
-                return True
         try:
-            self._docker.send_stop_signal(container)
-        except EngineDownError:
-            processes = processes_of({container.id})
-            pids = {process.pid for process in processes}
-            for process in processes:
-                if process.parent not in pids:  # as docker does, leave the children to their parent
-                    signal_process(process, container.stop_signal_number)
+            if container.engine == "podman":
+                return self._podman.send_signal(container.id, container.stop_signal).status == 0
+            if not self._has_had_signal(container):
+                self._docker.send_stop_signal(container)
+        except ActionError:
+            return False
         return True
+
+    def _has_had_signal(self, container: Container) -> bool:
+        """The application's own stop, or an earlier stop of ours, may have sent the signal."""
+        with contextlib.suppress(ActionError):  # without the events, a second signal is better than none
+            return container.state != "paused" and self._docker.has_sent_stop_signal(container)
+        return False
 
 
 def _orphaned_containers() -> Iterator[Container]:

@@ -264,7 +264,8 @@ class Engine:
         if grace_max_s is not None and not 0 <= grace_s <= grace_max_s:
             grace_s = grace_max_s
             query = f"?t={grace_s}"
-        session = self._connect(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
+        answer_limit_s = ACT_LIMIT_S if grace_max_s is None else self._query_limit_s
+        session = self._connect(None if grace_s < 0 else answer_limit_s + grace_s)
         if container.state == "paused":
             session.request("POST", f"/containers/{container.id}/unpause")
         session.request("POST", f"/containers/{container.id}/stop{query}")

@@ -337,10 +337,10 @@ class Belongings(DeclaredHoldings):
 
     def _stop_containers(self, holdings: Sequence[Holding], deadline: float, log: LogLine) -> None:
         containers = self._containers(holdings)
+        containers.is_stopping = True
         containers.clear_restart_policies()
         live_containers = [container for container in containers.existing() if container.is_alive]
         if live_containers or containers.processes():
             log(f"stop {containers.name}, which the application's own stop has left")
             grace_s = total_grace_s(live_containers)
-            containers.is_stopping = True
             external_manager.stop(containers, min(deadline, boottime() + grace_s), log)

@@ -169,18 +169,21 @@ def stranger(path, answer):
         (b'HTTP/1.0 500 Oh\r\n\r\n{"message": "no\\nspace"}', "docker daemon: no space"),
     ],
 )
-def test_unreachable_docker_daemon_is_neither_assumed_dead_nor_killed(top, answer, reason):
+def test_private_daemon_with_errors_is_not_assumed_dead_and_only_a_stop_kills_it(top, answer, reason):
     service = Service(top, private=True)
     containerd = top / "run/opensvc/svc1.docker/containerd/containerd.sock"
     with stranger(service.socket, answer), stranger(containerd, b""):
         assert service.first.status() is Status.WARN
         assert reason in service.first.messages[0]
-        for act in (service.first.start, service.first.stop):
-            with pytest.raises(ActionError) as caught:
-                act()
-            assert reason in str(caught.value)
+        with pytest.raises(ActionError) as caught:
+            service.first.start()
+        assert reason in str(caught.value)
+        assert service.recorder.texts("WARNING") == []
+        service.first.stop()
     assert service.recorder.ran == []
-    assert service.recorder.texts("WARNING") == []
+    (warning,) = service.recorder.texts("WARNING")
+    assert reason in warning
+    assert not service.socket.exists()
 
 
 # -- what is held ------------------------------------------------------------------------

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from opensvc_hb.guardian import queries
-from opensvc_hb.linux.containers import direct_stop
+from opensvc_hb.linux.containers import direct_stop, engine_files
 from opensvc_hb.linux.containers.declared import PROJECT
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -20,15 +20,16 @@ class Node:
         self.top = top
         self.children = {}
         (top / "daemon.json").write_text(json.dumps({"data-root": str(top)}))
-        monkeypatch.setattr(direct_stop, "DAEMON_JSON", str(top / "daemon.json"))
+        monkeypatch.setattr(engine_files, "DAEMON_JSON", str(top / "daemon.json"))
         (top / "docker.pid").write_text("77\n")
         self.daemon_argv = ["/usr/sbin/dockerd", "-H", "fd://"]
-        monkeypatch.setattr(direct_stop, "PID_FILE", str(top / "docker.pid"))
-        monkeypatch.setattr(direct_stop, "command_line", lambda _pid: self.daemon_argv)
+        monkeypatch.setattr(engine_files, "PID_FILE", str(top / "docker.pid"))
+        monkeypatch.setattr(engine_files, "command_line", lambda _pid: self.daemon_argv)
         monkeypatch.setattr(queries, "_containers_in_files", direct_stop.containers_in_files)
         monkeypatch.setattr(direct_stop, "GRACE_S", 0.2)
         monkeypatch.setattr(direct_stop, "processes_of", self.processes_of)
-        monkeypatch.setattr(direct_stop, "_container_id_of", self.container_id_of)
+        monkeypatch.setattr(direct_stop, "container_id_of", self.container_id_of)
+        monkeypatch.setattr(engine_files, "container_id_of", self.container_id_of)
 
     def run(self, project, stop_signal="SIGTERM", policy="no", has_files=True):
         container_id = f"{len(self.children):064x}"
@@ -44,7 +45,7 @@ class Node:
     def processes_of(self, ids):
         return tuple(read_pid(self.children[each].pid) for each in ids if self.children[each].poll() is None)
 
-    def container_id_of(self, pid):
+    def container_id_of(self, pid, _engine="docker"):
         return next((each for each, child in self.children.items() if child.pid == pid), None)
 
 

@@ -1,0 +1,106 @@
+"""Which processes does a docker daemon with its own data directory have, whoever has started it?
+
+Only /proc is read, so the answer holds if the daemon or its disk has failed. Such a daemon may use the node's
+containerd, and its containers then do not descend from it. But each has files of that directory mounted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Optional, Sequence
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.declared import processes_of
+from opensvc_hb.linux.containers.direct_stop import end_containers
+from opensvc_hb.linux.containers.docker_engine import Container, Engine
+from opensvc_hb.linux.containers.engine_files import container_id_of
+from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
+from opensvc_hb.linux.managers.external_manager import LogLine, pid_list
+from opensvc_hb.linux.process.table import Process, list_processes, with_descendants
+from opensvc_hb.linux.process.terminate import end_after
+from opensvc_hb.linux.storage.mounts import locate_path, parse_mountinfo, read_mounts, real_path
+
+ANSWER_LIMIT_S = 2.0
+DAEMON_GRACE_S = 3.0
+_MOUNTED_BY_DOCKER = ("/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
+
+
+def option_value(argv: Sequence[str], *names: str) -> Optional[str]:
+    """Return the last value of an option of docker or dockerd."""
+    value = None
+    for word, next_word in zip(argv, (*argv[1:], None)):
+        name, equals, attached = word.partition("=")
+        if name in names:
+            value = attached if equals else next_word
+    return value
+
+
+class PrivateEngine:
+    """The daemon with this data directory, and its containers."""
+
+    def __init__(self, data_dir: str) -> None:
+        self._data_dir = os.path.normpath(data_dir)
+
+    def container_ids(self) -> set[str]:
+        """Return the containers that have a process, while the node has their directory mounted."""
+        mounts = read_mounts()
+        mount_points = frozenset(mount.mount_point for mount in mounts)
+        place = locate_path(
+            mounts, real_path(f"{self._data_dir}/containers", mount_points, on_root_only=True)
+        )
+        ids: set[str] = set()
+        for pid in all_pids():
+            container_id = container_id_of(pid)
+            if place and container_id and container_id not in ids and _mounts_files_of(pid, *place):
+                ids.add(container_id)
+        return ids
+
+    def container_processes(self) -> tuple[Process, ...]:
+        return processes_of(self.container_ids())
+
+    def daemon_processes(self) -> list[Process]:
+        """Return dockerd with its helpers, such as the proxies of published ports."""
+        processes = list_processes()
+        pids = with_descendants([each.pid for each in processes.values() if self._is_daemon(each)], processes)
+        return [process for process in processes.values() if process.pid in pids and process.alive]
+
+    def _is_daemon(self, process: Process) -> bool:
+        if process.name != "dockerd" or container_id_of(
+            process.pid
+        ):  # a container's paths are not the node's
+            return False
+        data_dir = option_value(command_line(process.pid), "--data-root", "-g")
+        return data_dir is not None and os.path.normpath(data_dir) == self._data_dir
+
+    def end(self, deadline: float, log: LogLine) -> None:
+        """End the containers by `deadline`, and then the daemon; raises ActionError if a process survives."""
+        containers = self._running_containers()
+        if containers:
+            log(f"the containers of the docker daemon in {self._data_dir} still run: ended by signals")
+            end_containers(containers, deadline)
+        end_after(self.daemon_processes, 0.0, DAEMON_GRACE_S, log)
+        end_after(self.container_processes, 0.0, 0.0, log)  # the daemon may have obeyed a restart policy
+        survivors = (*self.daemon_processes(), *self.container_processes())
+        if survivors:
+            raise ActionError(f"of the docker daemon these survive SIGKILL: {pid_list(survivors)}")
+
+    def _running_containers(self) -> list[Container]:
+        """Only the daemon knows their stop signals; without its answer they get the usual one."""
+        ids = self.container_ids()
+        described: dict[str, Container] = {}
+        for daemon in filter(self._is_daemon, self.daemon_processes()):
+            address = option_value(command_line(daemon.pid), "-H") or ""
+            with contextlib.suppress(ActionError):
+                snapshot = Engine(address.removeprefix("unix://"), ANSWER_LIMIT_S).query()
+                described = {container.id: container for container in snapshot.containers}
+        return [described.get(each) or Container(each, "", "", "running") for each in ids]
+
+
+def _mounts_files_of(pid: int, device: str, folder: str) -> bool:
+    return any(
+        mount.mount_point in _MOUNTED_BY_DOCKER
+        and mount.device == device
+        and mount.root.startswith(f"{folder}/")
+        for mount in parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
+    )
