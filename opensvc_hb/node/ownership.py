@@ -136,6 +136,11 @@ def timer_slack_of(unit: str) -> int:
     return _UNIT_SLACKS_NS[zlib.crc32(unit.encode(errors="surrogateescape")) % len(_UNIT_SLACKS_NS)]
 
 
+OWN_ENGINE_NOTE = (
+    b"own engine"  # the content of a container's note, if an installed agent runs the service's engine
+)
+
+
 def container_notes(runtime: str, svcname: str) -> Path:
     """Return the directory in which each container of a service has an empty file, named by its id."""
     # A container's processes lack our environment tags and, once their shim is killed, do not descend from

@@ -19,9 +19,11 @@ from opensvc_hb.admin.host.reservations import DoTrialStep, ProtectionFacts, Sur
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.plan import Plan, Step, mark_finished, results_of, run_plan, stored_plan
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.adapters.installed_config import AgentConfig
 from opensvc_hb.agent.config.late_writes import reserves_disks
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.parsing.ini import parse
 
 VERB = "protect"
@@ -190,4 +192,6 @@ class RemoveKeys:
 
 
 def config_of(session: Session, service: str, text: str) -> ResolvedConfig:
-    return ResolvedConfig(parse(text, service, KEYS), service, session.node, session.nodes.names)
+    config = ResolvedConfig(parse(text, service, KEYS), service, session.node, session.nodes.names)
+    agent = choose_agent(session.root).active
+    return config if agent is None else AgentConfig(config, agent, service, None)

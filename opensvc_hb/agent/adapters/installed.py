@@ -221,6 +221,7 @@ class InstalledAdapter(Agent):
             return exit_code or 1
         if has_failed_at_mount:  # the agent has not reached its later triggers and disks
             exit_code = self._calls.stop(svcname, service, times)
+            installed_recovery.end_own_engine(members, times)  # agent 1.8 starts it in order to stop it
         return exit_code if finish(lower, times) else exit_code or 1
 
     def _readable_service(self, svcname: str) -> Optional[Service]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Callable, Iterator, Optional
 
 from opensvc_hb.agent.adapters.installed_commands import config_suffix
+from opensvc_hb.agent.adapters.installed_dialect import DEFAULT_TYPES, default_engine, spellings, takes_scopes
 from opensvc_hb.agent.config.keywords import Keyword, Names, names_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError, scopes_of
 from opensvc_hb.agent.config.sections import read_setting
@@ -16,13 +17,10 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.parsing.ini import DEFAULT, Entry
-from opensvc_hb.parsing.values import Parsed
+from opensvc_hb.parsing.values import Kind, Parsed, parse_value
 
 KeywordEvaluator = Callable[[str, str, str], str]  # asks the agent for a value: (service, section, keyword)
 OLD_DISK_SECTIONS = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
-# The keywords that an agent ignores. `monitor_on` holds with every agent, as our daemon does the watching.
-_IGNORED = {Family.V1: ("standby",), Family.V2: ("disable_on", "enable_on", "optional_on")}
-_NEVER_SCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
 _REFERENCE = re.compile(r"(?<![${])\{[\w#.\[\]-]+\}")
 
 
@@ -30,12 +28,13 @@ class AgentConfig(ResolvedConfig):
     """A file whose references the agent resolves if we cannot. The agent calls its object `path`."""
 
     def __init__(
-        self, config: ResolvedConfig, family: Family, path: str, evaluate: Optional[KeywordEvaluator]
+        self, config: ResolvedConfig, agent: InstalledAgent, path: str, evaluate: Optional[KeywordEvaluator]
     ) -> None:
         super().__init__(config.file, config.svcname, config.node, config.cluster_nodes)
         self._path = path
         self._evaluate = evaluate
-        self._family = family
+        self._agent = agent
+        self._family = agent.family
 
     @functools.cached_property
     def scopes(self) -> tuple[str, ...]:
@@ -49,16 +48,42 @@ class AgentConfig(ResolvedConfig):
     def entry(self, section: str, keyword: Keyword) -> Optional[Entry]:
         if section.startswith(("check#", "hb#")):  # these are the daemon's, so our own rules hold
             return super().entry(section, keyword)
-        if keyword.name in _IGNORED[self._family]:
-            return None
-        if keyword.name in _NEVER_SCOPED:
-            return self.file.lookup(section, keyword.name)
-        if self._family is Family.V2 and keyword.scopable:  # any line of a section beats [DEFAULT] there
-            for key in (*(f"{keyword.name}@{scope}" for scope in self.scopes), keyword.name):
-                own_entry = self.file.own(section, key)
-                if own_entry is not None:
-                    return own_entry
-        return super().entry(section, keyword)
+        if keyword.name == "type" and self._family is Family.V2:
+            return self._type_entry(section)
+        if keyword.name == "name" and self._family is Family.V1 and self._is_docker_container(section):
+            return None  # these agents name each container after its section
+        entries = (
+            self._entry_of(section, name, keyword.scopable) for name in spellings(self._family, keyword)
+        )
+        return next(filter(None, entries), None)
+
+    def _entry_of(self, section: str, name: str, is_scopable: bool) -> Optional[Entry]:
+        if not is_scopable or not takes_scopes(self._family, name):
+            return self.file.lookup(section, name)
+        # For agent 2.1, any line of a section beats [DEFAULT].
+        own_entry = self._own_entry(section, name) if self._family is Family.V2 else None
+        return own_entry or self.file.lookup(section, name, self.scopes)
+
+    def _own_entry(self, section: str, name: str) -> Optional[Entry]:
+        keys = (*(f"{name}@{scope}" for scope in self.scopes), name)
+        return next(filter(None, (self.file.own(section, key) for key in keys)), None)
+
+    def _is_docker_container(self, section: str) -> bool:
+        return section.startswith("container#") and self.file.value(section, "type", self.scopes) == "docker"
+
+    def _type_entry(self, section: str) -> Optional[Entry]:
+        """Return a line with the type that agent 2.1 uses, also if the section leaves the choice to it."""
+        family = section.partition("#")[0]
+        entry = self._own_entry(section, "type")
+        if entry is None and family in DEFAULT_TYPES and section in self.file.section_lines:
+            entry = Entry(section, "type", DEFAULT_TYPES[family], self.file.section_lines[section])
+        if entry is not None and family == "container" and parse_value(entry.value, Kind.WORD).text == "oci":
+            return entry._replace(value=self._default_engine)
+        return entry
+
+    @functools.cached_property
+    def _default_engine(self) -> str:
+        return default_engine(self._agent)
 
     def text(self, entry: Entry, keyword: Keyword) -> Parsed:
         if entry.section.startswith("check#"):  # the daemon runs a check, so our own rules hold

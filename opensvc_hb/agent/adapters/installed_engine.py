@@ -1,4 +1,4 @@
-"""What would a container lack on this node, if an installed agent runs it in the service's own engine?
+"""A container that an installed agent runs in the service's own engine.
 
 That engine does not run on a spare node. Its images need no check, because they move with the service.
 """
@@ -10,16 +10,20 @@ from pathlib import PurePath
 from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.installed_names import AgentContainer
-from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, value_of
+from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, is_disabled, value_of
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Occasion, Severity
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, container_notes
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
@@ -35,6 +39,7 @@ class OwnEngine(NamedTuple):
     clients: tuple[str, ...]
     daemons: tuple[str, ...]
     arguments: str
+    rids: tuple[str, ...]  # the sections of its containers
 
 
 def engine_settings(config: ResolvedConfig) -> OwnEngine:
@@ -43,7 +48,13 @@ def engine_settings(config: ResolvedConfig) -> OwnEngine:
         clients=(value_of(config, DEFAULT, "docker_exe"), "docker.io", "docker"),
         daemons=(value_of(config, DEFAULT, "dockerd_exe"), "dockerd"),
         arguments=value_of(config, DEFAULT, "docker_daemon_args", Kind.TEXT),
+        rids=tuple(section for section in config.file.sections if _is_docker_container(config, section)),
     )
+
+
+def _is_docker_container(config: ResolvedConfig, section: str) -> bool:
+    is_docker = section.startswith("container#") and value_of(config, section, "type").lower() == "docker"
+    return is_docker and not is_disabled(config, section)
 
 
 def _first_found(programs: tuple[str, ...]) -> Optional[str]:
@@ -54,6 +65,26 @@ class OwnEngineContainer(AgentContainer):
     """A docker container in the service's own engine. The first one reports on that engine."""
 
     engine: OwnEngine  # the builder sets it
+
+    @property
+    def private_engine(self) -> PrivateEngine:
+        return PrivateEngine(self.engine.data_dir)
+
+    @property
+    def speaks_for_engine(self) -> bool:
+        """Whether this is the first container, which is the last one to stop."""
+        return self.engine.rids[:1] == (self.rid,) and self.engine.data_dir.startswith("/")
+
+    def protect(self) -> None:
+        """Note the engine's containers as the service's, for the guardian and for the observation."""
+        if not self.speaks_for_engine:
+            return
+        folder = container_notes(self.context.runtime, self.context.svcname)
+        running_ids = self.private_engine.container_ids()
+        noted_ids = set(names_in(folder))
+        for container_id in running_ids - noted_ids:
+            folder.mkdir(parents=True, exist_ok=True)
+            run_file.put(str(folder / container_id), OWN_ENGINE_NOTE)
 
     def named_by(self, keyword: Keyword) -> Iterator[Named]:
         if keyword.names is not Names.IMAGE:

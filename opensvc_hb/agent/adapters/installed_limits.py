@@ -83,7 +83,7 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
 def _outdated_container(agent: InstalledAgent, resource: AgentContainer) -> Iterator[DriverFinding]:
     """An agent starts the container that exists, so a new image alone changes nothing."""
     image_name = resource.options["image"]
-    if not image_name or not resource.containers or resource.options["type"].lower() != "docker":
+    if not image_name or not resource.containers or resource.engine_name != "docker":
         return
     with contextlib.suppress(ActionError):  # the check of the image reports a silent engine
         image = Engine(SYSTEM_SOCKET).query(image_name, names=()).find_image(image_name)

@@ -170,6 +170,8 @@ class _InspectionBuilder(ServiceBuilder):
             return self._unchecked(section, first_error.where.partition("@")[0].partition(".")[2])
         if isinstance(member.resource, AgentApplication):
             member.resource.folder = Path(self.file.path).with_suffix(".d")
+        if isinstance(member.resource, AgentContainer):
+            member.resource.engine_name = value_of(self.config, section, "type").lower()
         if isinstance(member.resource, OwnEngineContainer):
             member.resource.engine = engine_settings(self.config)
         return member
@@ -246,7 +248,7 @@ class _InspectionBuilder(ServiceBuilder):
         own_reading = _OWN_READINGS.get(f"{family}.{type_name}")
         if own_reading is AgentApplication and self._is_unit(section):
             return AgentUnit
-        if own_reading is AgentContainer and has_own_engine(self.config):
+        if own_reading is AgentContainer and has_own_engine(self.config, type_name):
             return OwnEngineContainer if type_name == "docker" else None
         if own_reading is not None:
             return own_reading
@@ -354,7 +356,7 @@ class InstalledLoader(Loader):
         return self._answers[argv]
 
     def read_config(self, svcname: str) -> ResolvedConfig:
-        return AgentConfig(super().read_config(svcname), self._agent.family, svcname, None)
+        return AgentConfig(super().read_config(svcname), self._agent, svcname, None)
 
     def node_errors(self) -> list[ConfigurationError]:
         return []  # node.conf is the agent's
@@ -440,9 +442,7 @@ class InstalledLoader(Loader):
     def _builder(self, svcname: str, file: Configuration, path: str, asks: bool) -> _InspectionBuilder:
         builder = self._make_builder(svcname, file, self.node, cluster=False, force=False)
         assert isinstance(builder, _InspectionBuilder), "that is this loader's builder_class"
-        builder.config = AgentConfig(
-            builder.config, self._agent.family, path, self._evaluate if asks else None
-        )
+        builder.config = AgentConfig(builder.config, self._agent, path, self._evaluate if asks else None)
         builder.uses_dns = asks
         builder.family = self._agent.family
         return builder

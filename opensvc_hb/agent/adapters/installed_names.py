@@ -151,6 +151,7 @@ class AgentContainer(AgentProgram):
         scoped("devices", "", words, kind=Kind.WORDS, names=Names.DEVICE),
         scoped("run_args", "", kind=Kind.TEXT),
     )
+    engine_name = "docker"  # or podman; the builder sets it
 
     def named_by(self, keyword: Keyword) -> Iterator[Named]:
         if keyword.name == "run_args":
@@ -162,7 +163,7 @@ class AgentContainer(AgentProgram):
             return
         for named in super().named_by(keyword):
             if named.kind is Names.IMAGE:
-                yield named._replace(engine=self.options["type"].lower())
+                yield named._replace(engine=self.engine_name)
             elif named.name.startswith("/"):
                 yield named._replace(name=named.name.partition(":")[0])
 

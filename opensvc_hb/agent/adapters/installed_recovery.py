@@ -12,6 +12,7 @@ import os
 import threading
 from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer
 from opensvc_hb.agent.adapters.installed_names import AgentContainer
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_sections import has_trigger, value_of
@@ -29,6 +30,7 @@ from opensvc_hb.node.ownership import UNKNOWN_HOLDING, HoldingKind
 KILL_AGAIN_S = 2.0  # a stop command that begins after the first kill may hang too
 AGENT_WAIT_S = 20.0  # how long an agent may go on after the programs' time is over
 AGENT_EXIT_S = 1.0
+ENGINE_WAIT_S = 8.0  # how long a service's own engine may go on after its containers' time is over
 _BELOW_FILE_SYSTEMS = STOP_ORDER[STOP_ORDER.index("fs") + 1 :]
 
 
@@ -76,6 +78,16 @@ def _programs(members: Iterable[ServiceResource]) -> list[AgentProgram]:
     return [it for it in resources if isinstance(it, AgentProgram) and (it.is_application or it.containers)]
 
 
+def _engine_keeper(members: Sequence[ServiceResource]) -> Optional[OwnEngineContainer]:
+    """Return the container with which the service's own engine ends, if no other container is to stay."""
+    rids = {member.rid for member in members}
+    for member in members:
+        resource = member.resource
+        if isinstance(resource, OwnEngineContainer) and resource.speaks_for_engine:
+            return resource if rids.issuperset(resource.engine.rids) else None
+    return None
+
+
 def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bool:
     """Tell whether an agent's failed stop may be a decision, or has left a program that needs its storage."""
     sections = service.config.file.sections
@@ -120,8 +132,11 @@ def finish(members: Sequence[ServiceResource], times: StopTimes) -> bool:
     As in the embedded agent, only an application's failure lets the stop go on.
     """
     has_succeeded = True
+    keeper = _engine_keeper(members)
     for member in members:
         resource = member.resource
+        if resource is keeper and not end_own_engine(members, times):
+            return False
         is_application = member.rid.startswith("app#") or member.group == "earlier"
         if isinstance(resource, AgentProgram) and not (
             is_application or resource.containers or member.removed
@@ -141,6 +156,34 @@ def finish(members: Sequence[ServiceResource], times: StopTimes) -> bool:
     return has_succeeded
 
 
+def end_own_engine(members: Sequence[ServiceResource], times: StopTimes) -> bool:
+    """End what is left of the service's own engine; tell whether it is gone."""
+    keeper = _engine_keeper(members)
+    if keeper is None:
+        return True
+    deadline = boottime() if times.stop_by is None else _engine_deadline(keeper, times)
+    try:
+        keeper.private_engine.end(deadline, keeper.context.warning)
+    except HbError as error:
+        keeper.context.error(str(error))
+        return False
+    return True
+
+
+def _engine_deadline(keeper: OwnEngineContainer, times: StopTimes) -> float:
+    return max(map(times.deadline_of, keeper.engine.rids))
+
+
+def _overdue_in_engine(keeper: Optional[OwnEngineContainer], times: StopTimes) -> list[Process]:
+    """Return the containers after their time, and later the daemon, for which the agent may wait for ever."""
+    if keeper is None or boottime() < _engine_deadline(keeper, times):
+        return []
+    processes = list(keeper.private_engine.container_processes())
+    if boottime() >= _engine_deadline(keeper, times) + ENGINE_WAIT_S:
+        processes += keeper.private_engine.daemon_processes()
+    return processes
+
+
 def is_held(member: ServiceResource) -> bool:
     try:
         return bool(member.resource.held())
@@ -154,6 +197,9 @@ def hurrying(service: Service, members: Sequence[ServiceResource], times: StopTi
     log = ServiceLog(service.name)
     programs = _programs(members)
     deadlines = [times.deadline_of(program.rid) for program in programs] or [times.deadline_of("")]
+    keeper = _engine_keeper(members)
+    if keeper is not None:
+        deadlines.append(_engine_deadline(keeper, times))
     has_returned = threading.Event()
 
     def hurry() -> None:
@@ -162,6 +208,7 @@ def hurrying(service: Service, members: Sequence[ServiceResource], times: StopTi
             wait_s = KILL_AGAIN_S
             overdue = [program for program in programs if times.deadline_of(program.rid) <= boottime()]
             try:
+                end_after(lambda: _overdue_in_engine(keeper, times), 0.0, 0.0, log.warning)
                 end_after(lambda: declared_processes(service, overdue), 0.0, 0.0, log.warning)  # noqa: B023  # called at once
                 if boottime() >= max(deadlines) + times.agent_wait_s and _is_all_known(service):
                     _end_agent(log)

@@ -19,16 +19,16 @@ from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
-DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
+DATA_DIR_KEYS = ("container_data_dir", "docker_data_dir")
 PASSIVE_FAMILIES = frozenset(
     (DEFAULT, "env", "hb", "sync", "stonith", "check", "subset", "task")
 )  # start nothing
 # For each type of disk: the kind of its holding, and the keywords that may name it.
 _DISK_HOLDINGS = {
-    "vg": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
-    "lvm": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
-    "pool": (HoldingKind.POOL, ("poolname", "name")),
-    "zpool": (HoldingKind.POOL, ("poolname", "name")),
+    "vg": (HoldingKind.VOLUME_GROUP, ("name", "vgname")),
+    "lvm": (HoldingKind.VOLUME_GROUP, ("name", "vgname")),
+    "pool": (HoldingKind.POOL, ("name", "poolname")),
+    "zpool": (HoldingKind.POOL, ("name", "poolname")),
     "md": (HoldingKind.ARRAY, ("uuid",)),
     "drbd": (HoldingKind.REPLICATED_DISK, ("res",)),
 }

@@ -35,7 +35,15 @@ _AGENTS_KEYWORDS = {
 }
 _AGENTS_TAGS = frozenset(("nostatus", "docker", "zone"))
 # A volume has the first of these statuses that one of its parts has.
-_WORST_FIRST = (Status.DOWN, Status.STDBY_DOWN, Status.WARN, Status.UP, Status.STDBY_UP, Status.NA)
+_WORST_FIRST = (
+    Status.DOWN,
+    Status.STDBY_DOWN,
+    Status.UNDEF,
+    Status.WARN,
+    Status.UP,
+    Status.STDBY_UP,
+    Status.NA,
+)
 
 
 class Judgement(NamedTuple):
@@ -99,10 +107,10 @@ def judge(
     status = evaluate(loader, service._replace(members=tuple(known)), is_sought, limit_s, run_in_threads)
     by_rid: dict[str, ResourceStatus] = {}
     doubted_rids = set()
-    for member, probed in sorted(zip(known, status.resources), key=lambda pair: _rank(pair[1].status)):
+    for member, probed in sorted(zip(known, status.resources), key=lambda pair: _rank(pair[1])):
         rid = _section_of(member)
         if rid not in by_rid and (rid not in foreign_rids or probed.cause is not None):
-            by_rid[rid] = probed._replace(rid=rid)
+            by_rid[rid] = probed._replace(rid=rid, known=probed.known and probed.status is not Status.UNDEF)
             doubted_rids.update([rid] if _is_doubted(member, probed) else [])
     resources = tuple(by_rid[member.rid] for member in members if member.rid in by_rid)
     document = status_document(status._replace(resources=resources, totals=aggregate(resources)), began_at)
@@ -133,8 +141,10 @@ def _section_of(member: ServiceResource) -> str:
     return member.rid.partition("/")[0]
 
 
-def _rank(status: Status) -> int:
-    return _WORST_FIRST.index(status) if status in _WORST_FIRST else len(_WORST_FIRST)
+def _rank(probed: ResourceStatus) -> int:
+    """A part whose status is unknown is worse than one that only warns."""
+    is_certain = probed.known and probed.status in _WORST_FIRST
+    return _WORST_FIRST.index(probed.status if is_certain else Status.UNDEF)
 
 
 def _is_script(member: ServiceResource) -> bool:

@@ -14,6 +14,7 @@ from typing import Iterable, Iterator, Optional
 from opensvc_hb.agent.adapters.comparison.probes import probe
 from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
+from opensvc_hb.agent.adapters.installed_bridges import bridge_findings
 from opensvc_hb.agent.adapters.installed_limits import edit_findings, limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
@@ -241,6 +242,7 @@ class _NodeChecker:
             agent = self._choice.active
             for rid, finding in (
                 *limit_findings(agent, service),
+                *bridge_findings(agent, self._loader, service.config),
                 *edit_findings(agent, self._loader, svcname),
             ):
                 located = _located(config, rid, finding)

@@ -85,6 +85,11 @@ def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
     return allocation.token if allocation is not None else ""
 
 
+def has_tag(runtime: str, svcname: str, rid: str) -> bool:
+    """Tell whether an action of ours has run a program of this resource since the node booted."""
+    return _read_alloc(f"{runtime}/{FOLDER}/{_OWNER_PREFIX}{svcname} {rid}") is not None
+
+
 def tag_variables(runtime_dir: str, svcname: str, rid: str) -> dict[str, str]:
     """Return the environment variables that tag a program as started for a resource."""
     return {**ownership.action_tags(_root_dir_of(runtime_dir), svcname, "start"), RESOURCE_TAG: rid}

@@ -214,10 +214,10 @@ class ServiceProcesses:
             return
         for name in svcnames:
             folder = ownership.container_notes(self.runtime, name)
-            if WHOLE_SCRIPT in self._holdings_by_name.get(name, ()):
-                continue
+            is_whole_script = WHOLE_SCRIPT in self._holdings_by_name.get(name, ())
             for file_name in names_in(folder):
-                if b"#" not in bytes_of(folder / file_name):
+                note = bytes_of(folder / file_name)
+                if note == ownership.OWN_ENGINE_NOTE or not (is_whole_script or b"#" in note):
                     yield file_name, name
 
     def _lock_holders(self, processes: Processes) -> dict[int, str]:

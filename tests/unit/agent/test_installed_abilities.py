@@ -27,9 +27,11 @@ from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.watchers.interfaces import services_on
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.managers.slow_start import last_wait_at
 from opensvc_hb.linux.managers.unit_groups import is_permitted
 from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
@@ -219,6 +221,43 @@ def test_volume_is_as_bad_as_its_worst_part(tmp_path, monkeypatch):
     assert (node.statuses(), node.calls) == ({"volume#1": "down"}, [])
     node.fake("volume#1/fs#1", status=lambda _self: Status.UP)
     assert (node.statuses(), node.calls) == ({"volume#1": "up"}, [])
+
+
+@pytest.mark.parametrize("first_status", [Status.UP, Status.WARN])
+@pytest.mark.parametrize(
+    "probe", [lambda _self: Status.UNDEF, lambda _self: 1 / 0], ids=["undefined", "crash"]
+)
+def test_volume_with_an_unknown_part_is_unknown(tmp_path, monkeypatch, first_status, probe):
+    node = Node(tmp_path, "2.1", monkeypatch)
+    (node.root.etc / "vol").mkdir()
+    (node.root.etc / "vol/data.conf").write_text(
+        f"{MOUNT}[fs#2]\ntype = tmpfs\ndev = none\nmnt = /nowhere/z\n"
+    )
+    node.write("[volume#1]\nname = data\n")
+    node.fake("volume#1/fs#1", status=lambda _self: first_status)
+    node.fake("volume#1/fs#2", status=probe)
+    assert node.adapter.status("web")["unknown"] == ["volume#1"]
+
+
+@pytest.mark.parametrize(("second", "ends_engine"), [("", True), ("always_on = nodes", False)])
+def test_own_engine_ends_before_the_unmount_if_the_agents_stop_fails(node, monkeypatch, second, ends_engine):
+    sections = f"{MOUNT}{CONTAINER}{CONTAINER.replace('#1', '#2')}{second}\n"
+    node.write(sections, default="docker_data_dir = /nowhere/web/docker")
+    steps = []
+    monkeypatch.setattr(PrivateEngine, "end", lambda *_: steps.append("engine"))
+    node.fake("fs#1", held=lambda _self: ("a mount",), stop=lambda _self: steps.append("unmount"))
+    node.act = lambda _verb: 1
+    node.adapter.stop_after_failure("web", 5.0, ["fs#1"])
+    assert steps == (["engine", "unmount", "engine"] if ends_engine else ["unmount"])
+
+
+def test_containers_of_an_own_engine_count_as_the_services(node, monkeypatch):
+    node.write(CONTAINER, default="docker_data_dir = /nowhere/web/docker")
+    monkeypatch.setattr(PrivateEngine, "container_ids", lambda _self: {"a" * 64})
+    node.statuses()
+    search = ServiceProcesses(str(node.root.top), "", False, runtime=str(node.root.run))
+    search.track({"web": node.adapter.holdings("web")}, {})
+    assert dict(search._recorded_containers(frozenset(["web"]))) == {"a" * 64: "web"}
 
 
 def test_unit_keeps_its_own_restarts_and_they_are_counted(node):

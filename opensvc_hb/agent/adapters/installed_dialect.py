@@ -1,0 +1,60 @@
+"""Where does an installed agent read a file in another way than the embedded one does?
+
+Source: the answers of agents 1.8 and 2.1; `tests/agent_readings.py` has the cases.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from typing import Optional
+
+from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.parsing.ini import read
+from opensvc_hb.parsing.values import Kind, parse_value
+
+# The keywords that an agent ignores. `monitor_on` holds with every agent, as our daemon does the watching.
+_IGNORED = {
+    Family.V1: ("scsi_reserve", "standby", "image", "container_data_dir"),
+    Family.V2: ("scsi_reserve", "disable_on", "enable_on", "optional_on"),
+}
+_NEVER_SCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
+_UNSCOPED = {Family.V1: _NEVER_SCOPED, Family.V2: (*_NEVER_SCOPED, "scsireserv")}
+_OLD_NAMES = ("vgname", "poolname", "run_image")  # each counts only if the section lacks the newer name
+# The types of agent 2.1 for a section that states none, where our drivers have no such default.
+DEFAULT_TYPES = {"container": "oci", "disk": "vg"}
+
+
+def spellings(family: Family, keyword: Keyword) -> list[str]:
+    """Return the names under which an agent looks for a keyword, in its order."""
+    names = [name for name in (keyword.name, *keyword.aliases) if name not in _IGNORED[family]]
+    return sorted(names, key=lambda name: name in _OLD_NAMES)
+
+
+def takes_scopes(family: Family, name: str) -> bool:
+    return name not in _UNSCOPED[family]
+
+
+def default_engine(agent: InstalledAgent) -> str:
+    """Return the engine for which the type `oci` of agent 2.1 stands on this node."""
+    stated = _stated_engine(agent)
+    if stated:
+        return stated
+    try:  # the agent goes by its last scan of the node, even if podman has been installed since
+        has_podman = "node.x.podman" in json.loads(bytes_of(agent.var / "capabilities.json"))
+    except (ValueError, TypeError):
+        has_podman = os.access("/usr/bin/podman", os.X_OK)
+    return "podman" if has_podman else "docker"
+
+
+def _stated_engine(agent: InstalledAgent) -> Optional[str]:
+    for name in ("node.conf", "cluster.conf"):
+        with contextlib.suppress(HbError):  # both files are optional
+            text = read(agent.etc / name).value("node", "oci")
+            if text:
+                return parse_value(text, Kind.WORD).text
+    return None
