@@ -54,6 +54,7 @@ nav:
       - change-service.md
       - change-cluster.md
       - more-nodes.md
+      - messages.md
       - monitor-cluster.md
       - history.md
       - upgrade.md

@@ -40,6 +40,7 @@ Requires: python3-psutil >= 5.8
 Requires: systemd
 Recommends: logrotate
 Recommends: python3-lxml >= 4.6
+Suggests: apprise
 Suggests: fence-agents-all
 
 %description

@@ -17,6 +17,7 @@ from opensvc_hb.admin.cluster.logins import (
     RemoveKey,
     SetOwnUser,
 )
+from opensvc_hb.admin.cluster.messages import DescribeMessages, InstallApprise, SendTest, StoreUrl
 from opensvc_hb.admin.cluster.requests import (
     AdmitNode,
     DescribeNode,
@@ -97,6 +98,8 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
     (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins),
+    # notify
+    (DescribeMessages, InstallApprise, SendTest, StoreUrl),
     # the survey of a service
     (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
     (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools, BeginCopies),

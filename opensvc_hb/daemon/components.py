@@ -35,6 +35,7 @@ from opensvc_hb.daemon.control.answers import RequestHandler, Sources, full_stat
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.incidents.messenger import Messenger
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.reader import last_ran_elsewhere
 from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
@@ -171,8 +172,9 @@ class Components:
             self._status_cache.probe_next,
         )
         self._adapt_commands = partial(reword, root, choose_agent(root).active)
+        self._messenger = Messenger(root, self._sight, action_env, self.board.yield_to_actions)
         self._reports = ReportExchange(
-            self.board, self._judge, self._adapt_commands, self._notifier.observer.check_soon
+            self.board, self._judge, self._adapt_commands, self._on_findings_changed
         )
         self._comparisons = NodeComparer(
             self.board,
@@ -331,6 +333,7 @@ class Components:
         workers: list[Worker] = [
             self.errands,
             *self._notifier.workers,
+            self._messenger,
             self._state_files,
             self._interfaces,
             self._failures,
@@ -448,7 +451,7 @@ class Components:
         self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
         put = self._inbox.put
         # A link sends the documents in this order, so a long list of clients delays none of the others.
-        exchanges = (self._comparisons, self._reports, self._journal_exchange, self._clients)
+        exchanges = (self._messenger, self._comparisons, self._reports, self._journal_exchange, self._clients)
         documents = [exchange.documents for exchange in exchanges]
         return Links(config, keys, incarnations, put, boottime, carriers, None, veto, self._former, documents)
 
@@ -467,6 +470,10 @@ class Components:
         if event.resources and instance is not None and instance.state not in PERMISSIVE:
             is_up = all(report.status is ProbeStatus.UP for report in event.resources)
             self._failures.on_status(self.board.svcname_of(event.service), is_up)
+
+    def _on_findings_changed(self) -> None:
+        self._notifier.observer.check_soon()
+        self._messenger.check_soon()
 
     def _on_sign_of_failure(self, svcname: str) -> None:
         self._status_cache.probe_next(svcname, invalidate=False)
@@ -572,6 +579,7 @@ class Components:
             awaited_programs=self._awaited_programs.find(self.board.state, boottime()),
             takeovers=self._notifier.takeovers,
             notify=self._notifier.statistics(),
+            messages=self._messenger.findings,
             metrics=self._notifier.metrics_problem,
             fences=self._fences.statuses,
             disks=self._reservations.problems,

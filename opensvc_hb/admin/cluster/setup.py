@@ -183,6 +183,8 @@ class Setup:
             self._report(f"{own} and {peer} hear each other on every link. {self._next_hint}")
         else:
             return ExitCode.FAILED
+        if is_new_cluster:
+            self._report("To get alarms by chat, phone or mail: hbmgr notify set")
         return (
             ExitCode.DONE
             if all(check.is_right for check in results_of(CheckResult, results))

@@ -24,6 +24,7 @@ MAIN_GROUPS: Groups = {
         Entry("demo", "demo", "watch a takeover between two temporary nodes on this machine"),
         Entry("setup", "changes.setup", "make two nodes a cluster, or add a node to one"),
         Entry("add", "changes.add", "make an application a service of the cluster; asks for details"),
+        Entry("notify", "changes.notify", "have incidents sent to a chat, a phone or a mailbox"),
     ],
     "see what happens": [
         Entry("status", "status.command", "show alarms, peers, links and services"),
@@ -99,7 +100,6 @@ OTHER_GROUPS: Groups = {
     "monitoring and support": [
         Entry("health", "monitoring", "answer as a check of Nagios, Icinga or Checkmk"),
         Entry("metrics", "status.command", "print what Prometheus reads of this node"),
-        Entry("notify", "monitoring", "send a test through the command of notify"),
         Entry("support", "support.command", "pack files, status and logs of all nodes, without secrets"),
     ],
     "from OpenHA, and tools": [

@@ -1,4 +1,4 @@
-"""hbmgr health and hbmgr notify test: what a site's monitoring gets from this node."""
+"""hbmgr health: what a site's monitoring gets from this node."""
 
 from __future__ import annotations
 
@@ -7,12 +7,6 @@ import argparse
 from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.client import DaemonForbidden
-from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.core.model.states import ActionVerb
-from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.daemon.journal.format import format_wall_time
-from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
-from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.findings import (
@@ -23,11 +17,9 @@ from opensvc_hb.node.findings import (
     is_fault,
     verdict_of,
 )
-from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 from opensvc_hb.parsing.printable import printable
-from opensvc_hb.runner.protocol.messages import Request
-from opensvc_hb.runner.worker.notifications import run_notify_command
 
 NAGIOS_STATES = ("OK", "WARNING", "CRITICAL", "UNKNOWN")  # the index is the Nagios plugin exit code
 DAEMON_REPLY_LIMIT_S = 8.0  # NRPE gives up after 10 s, so we must answer sooner
@@ -77,28 +69,4 @@ def _is_wanted(service: ServiceStatus) -> bool:
     return set(states_of(service).values()) != {"FROZEN_STOP"}
 
 
-def send_test(options: argparse.Namespace, root: Root) -> ExitCode:
-    """Give the `notify` command an alarm and then its summary, as the daemon does."""
-    settings = read_settings(root.hb, under_root=str(root.top) != "/")
-    if settings.notify is None:
-        raise HbError(f"{root.hb}/hb.conf names no command: add notify = FILE to [hb]")
-    test_record = JournalRecord(0.0, format_wall_time(), node_name(), "", ALARM, "", "", "")
-    alarm = make_event(ALARM, test_record, "", "this is a test, sent by hbmgr notify test")
-    alarm.update(alarm="notify-test", severity="warning", id=f"test-{test_record.wall}", attempt=1, dropped=0)
-    command = str(settings.notify)
-    user = settings.notify_user
-    for event in (alarm, {**summary_of([alarm]), "id": f"{alarm['id']}-summary"}):
-        request = Request("", "", 0, ActionVerb.NOTIFY, LIMIT_S, user=user, command=command, event=event)
-        problem = run_notify_command(request)
-        if problem:
-            raise HbError(f"{command}: {problem}")
-    result_text = f"{command} accepted a test: see whether it arrives. If notify has an alarm: hbmgr reload"
-    print_result(options, {"ok": True, "text": result_text}, f"{result_text}\n")
-    return ExitCode.DONE
-
-
-def _add_notify_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("what", choices=("test",))
-
-
-COMMANDS = {"health": Command(show_health), "notify": Command(send_test, _add_notify_options)}
+COMMANDS = {"health": Command(show_health)}

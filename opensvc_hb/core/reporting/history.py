@@ -35,11 +35,12 @@ _ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between two `alive` en
 _TOLERANCE_S = 1.0
 _SAME_EVENT_S = 60.0  # a command or a node's failure reaches all its services within this time
 _HEARD_LIVENESS = frozenset({"alive", "one-way"})
-_UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", SILENT})  # these are no sign of life
+# These are no sign of life. A peer counts as restarting only when it has been silent for the timeout.
+_UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", "restarting", SILENT})
 # A journal of any release stores only the ID of a rule, so the history knows these by their IDs.
 _TARGET_OFF_RULE = "D1"  # the rule of a stop because the target is off
 _REFUSING_RULES = ("B1", "B5")  # the rules by which a stop is refused
-_UPGRADE_RULE = "M19"  # the rule for a resource that is down during its package's upgrade
+UPGRADE_RULE = "M19"  # the rule for a resource that is down during its package's upgrade
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
 
@@ -501,7 +502,7 @@ class HistoryBuilder:
         outage = open_outages.get(facts.part)
         if outage is not None and facts.after == "up":
             service.rid_outages.append(open_outages.pop(facts.part)._replace(end=_exact_time(at_s)))
-        elif outage is not None and facts.after == "down" and record.rule != _UPGRADE_RULE:
+        elif outage is not None and facts.after == "down" and record.rule != UPGRADE_RULE:
             failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
             open_outages[facts.part] = outage._replace(failures=failures)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:

@@ -71,6 +71,7 @@ class DaemonProblems:
     takeovers: int = 0  # takeovers begun here since the daemon started
     # statistics of the `notify` command; None if there is none
     notify: Optional[NotifyStatus] = None
+    messages: Sequence[Finding] = ()  # why this node cannot send to the URL
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resource drivers report, whether the resource is up or down
     resources: Sequence[Finding] = ()

@@ -71,6 +71,7 @@ def delivery_alarms(inputs: AlarmInput) -> Iterator[Finding]:
         yield Finding.of(
             "notify-fails", WARNING, fix, reason=notify_stats["problem"], lost=lost_event_count or ""
         )
+    yield from (finding.as_advisory() for finding in inputs.problems.messages)
     if inputs.problems.metrics:
         fix = command("hbmgr", "reload")
         yield Finding.of("metrics-outdated", WARNING, fix, reason=inputs.problems.metrics)

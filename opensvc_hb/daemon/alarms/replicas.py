@@ -53,6 +53,8 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             alarm = Finding.of(
                 "replica-unusable", ERROR, fix, service=name, peer=peer, reason=replica.problem
             )
+            if replica.report.condition is ReplicaCondition.CATCHING_UP:
+                alarm = alarm.with_facts(is_healing="yes")
             yield alarm._replace(variant=variant)
         elif instance.state not in RUNNING:
             node = dependent_peer(state, instance)

@@ -51,14 +51,14 @@ class Sight(NamedTuple):
     evidence: Evidence = Evidence()
 
 
-def notable_findings(status: NodeStatus) -> list[Finding]:
+def notable_findings(status: NodeStatus, with_repetitions: bool = True) -> list[Finding]:
     """Return the findings of all nodes, except a person's choices, and doubts whose cause is listed."""
     findings = [decode_status(fields) for fields in findings_of(status)]
     # The list omits this node's alarm if a peer says the same. But that peer may have no notify command.
     listed = {finding.key for finding in findings}
     for fields in status["alarms"]:
         alarm = decode_status(fields, status["node"])
-        if alarm.key not in listed and alarm.id not in DIFFERENCE_IDS:
+        if with_repetitions and alarm.key not in listed and alarm.id not in DIFFERENCE_IDS:
             findings.append(alarm)
     doubts = [finding for finding in findings if finding.severity is Severity.UNKNOWN]
     explained = {doubt.service for doubt in doubts if doubt.id != "protection-unknown"}

@@ -15,6 +15,7 @@ CABLE = "cable"  # the interface that has no link
 CABLE_NODE = "cable_node"  # the node of that interface
 TIES = (SPARES, DEVICES, CABLE, CABLE_NODE)
 
+ABSENCE_IDS = ("peer-dead", "peer-left", "peer-never-heard", "peer-silent")
 LINK_IDS = ("link-unusable", "link-down")
 # The faults that a node announces, so that its peers raise `peer-degraded`.
 _NODE_FAULT_IDS = (

@@ -92,6 +92,11 @@ class Finding(NamedTuple):
         return bool(self.node) and self.severity in (ERROR, WARNING)
 
     @property
+    def is_healing(self) -> bool:
+        """Whether the cluster is repairing it."""
+        return bool(self.facts.get("is_healing"))
+
+    @property
     def cause(self) -> str:
         """The words for a person, without the command."""
         return self.quoted or self._filled(self._template)

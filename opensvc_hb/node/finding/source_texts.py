@@ -18,6 +18,7 @@ SOURCE_EFFECTS = {
     "interfaces": "a pulled cable is noticed only at the next periodic check",
     "journal": "events are not recorded",
     "journal-exchange": "the history lacks the other nodes' events",
+    "messages": "this node sends no messages to the URL",
     "metrics": "the metrics file is out of date",
     "node-health": "a full or read-only system disk is not noticed",
     "observer": "this node sends no alarms and writes no metrics",

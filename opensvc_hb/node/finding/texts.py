@@ -257,6 +257,9 @@ _NODE = {
     ),
     "node-was-reset": "{reason}; what happened before:",
     "notify-fails": "the command of notify fails<, {lost} events reached nobody>: {reason}: try it by hand:",
+    "notify-fails/no-apprise": "Apprise is missing here, so this node sends no messages; to install it:",
+    "notify-fails/url": "a message could not be sent, and is tried again: {reason}; to send a test:",
+    "notify-fails/url-file": "this node sends no messages: {reason}; to set the URL again:",
     "openha-runs": (
         "OpenHA runs here ({program}, process {pid}), and starts services a second time: end its daemons, "
         "which stops no service:"

@@ -100,7 +100,7 @@ def _wants_moves(options: argparse.Namespace) -> bool:
 def _print_moves(journal: Path, names: Sequence[str]) -> bool:
     """Print a line for each start and stop of the services; tell whether any line was printed."""
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
-    from opensvc_hb.cli.hbmgr.history.origin import local_histories
+    from opensvc_hb.daemon.journal.histories import local_histories
 
     by_name = local_histories(journal)
     lines = []

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Mapping, Sequence
 
-from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.edge import is_of_drill
 from opensvc_hb.core.reporting.history import Outage
+from opensvc_hb.daemon.journal.histories import local_histories
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import duration_text
 

@@ -79,8 +79,8 @@ def _query_status(root: Root, requested_names: Optional[Sequence[str]]) -> NodeS
 
 def _service_page(status: NodeStatus, root: Root) -> str:
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
-    from opensvc_hb.cli.hbmgr.history.origin import local_histories
     from opensvc_hb.cli.hbmgr.status.service_page import MAX_EVENTS, service_page
+    from opensvc_hb.daemon.journal.histories import local_histories
 
     cached_statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
     past = local_histories(root.log / "hb.journal", RECENT_JOURNAL_BYTES)

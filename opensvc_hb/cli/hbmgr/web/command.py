@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Optional
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
-from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
 from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
 from opensvc_hb.daemon.access.rights import WEB_USER
+from opensvc_hb.daemon.journal.histories import local_histories
 from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics_text
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_nodes

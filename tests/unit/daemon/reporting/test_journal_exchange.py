@@ -7,13 +7,13 @@ import pytest
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.daemon.journal.format import copy_path, encode_record, wall_clock_s
+from opensvc_hb.daemon.journal.histories import local_histories
 from opensvc_hb.daemon.journal.reader import read_cluster_entries, read_entries
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.journal_exchange import BATCH_BYTES, LINE_BYTES_MAX, JournalExchange

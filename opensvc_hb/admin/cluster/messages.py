@@ -1,0 +1,143 @@
+"""`hbmgr notify set` and `off`: all nodes get the URL for the cluster's messages, or lose it.
+
+Each node sends a test before any node stores the URL, because any node may be the last one alive. A later
+node gets the file from `hbmgr setup`, with the cluster's other files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from dataclasses import dataclass
+from typing import Optional
+
+from opensvc_hb.admin.cluster.files import SECRET_MODE
+from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.host.programs import run_ok
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.daemon.incidents.wording import cluster_label
+from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.linux import apprise
+from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, url_path
+from opensvc_hb.node.paths import Root
+
+_SUBJECT = "URL"  # of the stored plan
+_APT = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--yes", "-o", "DPkg::Lock::Timeout=120")
+
+
+def set_url(session: Session, url: str) -> None:
+    if not is_url(url):
+        raise WrongInvocation(f"notify set: give one URL without spaces, such as {EXAMPLE}")
+    facts = session.nodes.send_to_all(DescribeMessages(url))
+    steps = []
+    for node, found in facts.items():
+        if found.has_apprise:
+            continue
+        if not found.can_install:
+            raise Refused(f"{node} lacks Apprise, which sends the messages; run there: {found.install_line}")
+        steps.append(Step(f"install the package apprise on {node}", On(node, InstallApprise())))
+    lacking = [node for node, found in facts.items() if not found.is_equal]
+    if not steps and not lacking:
+        mark_finished(session, "notify", _SUBJECT)
+        session.report("All nodes have this URL already. To send a test: hbmgr notify test")
+        return
+    question = "Do this?" if steps else None
+    steps += [Step(f"send a test from {node}", On(node, SendTest(url))) for node in facts]
+    steps += [Step(f"store the URL on {node}", On(node, StoreUrl(url)), is_final=True) for node in lacking]
+    if approve(session, steps, question):
+        run_plan(session, Plan(["notify", "set"], [_SUBJECT], steps))
+        session.report(
+            "See whether a test has arrived from each node. "
+            "From now on you get one message for an incident, and one for its end."
+        )
+
+
+def remove_url(session: Session) -> None:
+    facts = session.nodes.send_to_all(DescribeMessages())
+    nodes = [node for node, found in facts.items() if not found.is_equal]
+    steps = [Step(f"remove the URL on {node}", On(node, StoreUrl()), is_final=True) for node in nodes]
+    if not steps:
+        mark_finished(session, "notify", _SUBJECT)
+        session.report("No node has a URL: nothing to do")
+    elif approve(session, steps, None):
+        run_plan(session, Plan(["notify", "off"], [_SUBJECT], steps))
+        session.report("The cluster sends no more messages to a URL.")
+
+
+@dataclass(frozen=True)
+class MessageFacts:
+    """The reply to `DescribeMessages`."""
+
+    is_equal: bool
+    has_apprise: bool
+    can_install: bool
+    install_line: str
+
+
+@dataclass(frozen=True)
+class DescribeMessages(Request[MessageFacts]):
+    """Tell whether a node has this URL, and could send to it."""
+
+    verb = "notify look"
+
+    url: Optional[str] = None
+
+    def answer(self, root: Root, node: str) -> MessageFacts:
+        is_equal = False
+        with contextlib.suppress(HbError):  # a damaged file is replaced
+            is_equal = read_url(root) == self.url
+        can_install = not root.shares_machine and shutil.which("apt-get") is not None
+        has_apprise = apprise.is_installed(os.environ)
+        return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM))
+
+
+@dataclass(frozen=True)
+class InstallApprise(Request[None]):
+    """Install Debian's package."""
+
+    verb = "notify install"
+
+    def answer(self, root: Root, node: str) -> None:
+        install = (*_APT, "install", "--no-install-recommends", "--no-remove", apprise.PROGRAM)
+        try:
+            run_ok(*install)
+        except StepFailed:  # a new server has no lists of packages, or old ones
+            run_ok(*_APT, "update")
+            run_ok(*install)
+
+
+@dataclass(frozen=True)
+class SendTest(Request[None]):
+    """Send a message that says what it is."""
+
+    verb = "notify test"
+
+    url: str
+
+    def answer(self, root: Root, node: str) -> None:
+        title = f"{cluster_label({node, *cluster_nodes(root)})} TEST from {node}"
+        body = f"{node} can send the cluster's alarms to you. You need not act."
+        failure = apprise.send(self.url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
+        if failure is not None:
+            raise StepFailed(f"the test was not sent: {failure}. Check the URL: docs/messages.md")
+
+
+@dataclass(frozen=True)
+class StoreUrl(Request[None]):
+    """Write the URL's file, or remove it. The daemon notices that by itself."""
+
+    verb = "notify store"
+
+    url: Optional[str] = None
+
+    def answer(self, root: Root, node: str) -> None:
+        if self.url is None:
+            url_path(root).unlink(missing_ok=True)
+        else:
+            replace_file(url_path(root), f"{self.url}\n".encode(), SECRET_MODE)

@@ -1,0 +1,116 @@
+"""What could a message tell? Lasting causes, past events, and the outages that nobody planned. Pure."""
+
+from __future__ import annotations
+
+from typing import Container, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
+from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
+from opensvc_hb.node.finding.causes import ABSENCE_IDS, Causes
+from opensvc_hb.node.finding.record import ERROR, Finding
+from opensvc_hb.node.status_types import NodeStatus, runs_on
+
+# How long a cause must last before a person is told.
+URGENT_S = 30.0  # clients or data suffer; most takeovers and restarts are over by then
+RISK_S = 180.0  # all services run; a switch, a witness or a virtual machine reboots in this time
+HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that catches up
+
+_UNSERVED_IDS = ("service-down", "resource-failed", "clients-not-accepted", "replica-writes-wait")
+_DANGER_IDS = (
+    "duplicate-node",
+    "frozen-after-split-brain",
+    "openha-runs",
+    "peer-runs-openha",
+    "replica-split-brain",
+    "resource-danger",
+    "service-twice",
+    "up-though-stopped",
+)
+# The alarms about past events. They end by time alone, so their end is no news.
+_GRAVE_PAST_IDS = ("takeover-unnoticed", "node-was-reset", "store-damaged", "copy-conflict")
+_HARMLESS_PAST_IDS = ("daemon-crashed", "node-stalled")
+
+
+class Interruption(NamedTuple):
+    """An outage of a service that nobody has ordered."""
+
+    service: str
+    outage: Outage
+
+    @property
+    def ended_at_s(self) -> float:
+        return float("inf") if self.outage.end is None else self.outage.end.at_s
+
+
+class Situation(NamedTuple):
+    """The cluster as one node sees it. A key names a cause, and is equal on all nodes."""
+
+    status: NodeStatus
+    findings: Sequence[Finding]  # the findings that last, with their consequences
+    waits_s: Mapping[str, float]  # by key, how long each of their causes must last
+    unserved: frozenset[str]  # the services that clients cannot use now
+    past_events: Mapping[str, Finding]  # by key
+    interruptions: Sequence[Interruption]
+
+    @property
+    def has_danger(self) -> bool:
+        return any(finding.id in _DANGER_IDS for finding in self.findings)
+
+    @property
+    def grave_events(self) -> set[str]:
+        return {key for key, finding in self.past_events.items() if finding.id in _GRAVE_PAST_IDS}
+
+
+def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Container[str]) -> Situation:
+    """Return the situation. `in_work` has the services and nodes that a running command changes."""
+    lasting = []
+    past_events = {}
+    for finding in notable_findings(status, with_repetitions=False):
+        if finding.id in (*_GRAVE_PAST_IDS, *_HARMLESS_PAST_IDS):
+            past_events[_key(finding)] = finding
+        elif (finding.id, finding.variant) != ("notify-fails", "url"):  # a message that arrives ends it
+            lasting.append(finding)
+    interruptions = _interruptions(status, histories)
+    unserved = {finding.service for finding in lasting if _is_unserved(finding)}
+    unserved.update(each.service for each in interruptions if each.outage.end is None)
+    waits_s = {unserved_key(service): URGENT_S for service in unserved}
+    causes = Causes(lasting, "", folds_alarms=True)
+    for finding in lasting:
+        cause = causes.root_of(finding)
+        wait_s = URGENT_S if finding.id in _DANGER_IDS else _wait_s(cause, in_work)
+        waits_s[_key(cause)] = min(wait_s, waits_s.get(_key(cause), wait_s))
+    return Situation(status, lasting, waits_s, frozenset(unserved), past_events, interruptions)
+
+
+def unserved_key(service: str) -> str:
+    return f"unserved {service}"
+
+
+def _key(finding: Finding) -> str:
+    if finding.id in ABSENCE_IDS:
+        return f"absent {finding.subject}"
+    if finding.id in (*DIFFERENCE_IDS, "resource-failed"):  # each move or restart changes the subject
+        return f"{finding.id} {finding.service}"
+    return f"{finding.id} {finding.service or finding.node} {finding.subject}"
+
+
+def _is_unserved(finding: Finding) -> bool:
+    return finding.id in _UNSERVED_IDS and finding.severity is ERROR
+
+
+def _wait_s(cause: Finding, in_work: Container[str]) -> float:
+    if cause.is_healing or any(name in in_work for name in (cause.service, cause.subject, cause.node)):
+        return HEALING_S
+    return RISK_S
+
+
+def _interruptions(status: NodeStatus, histories: Mapping[str, History]) -> list[Interruption]:
+    found = []
+    for name, service in status["services"].items():
+        # The status is newer than the journals, so it decides whether an outage goes on.
+        is_missed = not runs_on(service) and service["protection"] not in ("off", "chosen")
+        for outage in histories[name].outages if name in histories else ():
+            is_ordered = outage.cause.is_planned or outage.cause.rule == UPGRADE_RULE
+            if not is_ordered and (outage.end is not None or is_missed):
+                found.append(Interruption(name, outage))
+    return found

@@ -1,0 +1,147 @@
+"""The words of a message: what clients have noticed, where services run, and whether a person must act."""
+
+from __future__ import annotations
+
+import time
+from typing import Iterable, Sequence
+
+from opensvc_hb.daemon.incidents.course import Memory, Notice
+from opensvc_hb.daemon.incidents.situation import Interruption, Situation
+from opensvc_hb.linux.apprise import Message, Tone
+from opensvc_hb.node.finding.entries import Entry, make_entries, names_text
+from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+from opensvc_hb.parsing.printable import duration_text, printable
+
+TITLE_CHARS_MAX = 120
+LINE_CHARS_MAX = 300
+NAMES_MAX = 4
+ITEMS_MAX = 3  # of outages, and of alarms; Telegram and ntfy take 4 kB
+
+
+def compose(
+    situation: Situation, interruptions: Sequence[Interruption], memory: Memory, notice: Notice, wall_s: float
+) -> Message:
+    status = situation.status
+    events = [each for key, each in situation.past_events.items() if key not in memory.notice.past_events]
+    entries = make_entries([*situation.findings, *events], "")
+    has_grave_event = not situation.grave_events.issubset(memory.notice.past_events)
+    lines = [
+        *_client_lines(situation, interruptions, memory.notice),
+        *_place_lines(status),
+        _duty_line(situation, notice, has_grave_event),
+    ]
+    if memory.undelivered and not notice.is_open:
+        lines.append(f"This could not be sent at {memory.undelivered}")
+    for entry in entries[:ITEMS_MAX]:
+        lines += ["", *entry.lines]
+    if len(entries) > ITEMS_MAX:
+        lines += ["", f"hbmgr status shows {len(entries) - ITEMS_MAX} more."]
+    lines += ["", f"Sent by {status['node']} at {clock_text(wall_s)}."]
+    if notice.is_open or (has_grave_event and not (interruptions or memory.notice.is_open)):
+        tone = Tone.FAILURE if situation.unserved else Tone.WARNING
+        title = f"ALARM: {_bad_news(situation, interruptions, entries)}"
+    else:
+        tone = Tone.WARNING if has_grave_event else Tone.SUCCESS
+        title = f"OVER: {_good_news(status, interruptions, memory.notice)}"
+    return Message(
+        printable(f"{cluster_label([status['node'], *status['peers']])} {title}", TITLE_CHARS_MAX),
+        "\n".join(printable(line, LINE_CHARS_MAX) for line in lines),
+        tone,
+    )
+
+
+def cluster_label(nodes: Iterable[str]) -> str:
+    return f"[{names_text(sorted(node.partition('.')[0] for node in nodes), NAMES_MAX)}]"
+
+
+def clock_text(wall_s: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(wall_s))
+
+
+def _subject(services: Iterable[str], singular: str, plural: str) -> str:
+    names = sorted(set(services))
+    return f"{names_text(names, NAMES_MAX)} {singular if len(names) == 1 else plural}"
+
+
+def _unseen_services(situation: Situation) -> set[str]:
+    """Return the services that may run on a node that is not heard."""
+    return {each.service for each in situation.findings if each.variant == "unseen"} & situation.unserved
+
+
+def _bad_news(situation: Situation, interruptions: Sequence[Interruption], entries: Sequence[Entry]) -> str:
+    down = situation.unserved - _unseen_services(situation)
+    if down:
+        return _subject(down, "is down", "are down")
+    if situation.unserved:
+        return _subject(situation.unserved, "may be down", "may be down")
+    cause = entries[0].text
+    if interruptions:
+        return f"{_subject((each.service for each in interruptions), 'runs', 'run')} again, but {cause}"
+    return cause
+
+
+def _good_news(status: NodeStatus, interruptions: Sequence[Interruption], told: Notice) -> str:
+    verdict = status["verdict"]["text"]
+    if told.is_open or not interruptions:
+        return verdict
+    return f"{_subject((each.service for each in interruptions), 'was', 'were')} interrupted; now {verdict}"
+
+
+def _client_lines(situation: Situation, interruptions: Sequence[Interruption], told: Notice) -> list[str]:
+    lines = []
+    unseen = _unseen_services(situation)
+    if situation.unserved - unseen:
+        lines.append(f"Clients cannot use {names_text(sorted(situation.unserved - unseen), NAMES_MAX)} now.")
+    if unseen:
+        lines.append(f"Whether clients can use {names_text(sorted(unseen), NAMES_MAX)} is unknown.")
+    by_cause: dict[str, list[Interruption]] = {}
+    for each in sorted(interruptions, key=lambda each: each.ended_at_s):
+        by_cause.setdefault(each.outage.cause.why, []).append(each)
+    for why, group in list(by_cause.items())[-ITEMS_MAX:]:
+        lines.append(_outage_line(group, why))
+    if not lines and told.affected:
+        return [f"The alarm about the clients of {names_text(told.affected, NAMES_MAX)} has ended."]
+    return lines or ["The nodes have seen no interruption of a service."]
+
+
+def _outage_line(group: Sequence[Interruption], why: str) -> str:
+    services = sorted({each.service for each in group})
+    longest = max(group, key=lambda each: each.outage.away_s(each.ended_at_s))
+    length = duration_text(longest.outage.away_s(longest.ended_at_s))
+    if len(group) > 1 or not longest.outage.begin.is_exact:
+        length = f"up to {length}"
+    if len(group) > len(services):
+        length += " at a time"
+    began = clock_text(min(each.outage.begin.at_s for each in group))
+    text = f"Clients could not use {names_text(services, NAMES_MAX)} for {length}, from {began}."
+    return f"{text} Cause: {why}." if why else text
+
+
+def _place_lines(status: NodeStatus) -> list[str]:
+    running: dict[str, list[str]] = {}
+    starting: dict[str, list[str]] = {}
+    for name, service in status["services"].items():
+        for node, state in states_of(service).items():
+            if node in runs_on(service):
+                running.setdefault(node, []).append(name)
+            elif state == "STARTING":
+                starting.setdefault(node, []).append(name)
+    lines = [f"{_subject(names, 'runs', 'run')} on {node}." for node, names in sorted(running.items())]
+    lines += [f"{_subject(names, 'is', 'are')} starting on {node}." for node, names in starting.items()]
+    return lines
+
+
+def _duty_line(situation: Situation, notice: Notice, has_grave_event: bool) -> str:
+    services = situation.status["services"]
+    starting = {name for name, service in services.items() if "STARTING" in states_of(service).values()}
+    if situation.unserved - starting or situation.has_danger:
+        return "You must act now."
+    if situation.unserved:
+        return "You must act if no message follows within a few minutes."
+    if has_grave_event:
+        return "You must look at the event below."
+    if notice.is_open:
+        return "You must repair the cause below, unless a message says that it is over."
+    if notice.standing:
+        return "You need not act on this incident. The older findings below remain."
+    return "You need not act."

@@ -1,0 +1,39 @@
+"""Where do the cluster's messages go? To the URL in a file of its own, which only root can read.
+
+The URL is a secret, so no error quotes it. An older release ignores the file; it would refuse a new keyword.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Optional
+
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing import text_file
+
+URL_CHARS_MAX = 4000
+EXAMPLE = "ntfys://ntfy.example.com/TOPIC"
+
+
+def url_path(root: Root) -> Path:
+    return root.hb / "notify-url"
+
+
+def is_url(text: str) -> bool:
+    has_form = re.fullmatch(r"[A-Za-z0-9]+://\S+", text) is not None
+    return has_form and text.isprintable() and len(text) <= URL_CHARS_MAX
+
+
+def read_url(root: Root) -> Optional[str]:
+    """Return the URL; None if none is set. Raises ConfigurationError."""
+    path = url_path(root)
+    if not os.path.lexists(path):
+        return None
+    lines = [line.strip() for line in text_file.read(path).text.split("\n")]
+    urls = [line for line in lines if line and not line.startswith("#")]
+    if len(urls) != 1 or not is_url(urls[0]):
+        raise ConfigurationError(str(path), 0, "", f"must have one URL, such as {EXAMPLE}")
+    return urls[0]
