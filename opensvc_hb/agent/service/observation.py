@@ -22,7 +22,7 @@ from opensvc_hb.linux.containers.docker_engine import QUERY_S, SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.tracking import observed
-from opensvc_hb.linux.tracking.adopted import may_be_adopted
+from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
 from opensvc_hb.linux.tracking.application import Application, container_spec
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.strangers import Place, Stranger, StrangerFinder
@@ -102,6 +102,7 @@ class Observer:
         """
         holdings = self._holdings.get(svcname, ())
         findings: dict[str, Stranger] = {}
+        adopted_ticks = note_adoption(str(self._root.run), svcname, holdings)
         adopted_names = set()  # no warning, but only a successful stop ends them too
         for stranger in self._finder.find(holdings):
             if stranger.place.engine and stranger.place.container_id in self._declared_container_ids:
@@ -109,7 +110,7 @@ class Observer:
             name = self._name_of(stranger)
             if declared.settles(stranger, name):
                 continue
-            if may_be_adopted(stranger, str(self._root.run), svcname, holdings):
+            if may_be_adopted(stranger, adopted_ticks):
                 adopted_names.add(name)
             else:
                 findings.setdefault(name, stranger)

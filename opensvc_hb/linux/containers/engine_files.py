@@ -81,7 +81,8 @@ def _has_usual_data_root() -> bool:
 def running_in_podman() -> Optional[list[Container]]:
     """Return the containers of root's podman that have a process; None if one of them is unknown."""
     running_ids = _running_ids("podman")
-    if not running_ids:
+    ids = running_ids | _watched_by_podman()
+    if not ids:
         return []
     setting = _GRAPH_ROOT.search(text_of(PODMAN_SETTINGS))
     storage = setting[1] if setting else _PODMAN_STORAGE
@@ -89,10 +90,19 @@ def running_in_podman() -> Optional[list[Container]]:
     try:
         for name in names_in(storage):
             if name.endswith("-containers"):  # the name begins with the storage driver
-                containers += _podman_containers(f"{storage}/{name}", running_ids)
+                containers += _podman_containers(f"{storage}/{name}", ids)
     except ActionError:
         return None
     return containers if running_ids <= {container.id for container in containers} else None
+
+
+def _watched_by_podman() -> set[str]:
+    """Return the containers whose monitor or clean-up still runs, and may yet obey a restart policy."""
+    ids: set[str] = set()
+    for pid in all_pids():
+        if text_of(f"/proc/{pid}/comm") in ("conmon", "podman"):
+            ids.update(filter(_CONTAINER_ID.fullmatch, command_line(pid)))
+    return ids
 
 
 def _podman_containers(folder: str, ids: set[str]) -> list[Container]:

@@ -5,12 +5,12 @@ Such a process has no tag. Nothing shows that the script's stop would leave it, 
 
 from __future__ import annotations
 
-import math
-import os
+import contextlib
 import re
-import time
-from typing import Sequence
+from typing import Optional, Sequence
 
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid, ticks_now
 from opensvc_hb.linux.tracking.process_tags import has_tag
 from opensvc_hb.linux.tracking.started_flag import started_at
@@ -21,15 +21,26 @@ from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 _SCRIPT_RUNNER = re.compile(r"(opensvc.*|openha|ezha|rc-local|sshd?)\.service")
 
 
-def may_be_adopted(stranger: Stranger, runtime: str, svcname: str, holdings: Sequence[Holding]) -> bool:
+def note_adoption(runtime: str, svcname: str, holdings: Sequence[Holding]) -> Optional[int]:
+    """Return the clock tick at which this run was first observed; None if no script of it is adopted."""
+    if all(has_tag(runtime, svcname, rid) for rid in names_of(holdings, HoldingKind.LAUNCHER)):
+        return None
+    path = f"{runtime}/{svcname}.adopted"
+    this_run = str(started_at(runtime, svcname))
+    noted_run, _, noted_ticks = text_of(path).partition(" ")
+    if noted_run == this_run and noted_ticks.isdigit():
+        return int(noted_ticks)
+    ticks = ticks_now()
+    with contextlib.suppress(OSError):  # the next observation tries again
+        run_file.put(path, f"{this_run} {ticks}".encode())
+    return ticks
+
+
+def may_be_adopted(stranger: Stranger, adopted_ticks: Optional[int]) -> bool:
     place = stranger.place
-    if place.engine or stranger.is_descendant or (place.unit and not _SCRIPT_RUNNER.fullmatch(place.unit)):
+    has_manager = bool(place.engine or (place.unit and not _SCRIPT_RUNNER.fullmatch(place.unit)))
+    if adopted_ticks is None or has_manager or stranger.is_descendant:
         return False
-    adopted_at = started_at(runtime, svcname)
-    scripts = names_of(holdings, HoldingKind.LAUNCHER)
-    if math.isinf(adopted_at) or all(has_tag(runtime, svcname, rid) for rid in scripts):
-        return False
-    adopted_ticks = ticks_now() - (time.time() - adopted_at) * os.sysconf("SC_CLK_TCK")
     process = stranger.process
     parent = read_pid(process.parent) if process.parent > 1 else None  # a server replaces its workers
     return (parent or process).started_ticks <= adopted_ticks

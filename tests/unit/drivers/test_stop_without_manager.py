@@ -48,8 +48,8 @@ class Node:
         (self.top / name).parent.mkdir(parents=True, exist_ok=True)
         (self.top / name).write_text(json.dumps(document))
 
-    def run(self, name, engine_name="docker", project="other", policy="no", is_running=True):
-        key = named(len(self.children) + 1).id
+    def run(self, name, engine_name="docker", project="other", policy="no", is_running=True, key=None):
+        key = key or named(len(self.children) + 1).id
         self.children[key] = subprocess.Popen(["sleep", "600"])
         self.engines[key] = engine_name
         if engine_name == "podman":
@@ -159,11 +159,11 @@ def test_agents_own_engine_has_the_containers_that_mount_its_files(node, monkeyp
     assert (own.poll(), backup.poll()) == (-signal.SIGTERM, None)
 
 
-def locked_podman(argv, *_limits):
+def failing_tool(argv, *_limits):
     return CommandResult(argv, 125, "", "database is locked")
 
 
-@pytest.mark.parametrize("podman", [raising(ActionError("podman did not end")), locked_podman])
+@pytest.mark.parametrize("podman", [raising(ActionError("podman did not end")), failing_tool])
 def test_podmans_container_gets_its_stop_signal_without_podman(node, monkeypatch, podman):
     own, neighbour = node.run(NAME, "podman"), node.run("neighbour", "podman")
     kind = driver("container.podman")
@@ -189,3 +189,30 @@ def test_guardian_asks_the_engine_only_if_its_files_lack_a_running_container(nod
     node.write(f"containers/{named(2).id}/config.v2.json", "damaged")
     with pytest.raises(ActionError, match="was asked"):
         queries.find_containers(holding)
+
+
+def test_podmans_container_has_not_ended_while_its_monitor_may_restart_it(node):
+    own = node.run(NAME, "podman", key="f" * 64)  # other tests run at the same time, and see the monitor
+    own.kill()
+    own.wait()
+    (node.top / "conmon").symlink_to("/bin/sh")
+    argv = [node.top / "conmon", "-c", "echo; read line", "f" * 64]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as monitor:
+        monitor.stdout.readline()
+        assert [container.name for container in engine_files.running_in_podman()] == [NAME]
+    assert engine_files.running_in_podman() == []
+
+
+@pytest.mark.parametrize("virsh", [raising(ActionError("virsh did not end")), failing_tool])
+def test_virtual_machine_is_killed_at_its_deadline_without_libvirt(node, monkeypatch, virsh):
+    guest = node.run("guest")
+    kind = type("Kvm", (driver("container.kvm"),), {"top": node.top})
+    recorder = Recorder()
+    recorder.run = virsh
+    resource = kind(
+        "container#1", converted(kind, type="kvm"), context(node.top, recorder, default=lambda _: None)
+    )
+    monkeypatch.setattr(type(resource.managed), "processes", lambda _: node.processes_of(node.children))
+    resource.kill_at = boottime() + 0.05
+    resource.stop()
+    assert (guest.poll(), resource.held()) == (-signal.SIGKILL, ())

@@ -1,13 +1,10 @@
 """A process that was there before the cluster adopted a start script may be that script's."""
 
-import os
-import time
-
 import pytest
 
 from opensvc_hb.linux.process.table import Process, ticks_now
 from opensvc_hb.linux.tracking import process_tags, started_flag
-from opensvc_hb.linux.tracking.adopted import may_be_adopted
+from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
 from opensvc_hb.linux.tracking.strangers import Place, Stranger
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -19,11 +16,10 @@ SCRIPT = (Holding(HoldingKind.LAUNCHER, "app#1"),)
 def is_adopted(tmp_path):
     root = Root(tmp_path)
     started_flag.set_started(root, "web")
-    os.utime(started_flag.flag_path(root, "web"), (0, time.time() - 5))
 
     def ask(started_ticks=0, holdings=SCRIPT, **place):
         stranger = Stranger(Process(7, 7, started_ticks, True, 1, "server"), Place(**place), "uses /srv")
-        return may_be_adopted(stranger, str(root.run), "web", holdings)
+        return may_be_adopted(stranger, note_adoption(str(root.run), "web", holdings))
 
     return ask
 
@@ -31,7 +27,7 @@ def is_adopted(tmp_path):
 def test_only_an_older_process_without_a_manager_may_be_the_scripts(is_adopted):
     assert is_adopted()
     assert is_adopted(unit="opensvc-openha.service")
-    assert not is_adopted(started_ticks=ticks_now())
+    assert not is_adopted(started_ticks=ticks_now() + 1)
     assert not is_adopted(unit="redis.service")
     assert not is_adopted(engine="docker")
     assert not is_adopted(holdings=())
