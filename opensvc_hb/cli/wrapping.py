@@ -8,15 +8,23 @@ import textwrap
 # Inside a sentence, a command or a line for a file stands between pairs of spaces.
 _SET_OFF = r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)"
 # At the end of a clause, a short command follows a colon. The limit keeps out most sentences about a command.
-_AFTER_COLON = r"(?<=: )(?:hbmgr|svcmgr|systemctl)(?: [^ ;]+){1,4}(?=;|$)"
+_AFTER_COLON = r"(?<=: )(?:hbmgr|svcmgr|systemctl|journalctl|apt|dnf) [^;]{1,60}?(?=;|\. |$)"
 _UNBROKEN = re.compile(f"{_SET_OFF}|{_AFTER_COLON}")
 _UNBROKEN_SPACE = "\0"
 
 
 def wrap_sentence(text: str, width: int, later_indent: str = "") -> list[str]:
     """Return the lines; one is longer than `width` if a path or a command is."""
-    marked = _UNBROKEN.sub(lambda match: match[0].replace(" ", _UNBROKEN_SPACE), text)
     lines = textwrap.wrap(
-        marked, width, subsequent_indent=later_indent, break_on_hyphens=False, break_long_words=False
+        _marked(text), width, subsequent_indent=later_indent, break_on_hyphens=False, break_long_words=False
     )
     return [line.replace(_UNBROKEN_SPACE, " ") for line in lines] or [""]
+
+
+def unbroken_words(text: str) -> list[str]:
+    """Return the words, each with the spaces after it; a command counts as one word."""
+    return [word.replace(_UNBROKEN_SPACE, " ") for word in re.findall(r"\S+\s*", _marked(text))]
+
+
+def _marked(text: str) -> str:
+    return _UNBROKEN.sub(lambda match: match[0].replace(" ", _UNBROKEN_SPACE), text)

@@ -284,6 +284,9 @@ def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> d
                 synced.setdefault(svcname, []).append(finding.id)
             elif finding.fix is not None:
                 other_fixes.setdefault(svcname, {})[finding.id] = finding.fix.words
+    facts = {svcname: _shown_facts(findings) for svcname, findings in by_svcname.items() if findings}
+    if any(facts.values()):
+        encoded[f"{key}_facts"] = facts
     if synced:
         encoded[f"{key}_synced"] = synced
     if other_fixes:
@@ -291,13 +294,21 @@ def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> d
     return encoded
 
 
+def _shown_facts(findings: Sequence[Finding]) -> dict[str, dict[str, str]]:
+    """Return, by ID, the facts that the short form of a difference names."""
+    differences = [finding for finding in findings if finding.facts.keys() >= {"peer", "causes"}]
+    return {each.id: {"peer": each.facts["peer"], "causes": each.facts["causes"]} for each in differences}
+
+
 def _decode_compared(encoded: Any, key: str) -> dict[str, Sequence[Finding]]:
-    by_svcname = {}
+    by_svcname: dict[str, Sequence[Finding]] = {}
     for svcname, texts in encoded.get(key, {}).items():
         fix_by_id = dict.fromkeys(encoded.get(f"{key}_synced", {}).get(svcname, ()), sync_fix(svcname))
         for finding_id, words in encoded.get(f"{key}_fixes", {}).get(svcname, {}).items():
             fix_by_id[finding_id] = Fix(tuple(words))
-        by_svcname[svcname] = _decode_differences(texts, fix_by_id)
+        facts_by_id = encoded.get(f"{key}_facts", {}).get(svcname, {})
+        findings = _decode_differences(texts, fix_by_id)
+        by_svcname[svcname] = [finding.with_facts(**facts_by_id.get(finding.id, {})) for finding in findings]
     return by_svcname
 
 

@@ -55,13 +55,24 @@ def verdict_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
 def findings_lines(document: st.NodeStatus, colours: bool = False, in_detail: bool = False) -> list[str]:
     lines = []
     for entry in entries_of(document, in_detail):
-        lines += entry_lines(entry, colours)
+        lines += entry_lines(entry, colours) if in_detail else brief_lines(entry, document["node"], colours)
     return lines
 
 
+def _label(entry: Entry, colours: bool) -> str:
+    return _colourize("ALARM ", _RED, colours) if entry.is_alarm else "note  "
+
+
+def brief_lines(entry: Entry, own_node: str, colours: bool = False) -> list[str]:
+    from opensvc_hb.cli.hbmgr.alarm_lines import alarm_lines  # a healthy cluster needs none of its tables
+
+    (first, *others), command = alarm_lines(entry, own_node)
+    lines = [_label(entry, colours) + first, *(" " * 6 + line for line in others)]
+    return lines if command is None else [*lines, _COMMAND_INDENT + _colourize(command, _BOLD, colours)]
+
+
 def entry_lines(entry: Entry, colours: bool = False) -> list[str]:
-    label = _colourize("ALARM ", _RED, colours) if entry.is_alarm else "note  "
-    return [*wrap_lines(label, 6, entry.text), *remedy_and_effect_lines(entry, colours)]
+    return [*wrap_lines(_label(entry, colours), 6, entry.text), *remedy_and_effect_lines(entry, colours)]
 
 
 def remedy_and_effect_lines(entry: Entry, colours: bool = False) -> list[str]:
@@ -116,7 +127,7 @@ def _lease_text(lease: st.LeaseStatus) -> str:
     if lease["broken"]:
         return "expired: it is renewed only after the services here have stopped"
     if lease["left_s"] is None:
-        return "none yet: no other node has answered, and our slot is not written"
+        return "none yet: no other node has answered, nor the witness or heartbeat disk"
     text = f"valid for another {duration_text(lease['left_s'])}"
     text += f", last renewed: {lease['renewed_by']}" if lease["renewed_by"] else ""
     return text if lease["needed"] else f"{text}; not needed now"

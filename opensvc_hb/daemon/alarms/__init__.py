@@ -1,7 +1,8 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
 Each alarm names a cause and says what to do. To add one, yield a `Finding` in the file of its subject, name a
-new function in `ALARM_SOURCES`, write its words into `node/finding/texts.py`, and list it in docs/alarms.md.
+new function in `ALARM_SOURCES`, write its words into `node/finding/texts.py` and `node/finding/briefs`, and
+list it in docs/alarms.md.
 
 Pure. Called by the control thread, on the state that the event loop published last.
 """

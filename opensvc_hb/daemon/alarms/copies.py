@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Iterator, Optional
 
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.status_record import CopyReport, StatusRecord
 from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
 
@@ -38,6 +40,14 @@ def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Findi
     for finding in findings.values():
         fails_commands = finding.id == "data-not-copied" and finding.subject in needed_rids
         yield finding._replace(is_advisory=not fails_commands)
+
+
+def with_possible_fix(alarm: Finding, state: NodeState) -> Finding:
+    """Advise no copy while a node is away, because that command would fail."""
+    away = [peer.node for peer in listed_peers(state, alarm.service) if peer.liveness is not Liveness.ALIVE]
+    if alarm.id != "data-not-copied" or alarm.variant or not away:
+        return alarm
+    return alarm._replace(variant="unheard", fix=None).with_facts(peer=" and ".join(away))
 
 
 def _fix(svcname: str, report: CopyReport) -> Optional[Fix]:

@@ -30,7 +30,7 @@ from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, is_retr
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
-from opensvc_hb.daemon.alarms.copies import COPY_FINDINGS, copy_alarms
+from opensvc_hb.daemon.alarms.copies import COPY_FINDINGS, copy_alarms, with_possible_fix
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND
 from opensvc_hb.node.finding.edge import failure_cause
@@ -156,7 +156,17 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
             decision=rule.sentence,
             obstacles="; ".join(obstacles),
             outlook=outlook,
+            course=_course(rule.verdict, is_retried(state, instance, resource)),
         )
+
+
+def _course(verdict: MonitorVerdict, is_tried_again: bool) -> str:
+    """Return in one short sentence what the resource monitor does."""
+    if verdict is MonitorVerdict.STAY:
+        return f"It cannot move, and {'is restarted there' if is_tried_again else 'waits for your repair'}."
+    if verdict is MonitorVerdict.HOLD:
+        return "The service stays there for now."
+    return "The cluster restarts or moves the service."
 
 
 def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> tuple[str, Optional[Fix]]:
@@ -295,7 +305,7 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
         is_idle = instance is not None and instance.state in _STOPPED_STATES and instance.action is None
         if alarm.id in COPY_FINDINGS:
             if instance is not None and instance.state in UP:  # only this node can send
-                yield alarm
+                yield with_possible_fix(alarm, inputs.state)
         elif alarm.id != "standby-down" or (
             is_idle and inputs.now >= inputs.state.started_at + ALARM_DELAY_S
         ):

@@ -76,7 +76,7 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
     waits_s = {unserved_key(service): URGENT_S for service in unserved}
     causes = Causes(lasting, "", folds_alarms=True)
     for finding in lasting:
-        cause = causes.root_of(finding)
+        cause = finding if finding.id in ABSENCE_IDS else causes.root_of(finding)
         wait_s = URGENT_S if finding.id in _DANGER_IDS else _wait_s(cause, in_work)
         waits_s[_key(cause)] = min(wait_s, waits_s.get(_key(cause), wait_s))
     return Situation(status, lasting, waits_s, frozenset(unserved), past_events, interruptions)

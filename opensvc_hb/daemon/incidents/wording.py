@@ -8,6 +8,7 @@ from typing import Iterable, Sequence
 from opensvc_hb.daemon.incidents.course import Memory, Notice
 from opensvc_hb.daemon.incidents.situation import Interruption, Situation
 from opensvc_hb.linux.apprise import Message, Tone
+from opensvc_hb.node.finding.briefs.choice import brief_of, with_details
 from opensvc_hb.node.finding.entries import Entry, make_entries, names_text
 from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 from opensvc_hb.parsing.printable import duration_text, printable
@@ -33,7 +34,7 @@ def compose(
     if memory.undelivered and not notice.is_open:
         lines.append(f"This could not be sent at {memory.undelivered}")
     for entry in entries[:ITEMS_MAX]:
-        lines += ["", *entry.lines]
+        lines += ["", *_entry_lines(entry)]
     if len(entries) > ITEMS_MAX:
         lines += ["", f"hbmgr status shows {len(entries) - ITEMS_MAX} more."]
     lines += ["", f"Sent by {status['node']} at {clock_text(wall_s)}."]
@@ -58,6 +59,14 @@ def clock_text(wall_s: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(wall_s))
 
 
+def _entry_lines(entry: Entry) -> list[str]:
+    brief, remedy = brief_of(entry)
+    if len(brief.wrong) > LINE_CHARS_MAX or len(str(remedy)) > LINE_CHARS_MAX:
+        brief, remedy = with_details(entry, brief)
+    lines = [part for part in brief if part]
+    return lines if remedy is None else [*lines, str(remedy)]
+
+
 def _subject(services: Iterable[str], singular: str, plural: str) -> str:
     names = sorted(set(services))
     return f"{names_text(names, NAMES_MAX)} {singular if len(names) == 1 else plural}"
@@ -74,9 +83,9 @@ def _bad_news(situation: Situation, interruptions: Sequence[Interruption], entri
         return _subject(down, "is down", "are down")
     if situation.unserved:
         return _subject(situation.unserved, "may be down", "may be down")
-    cause = entries[0].text
+    cause = brief_of(entries[0])[0].wrong.rstrip(".:")
     if interruptions:
-        return f"{_subject((each.service for each in interruptions), 'runs', 'run')} again, but {cause}"
+        return f"{_subject((each.service for each in interruptions), 'runs', 'run')} again. {cause}"
     return cause
 
 

@@ -17,6 +17,7 @@ from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.verdict.cables import tied_to_cable
+from opensvc_hb.daemon.verdict.paths import with_path_names
 from opensvc_hb.daemon.verdict.protection import ServiceJudge, why_no_report
 from opensvc_hb.daemon.verdict.records import (
     Evidence,
@@ -66,6 +67,7 @@ def judge_cluster(inputs: AlarmInput, evidence: Evidence) -> ClusterVerdict:
     found = [finding for report in reports.values() for finding in report.findings]
     found = _with_checks(found, list(_check_findings(state, services, evidence)))
     found = [tied_to_cable(finding, state.config, reports) for finding in found]
+    found = [with_path_names(finding, state.config) for finding in found]
     own_alarms = [each for each in found if each.node == state.config.node or each.id == "nodes-differ"]
     findings = [*_without_repetitions(found), *_service_findings(verdicts), *_node_findings(state, reports)]
     severities = {finding.severity for finding in findings}

@@ -13,7 +13,9 @@ SPARES = "spares"  # the nodes that are not ready for a service, separated by sp
 DEVICES = "devices"  # the interfaces and disks of the links that are down
 CABLE = "cable"  # the interface that has no link
 CABLE_NODE = "cable_node"  # the node of that interface
-TIES = (SPARES, DEVICES, CABLE, CABLE_NODE)
+GUARD = "guard"  # the witness or the heartbeat disk that has the leases, in words
+PATHS = "paths"  # the networks, disks and witnesses of the links that are down, in words
+TIES = (SPARES, DEVICES, CABLE, CABLE_NODE, GUARD, PATHS)
 
 ABSENCE_IDS = ("peer-dead", "peer-left", "peer-never-heard", "peer-silent")
 LINK_IDS = ("link-unusable", "link-down")
@@ -76,6 +78,17 @@ _DOWN_CAUSE_IDS = (
     "service-rule",
     "cannot-start",
 )
+# The variants of the alarms about a service that waits for an absent peer. They say all of that peer.
+_WAITING_VARIANTS = (
+    "confirm-dead",
+    "never-written",
+    "repair-or-confirm",
+    "alone",
+    "last-owner",
+    "incomplete",
+)
+_NO_PROOF_RULE = "U13"  # the lease of a silent peer cannot be acquired
+_PEER_FAILED_RULE = "S5"  # a start or stop has failed on a peer
 _MUTUAL_IDS = ("configuration-differs", "service-file-differs")  # each of two nodes says so of the other
 
 
@@ -90,6 +103,7 @@ class Causes:
             self._by_service[finding.service].append(finding)
             if CABLE in finding.facts:
                 by_cable[finding.facts[CABLE_NODE], finding.facts[CABLE]].append(finding)
+        self._waits = [finding for finding in findings if finding.variant in _WAITING_VARIANTS]
         self._cables = {place: _cable_finding(*place, found) for place, found in by_cable.items()}
 
     def root_of(self, finding: Finding) -> Finding:
@@ -106,7 +120,23 @@ class Causes:
             return obstacles[0] if obstacles and None not in obstacles else None
         if not self._folds_alarms:
             return None
-        return next(iter(self._causes_of_alarm(finding)), None)
+        return next(iter(self._causes_of_alarm(finding) or self._fuller_alarms(finding)), None)
+
+    def _fuller_alarms(self, alarm: Finding) -> list[Finding]:
+        """Return the alarms that tell of the same fault, and have the better next step."""
+        waits = [wait for wait in self._waits if wait.node == alarm.node]
+        if alarm.id in ABSENCE_IDS:
+            return [wait for wait in waits if wait.facts.get("peer") == alarm.subject]
+        if is_of_guard(alarm):
+            pledges = [each for each in self._found("", ["lease-on-one-device"]) if each.variant == "pledged"]
+            return [wait for wait in waits if wait.subject == _NO_PROOF_RULE] or pledges
+        if (alarm.id, alarm.variant) == ("data-not-copied", "unheard"):
+            return [each for each in self._found("", ABSENCE_IDS) if each.subject == alarm.facts.get("peer")]
+        if (alarm.id, alarm.subject) == ("service-rule", _PEER_FAILED_RULE):
+            return self._found(alarm.service, ["stop-failed", "start-failed"])
+        if alarm.id == "journal-unwritable":
+            return [each for each in self._found("", ["disk-full"]) if each.node == alarm.node]
+        return []
 
     def _causes_of_alarm(self, alarm: Finding) -> list[Finding]:
         if CABLE in alarm.facts:
@@ -149,6 +179,12 @@ class Causes:
 
     def _found(self, service: str, ids: Container[str]) -> list[Finding]:
         return [finding for finding in self._by_service[service] if finding.id in ids]
+
+
+def is_of_guard(finding: Finding) -> bool:
+    """Tell whether a finding says that its node cannot reach the witness or the heartbeat disk."""
+    facts = finding.facts
+    return finding.id == "link-unusable" and GUARD in facts and facts.get(PATHS) == facts[GUARD]
 
 
 def degraded_node(finding: Finding) -> Optional[str]:

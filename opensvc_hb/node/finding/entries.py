@@ -49,6 +49,7 @@ class Entry(NamedTuple):
     remedies: list[Remedy]  # one, unless the command accepts only one of several services
     effects: list[str]
     findings: list[Finding]  # all findings that the entry stands for
+    roots: list[Finding]  # the cause, once for each of these findings
 
     @property
     def is_alarm(self) -> bool:
@@ -126,6 +127,8 @@ def _likeness(finding: Finding) -> Hashable:
     quoted = "" if facts else finding.quoted  # an older release sends no facts
     if finding.id == "peer-lacks-service":
         facts.pop("file", None)
+    if finding.id == "data-not-copied" and finding.variant in ("", "away", "kept", "unheard"):
+        return _kind(finding), facts.get("peer"), facts.get("reason"), facts.get("files")  # of any [sync#N]
     subject = "" if _has_service_as_subject(finding) else finding.subject
     return _kind(finding), finding.severity, bool(finding.service), subject, frozenset(facts.items()), quoted
 
@@ -144,7 +147,7 @@ def _entry(group: Sequence[tuple[Finding, Finding]], own_node: str, in_detail: b
     if nodes not in ([], [own_node]):
         text = f"on {' and '.join(nodes)}: {text}"
     consequences = [finding for finding, root in group if finding is not root]
-    return Entry(text, _remedies(roots), effect_texts(consequences), [finding for finding, _ in group])
+    return Entry(text, _remedies(roots), effect_texts(consequences), [finding for finding, _ in group], roots)
 
 
 def _common_cause(roots: Sequence[Finding]) -> str:

@@ -10,7 +10,7 @@ from typing import Mapping, NamedTuple, Optional
 from opensvc_hb.node.finding.severity import Severity
 from opensvc_hb.node.finding.texts import TEXTS
 
-__all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "Severity", "command"]
+__all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "Severity", "command", "filled"]
 
 ERROR = Severity.ERROR
 WARNING = Severity.WARNING
@@ -39,6 +39,12 @@ class Fix(NamedTuple):
 
 def command(*words: str, node: str = "") -> Fix:
     return Fix(words, node)
+
+
+def filled(template: str, values: Mapping[str, str]) -> str:
+    """Return the words of a template; raises KeyError if a value is missing."""
+    template = re.sub(_OPTIONAL_PART, lambda part: part["text"] if values.get(part["name"]) else "", template)
+    return template.format_map(values)
 
 
 class Finding(NamedTuple):
@@ -119,11 +125,7 @@ class Finding(NamedTuple):
         return TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
 
     def _filled(self, template: str) -> str:
-        values = {"service": self.service, "subject": self.subject, **self.facts}
-        template = re.sub(
-            _OPTIONAL_PART, lambda part: part["text"] if values.get(part["name"]) else "", template
-        )
-        return template.format_map(values)
+        return filled(template, {"service": self.service, "subject": self.subject, **self.facts})
 
     @property
     def command(self) -> str:

@@ -1,4 +1,4 @@
-"""The words of each finding, by "ID" or "ID/variant".
+"""The long words of each finding, by "ID" or "ID/variant". An alarm also has a short form in `briefs`.
 
 A text names the finding's facts, its {service} and its {subject}. If the finding has a fix, the command
 follows the text. A part between < and > is left out if its first fact is empty. No code reads these words.
@@ -339,6 +339,9 @@ _SERVICES = {
     "data-not-copied/away": (
         "{subject}: {peer} is not heard, and may have newer files; {age}. Boot {peer}: no copy removes them"
     ),
+    "data-not-copied/unheard": (
+        "{subject}: its data were not copied in time< ({reason})>; the copies continue when {peer} is back"
+    ),
     "data-not-copied/kept": "{subject}: {peer} has {files} from before the takeover; to bring that back:",
     "data-not-copied/doubted": (
         "{subject}: {peer} keeps {files}, missing or different here, so no planned move goes there. Say "
@@ -510,7 +513,7 @@ _ETCD = {
         "both (docs/witness.md)"
     ),
     "advice/etcd-history": (
-        "etcd: {subject} keeps every beat for ever, until its database is full: start it with "
+        "etcd: {subject} keeps every heartbeat for ever, until its database is full: start it with "
         "--auto-compaction-retention=1h (docs/witness.md)"
     ),
     "advice/etcd-lacks-node": (

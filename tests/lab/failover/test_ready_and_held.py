@@ -115,7 +115,7 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
     lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")
     n1.hbmgr("unfreeze", "web").check()
     lab.wait(lambda: "app#2 has another" in " ".join(n1.hbmgr("status").out.split()), "it says so")
-    assert "ALARM web" not in n1.hbmgr("status").out
+    assert "ALARM web" not in n1.hbmgr("status", "--all").out
     lab.wait_states(n2, "web", {"n1": "STARTING", "n2": "FROZEN_STOP"})
     n1.hbmgr("freeze-stop", "web").check()
     assert not lab.living("web")
@@ -135,7 +135,7 @@ def test_failed_optional_resource_does_not_fail_service_start_and_dead_resource_
     [span] = lab.living("web")
     n1.run(["kill", "-9", str(span.pid)]).check()
     page = lab.wait(lambda: "ALARM" in (page := n1.hbmgr("status").out) and page, "an alarm")
-    assert "web: app#1 is down" in " ".join(page.split())
+    assert "web runs only in part on n1: app#1 is down" in " ".join(page.split())
     assert n1.hbmgr("status", "--exit-code").status == 1
     assert n1.state("web") == "STARTED"
     n1.svcmgr("-s", "web", "startapp", "--cluster").check()

@@ -242,7 +242,7 @@ def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_
         "web", "start", "--rid", "ip#1", "--local" if lab.kind.family is Family.V2 else "--cluster"
     ).check()
     part = "a part of it is up (address 10.99.99.1 on "
-    lab.wait(lambda: part in " ".join(n2.hbmgr("status").out.split()), "n2 shows the alarm")
+    lab.wait(lambda: part in " ".join(n2.hbmgr("status", "--all").out.split()), "n2 shows the alarm")
     _assert_refused(n2.agent("web", *start), "resources of web are up on n1")
     n2.machine.environment["OPENSVC_HB_CALLER"] = "1"
     n2.agent("web", *start)
@@ -259,7 +259,7 @@ def test_check_after_a_repair_waits_for_the_agents_new_status(lab):
     _, n2 = lab.nodes
     slow_check = "[check#1]\ncheck = /bin/sleep 2\n"
     _edit(lab, "[ip#1]\n", f"{slow_check}[ip#1]\nblocking_pre_start@n2 = /opt/hook\n")
-    lab.wait(lambda: "/opt/hook" in n2.hbmgr("status").out, "n2 has the alarm")
+    lab.wait(lambda: "/opt/hook" in n2.hbmgr("status", "--all").out, "n2 has the alarm")
     n2.write("opt/hook", "#!/bin/sh\n", 0o755)
     result = n2.hbmgr("check")
     assert "does not exist" not in " ".join((result.out + result.err).split())

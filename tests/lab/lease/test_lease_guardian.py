@@ -138,8 +138,13 @@ def test_spare_node_without_a_guardian_is_not_ready(lab):
     in_the_way = n2.root / "run/opensvc/guardian.sock"
     n2.shell(f"rm {in_the_way} && mkdir {in_the_way}").check()
     n2.machine.signal(guardian_pid(n2), signal.SIGKILL)
-    lab.wait(lambda: "guardian.sock" in n2.hbmgr("status").out, "n2 has an alarm that names the cause")
-    lab.wait(lambda: "may fail to start on n2" in n1.hbmgr("status").out, "n2 announces that it is degraded")
+    lab.wait(
+        lambda: "guardian.sock" in n2.hbmgr("status", "--all").out, "n2 has an alarm that names the cause"
+    )
+    lab.wait(
+        lambda: "may fail to start on n2" in n1.hbmgr("status", "--all").out,
+        "n2 announces that it is degraded",
+    )
     assert n1.hbmgr("health").status != 0
     switched = n1.hbmgr("switch", "web")
     assert switched.status == 5

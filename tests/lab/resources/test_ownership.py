@@ -82,7 +82,7 @@ def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failo
     site.all_run_on(n2, "switch")
 
     n1.run("docker start wiki-app-1")
-    n1.wait("hbmgr status", "runs on this node, and")
+    n1.wait("hbmgr status --all", "runs on this node, and")
     n1.run("docker stop wiki-app-1")
     n1.wait("hbmgr status", "all is well")
     site.watch.twice.clear()

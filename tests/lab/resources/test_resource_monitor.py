@@ -74,7 +74,7 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     lab.wait(lambda: texts(lab, "n1", "M9"), "an alarm says that the other node cannot take it")
     lab.wait_states(n1, "web", {"n1": "STARTED", "n2": "FROZEN_STOP"})
     words = " ".join(n1.hbmgr("status").check().out.split())
-    assert "ALARM web: app#1 is down" in words
+    assert "ALARM web on n1: app#1 is down" in words
     assert "M9" not in words
     n2.hbmgr("unfreeze", "web").check()
     lab.wait_state("n2", "web", "STARTED")
@@ -147,12 +147,12 @@ def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
     n2 = lab.node("n2")
     lab.cut("n2", "eth1")
     lab.wait(lambda: "n2 cannot start web" in n2.hbmgr("status").out, "n2 has noticed the cut")
-    lab.wait(lambda: "do not reach n1 and n2" in n2.hbmgr("status").out, "both nodes miss the heartbeats")
+    lab.wait(lambda: "do not reach n1 and n2" in n2.hbmgr("health").out, "both nodes miss the heartbeats")
     assert n2.hbmgr("check").err.count("error: ") == 1
     for node in lab.nodes:
         page = node.hbmgr("status").out
         assert page.count("ALARM") == 1, page
-        assert "ip link show eth1  # on n2" in page
+        assert ("ip link show eth1\n" if node is n2 else "ip link show eth1  # on n2") in page
     assert "n2 cannot start it: ip#1" in n2.hbmgr("switch", "web", "--to", "n2").err
     lab.heal("n2", "eth1")
     lab.wait(lambda: n2.hbmgr("switch", "web", "--to", "n2").status == 0, "n2 takes the service")

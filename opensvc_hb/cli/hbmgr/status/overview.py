@@ -8,6 +8,7 @@ from typing import Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.text import (
+    brief_lines,
     detail_texts,
     entry_lines,
     links_lines,
@@ -36,7 +37,7 @@ def status_text(
     entries = entries_of(document, in_detail=shows_all)
     lines = verdict_lines(document, colours)
     for entry in entries:
-        lines += entry_lines(entry, colours)
+        lines += entry_lines(entry, colours) if shows_all else brief_lines(entry, document["node"], colours)
     if upgrade_note:
         lines += wrap_lines("note  ", 6, upgrade_note)
     if shows_all:

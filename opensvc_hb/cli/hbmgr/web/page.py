@@ -15,6 +15,7 @@ from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_mome
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
+from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.headline import caveat_text
 from opensvc_hb.node.findings import WELL, entries_of, findings_of, remarks_of, verdict_of
@@ -128,10 +129,11 @@ def _node_heading(document: NodeStatus, node: str) -> str:
 
 def _alarms_html(document: NodeStatus) -> Iterator[str]:
     for entry in entries_of(document):
-        commands = "".join(f"<code>{escape(str(remedy))}</code>" for remedy in entry.remedies)
-        effects = "".join(f"<small>{escape(effect)}</small>" for effect in entry.effects)
+        brief, remedy = brief_of(entry)
+        advice = "".join(f"<p>{escape(part)}</p>" for part in (brief.follows, brief.step) if part)
+        command = "" if remedy is None else f"<code>{escape(str(remedy))}</code>"
         css_class = "bad" if entry.is_alarm else "warn"
-        yield f'<li class="{css_class}">{escape(entry.text)}{commands}{effects}</li>'
+        yield f'<li class="{css_class}"><strong>{escape(brief.wrong)}</strong>{advice}{command}</li>'
     for remark in remarks_of(document):
         yield f'<li class="warn">{escape(remark)}</li>'
 

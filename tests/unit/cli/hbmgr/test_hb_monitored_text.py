@@ -16,9 +16,11 @@ from opensvc_hb.daemon.control.documents import status_document
 from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, settled
 
 
-def page_of(state):
+def page_of(state, shows_all=False):
     """The status page of a node, on one line."""
-    return " ".join(status_text(status_document(state, {}, DaemonProblems(), NOW)).split())
+    return " ".join(
+        status_text(status_document(state, {}, DaemonProblems(), NOW), shows_all=shows_all).split()
+    )
 
 
 def node(instance, peer_state=State.FROZEN_STOP):
@@ -40,9 +42,12 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
     page = page_of(state)
     assert page.startswith(
         "1 alarm; 1 service is not protected by choice "
-        "ALARM svc1: app#1 is down (it does not answer): the monitored resource is down"
+        "ALARM svc1 on deb1: app#1 is down: it does not answer. "
+        "It cannot move, and waits for your repair. Next step: hbmgr retry svc1"
     )
-    assert page.count("the monitored resource is down, and the service is frozen where it could go") == 1
+    assert "the monitored resource is down" not in page
+    page = page_of(state, shows_all=True)
+    assert "the monitored resource is down, and the service is frozen where it could go" in page
     assert "after the repair: hbmgr retry svc1" in page
 
 
@@ -55,7 +60,7 @@ def test_status_page_omits_monitored_resource_that_is_up():
 
 def test_status_shows_reason_when_resource_monitor_froze_service():
     frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(FROZEN_BY_MONITOR, "app#1 was down here", ""))
-    page = page_of(node(frozen, State.STARTED))
+    page = page_of(node(frozen, State.STARTED), shows_all=True)
     assert "ALARM svc1: app#1 was down here, so the resource monitor stopped it" in page
     assert "monitor_action = switch" in page
     assert "frozen by resource monitor: app#1 was down here" in page

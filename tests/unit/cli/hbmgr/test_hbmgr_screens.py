@@ -176,7 +176,7 @@ def test_service_that_is_frozen_in_the_agent_names_thaw_and_not_unfreeze():
 
 
 def lines_of(findings):
-    return findings_lines({"node": "n1", "findings": list(map(encode_status, findings))})
+    return findings_lines({"node": "n1", "findings": list(map(encode_status, findings))}, in_detail=True)
 
 
 def frozen(name, verb="unfreeze", node="n1"):
@@ -292,7 +292,7 @@ def test_alarms_with_different_reasons_are_not_merged():
         {"service": "", "text": "n1 is silent: web-old"},
         {"service": "old", "text": "n1 is silent: web-old"},
     ]
-    assert findings_lines({"node": "n1", "services": {}, "alarms": alarms}) == [
+    assert findings_lines({"node": "n1", "services": {}, "alarms": alarms}, in_detail=True) == [
         "ALARM web: /srv/web is full; look:",
         "          df -h /srv/web",
         "ALARM db: /srv/data is full; look:",

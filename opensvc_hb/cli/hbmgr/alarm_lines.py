@@ -1,0 +1,72 @@
+"""How does an alarm fit four lines of 80 columns? Its parts share lines, and at last its cause is cut.
+
+A command and its condition are never cut or wrapped, so only a command can exceed the width. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Optional
+
+from opensvc_hb.cli.wrapping import unbroken_words, wrap_sentence
+from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, with_details
+from opensvc_hb.node.finding.briefs.form import Brief
+from opensvc_hb.node.finding.entries import Entry, Remedy
+
+LINES_MAX = 4
+TEXT_COLUMNS = 74  # after the label
+COMMAND_COLUMNS = 70
+CUT_MARK = "..."
+
+
+class AlarmLines(NamedTuple):
+    """An alarm without its label and its indentation."""
+
+    text: list[str]
+    command: Optional[str]
+
+    @property
+    def fits(self) -> bool:
+        is_narrow = all(len(line) <= TEXT_COLUMNS for line in self.text)
+        return is_narrow and len(self.text) + (self.command is not None) <= LINES_MAX
+
+
+def alarm_lines(entry: Entry, own_node: str) -> AlarmLines:
+    brief, remedy = brief_of(entry)
+    lines = _arranged(brief, remedy, own_node)
+    if lines.fits:
+        return lines
+    joined = _arranged(brief, remedy, own_node, is_one_paragraph=True)
+    if joined.fits:
+        return joined
+    if brief.step in ("", NEXT_STEP):  # the cut may take the command's condition away
+        brief, remedy = with_details(entry, brief)
+        lines = _arranged(brief._replace(wrong=brief.wrong.removesuffix(":")), remedy, own_node)
+    words = unbroken_words(brief.wrong)[: LINES_MAX * TEXT_COLUMNS // 2]
+    while len(words) > 1 and not lines.fits:
+        words.pop()
+        wrong = f"{''.join(words).rstrip(' ,;:.')} {CUT_MARK}"
+        lines = _arranged(brief._replace(wrong=wrong), remedy, own_node)
+    return lines
+
+
+def _arranged(
+    brief: Brief, remedy: Optional[Remedy], own_node: str, is_one_paragraph: bool = False
+) -> AlarmLines:
+    wrong, follows, step = brief
+    command = None
+    if remedy is not None:
+        command = remedy.line if remedy.nodes == (own_node,) else str(remedy)
+        if len(command) > COMMAND_COLUMNS and command != remedy.line:
+            command = remedy.line
+            step = f"{(step or NEXT_STEP).removesuffix(':')}, on {' and '.join(remedy.nodes)}:"
+    if is_one_paragraph:
+        return AlarmLines(_wrapped(" ".join(filter(None, (wrong, follows, step)))), command)
+    lines = AlarmLines(_wrapped(wrong, follows, step), command)
+    return lines if lines.fits else AlarmLines(_wrapped(wrong, f"{follows} {step}".strip()), command)
+
+
+def _wrapped(*paragraphs: str) -> list[str]:
+    lines = []
+    for paragraph in filter(None, paragraphs):
+        lines += wrap_sentence(paragraph, TEXT_COLUMNS)
+    return lines

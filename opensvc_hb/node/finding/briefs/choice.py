@@ -1,0 +1,117 @@
+"""Which short words does an entry get? Those of its cause, with its worst consequence. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.node.finding.briefs.data import DATA_BRIEFS
+from opensvc_hb.node.finding.briefs.form import Brief
+from opensvc_hb.node.finding.briefs.node import NODE_BRIEFS
+from opensvc_hb.node.finding.briefs.peers import PEER_BRIEFS
+from opensvc_hb.node.finding.briefs.rules import ANY_RULE, RULE_BRIEFS, RULE_STEPS
+from opensvc_hb.node.finding.briefs.services import SERVICE_BRIEFS
+from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard
+from opensvc_hb.node.finding.checks import CHECK_VARIANTS
+from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
+from opensvc_hb.node.finding.record import Finding, filled
+
+NAMES_MAX = 3
+NEXT_STEP = "Next step:"
+RULE_IDS = ("service-rule", "start-failed", "stop-failed")
+BRIEFS = {**PEER_BRIEFS, **NODE_BRIEFS, **DATA_BRIEFS, **SERVICE_BRIEFS}
+# What a finding means below its cause, the worst first.
+CONSEQUENCES = {
+    "service-down/in-part": "{service} [is|are] down, at least in part.",
+    "service-down/unseen": "{service} [is|are] not known to run.",
+    "service-down": "{service} [is|are] down.",
+    "resource-failed": "Clients cannot reach {service} on {node}.",
+    "service-rule/switch": "Clients cannot reach {service} on {node}.",
+    "cannot-start": "{node} cannot start {service}.",
+    "peer-cannot-start": "{subject} cannot start {service}.",
+    "not-protected": "{service} [runs|run], but no node could take over.",
+    "unprotected-by-choice": "{service} [runs|run], but no node could take over.",
+    "protection-unknown": "{service} [runs|run], but a takeover may fail.",
+}
+_NUMBER = r"\[([^\[\]|]*)\|([^\[\]|]*)\]"
+
+
+def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
+    """Return an entry's words, and the command that follows them."""
+    remedy = next(iter(entry.remedies), None)
+    brief = _own_words(entry)
+    if brief is None or (brief.step.endswith(":") and remedy is None):
+        brief = Brief(entry.text)
+    if entry.roots[0].id not in ("service-rule", "replica-writes-wait") or not brief.follows:
+        brief = brief._replace(follows=_consequence(entry) or brief.follows)
+    if brief.step:
+        return brief, remedy if brief.step.endswith(":") else None
+    if remedy is None:
+        return with_details(entry, brief) if entry.is_alarm else (brief, None)
+    if brief.wrong.endswith(":") and not brief.follows:  # a long text leads to its command
+        return brief, remedy
+    return brief._replace(wrong=re.sub(":$", ".", brief.wrong), step=NEXT_STEP), remedy
+
+
+def with_details(entry: Entry, brief: Brief) -> tuple[Brief, Optional[Remedy]]:
+    """Return these words with the way to the long form as their only step."""
+    return brief._replace(step=f"For details: hbmgr status {entry.roots[0].service or '--all'}"), None
+
+
+def _own_words(entry: Entry) -> Optional[Brief]:
+    templates = _templates(entry)
+    if templates is None:
+        return None
+    try:
+        return Brief(*(_words(template, entry.roots) for template in templates))
+    except KeyError:  # another release may have other facts
+        return None
+
+
+def _templates(entry: Entry) -> Optional[Brief]:
+    root = entry.roots[0]
+    if root.variant in CHECK_VARIANTS and not root.service:
+        return None
+    if root.id not in RULE_IDS:
+        return BRIEFS.get(f"{root.id}/{_case(root)}".rstrip("/"))
+    is_isolated = root.variant == "confirm-dead" and any(map(is_of_guard, entry.findings))
+    case = "isolated" if is_isolated else root.variant
+    brief = RULE_BRIEFS.get(case) or RULE_BRIEFS.get(root.subject, ANY_RULE)
+    step = brief.step or RULE_STEPS.get(root.variant)
+    return None if step is None else brief._replace(step=step)
+
+
+def _case(finding: Finding) -> str:
+    """Return the variant, or a case that only the short form tells apart."""
+    if is_of_guard(finding):
+        return "guard"
+    if finding.id in ("nodes-differ", "node-unlike") and finding.fix is not None:
+        return "fetch" if "--fetch-from" in finding.fix.words else "sync"
+    return finding.variant or ("healing" if finding.is_healing else "")
+
+
+def _consequence(entry: Entry) -> Optional[str]:
+    results = [finding for finding in entry.findings if finding not in entry.roots]
+    for kind, template in CONSEQUENCES.items():
+        alike = [finding for finding in results if kind in (finding.id, f"{finding.id}/{finding.variant}")]
+        if alike:
+            return _words(template, alike)
+    return None
+
+
+def _words(template: str, findings: Sequence[Finding]) -> str:
+    is_plural = len({finding.service for finding in findings}) > 1
+    return filled(re.sub(_NUMBER, r"\2" if is_plural else r"\1", template), _values(findings))
+
+
+def _values(findings: Sequence[Finding]) -> Mapping[str, str]:
+    first = findings[0]
+    return {
+        GUARD: "the witness or heartbeat disk",  # a daemon of 0.6.0 does not say which
+        PATHS: first.subject,
+        **{name: value.rstrip(".") for name, value in first.facts.items()},
+        "name": first.service,
+        "service": names_text(sorted(finding.service for finding in findings), NAMES_MAX),
+        "subject": names_text((finding.subject for finding in findings), NAMES_MAX),
+        "node": " and ".join(sorted({finding.node for finding in findings})),
+    }

@@ -1,0 +1,112 @@
+"""Each alarm has one form: what is wrong, what follows, and one next step, in four lines of 80 columns."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.alarm_lines import CUT_MARK
+from opensvc_hb.cli.hbmgr.text import brief_lines
+from opensvc_hb.cli.wrapping import wrap_sentence
+from opensvc_hb.core.rules.table import RULES
+from opensvc_hb.daemon.alarms.commands import _ADVICE_BY_RULE, confirm_dead
+from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
+from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
+from opensvc_hb.node.finding.entries import make_entries
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
+from opensvc_hb.node.finding.texts import TEXTS
+
+WITNESS = "the witness 192.0.2.3"
+FIX = command("hbmgr", "sync", "web")
+FREE_FACTS = ("reason", "reasons", "detail", "answer", "causes", "files", "parts")
+ALARM_RULES = [rule.id for rule in RULES if rule.alarm]
+
+
+def finding_of(kind, subject, node="n1", service="web", free_text="it timed out"):
+    """Return a finding with only the facts that its long text names."""
+    facts = dict.fromkeys(re.findall(r"\{(\w+)\}", TEXTS[kind]), "value")
+    facts.update(dict.fromkeys(facts.keys() & FREE_FACTS, free_text), guard=WITNESS)
+    if "peer" in facts or kind.startswith(RULE_IDS):
+        facts["peer"] = node.replace("1", "2")
+    facts.update(service=service, subject=subject)
+    fix = FIX if TEXTS[kind].endswith((":", ";")) else None
+    return Finding.of(kind, ERROR, fix, **facts)._replace(node=node)
+
+
+def all_findings(node="n1", **options):
+    for kind in TEXTS:
+        if not kind.startswith(("advice", "hint", *RULE_IDS)):
+            yield finding_of(kind, node.replace("1", "2"), node, **options)
+    for rule in ALARM_RULES:
+        yield finding_of(f"service-rule/{_ADVICE_BY_RULE[rule].variant}", rule, node, **options)
+
+
+def lines_of(*findings):
+    [entry] = make_entries(findings, "n1")
+    return brief_lines(entry, "n1")
+
+
+def test_each_documented_alarm_and_each_rule_has_a_short_form():
+    page = (Path(__file__).parents[4] / "docs/alarms.md").read_text()
+    documented = set(re.findall(r"(?m)^\| \[`([\w-]+)`\]", page))
+    assert documented - {kind.partition("/")[0] for kind in BRIEFS} == set(RULE_IDS)
+    assert set(ALARM_RULES) <= set(RULE_BRIEFS)
+    assert {kind.partition("/")[2] for kind in TEXTS if kind.startswith("service-rule")} == set(RULE_STEPS)
+
+
+def test_short_form_has_its_facts_and_its_command_and_fits_without_a_cut():
+    faults = []
+    for finding in all_findings():
+        if finding.id in RULE_IDS or f"{finding.id}/{finding.variant}".rstrip("/") in BRIEFS:
+            [entry] = make_entries([finding], "n1")
+            brief, _ = brief_of(entry)
+            text = "\n".join(lines_of(finding))
+            if brief.wrong == entry.text or not brief.step or CUT_MARK in text:
+                faults.append(text)
+    assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        pytest.param(
+            {"node": "db1.example.com", "service": "postgresql", "free_text": "/var/lib/data fails, " * 20},
+            marks=pytest.mark.slow,
+        ),
+    ],
+)
+def test_each_alarm_has_four_lines_of_80_columns_at_most(options):
+    screens = [lines_of(finding) for finding in all_findings(**options)]
+    assert len(screens) > 200
+    assert [lines for lines in screens if len(lines) > 4 or max(map(len, lines)) > 80] == []
+
+
+def test_short_forms_use_the_words_of_the_trade():
+    texts = [" ".join(brief) for brief in (*BRIEFS.values(), *RULE_BRIEFS.values())]
+    assert [text for text in texts if re.search(r"\b(slot|room|card|beat|here)s?\b", text)] == []
+
+
+def test_node_without_peer_and_witness_has_one_alarm():
+    waits = finding_of("service-rule/confirm-dead", "U13")._replace(fix=confirm_dead("n2"))
+    witness = finding_of("link-unusable", "etcd:a", service="").with_facts(paths=WITNESS)
+    down = Finding.of("service-down/unseen", ERROR, FIX, service="web")
+    assert lines_of(finding_of("peer-left", "n2", service=""), witness, waits, down) == [
+        "ALARM web is stopped on n1, which reaches neither n2 nor the witness 192.0.2.3.",
+        "      Unless n2 runs it, it starts when one of the two answers.",
+        "      If you know that n2 is off:",
+        "          hbmgr confirm-dead n2 --reason 'powered off'",
+    ]
+
+
+def test_command_is_not_shown_without_its_condition():
+    text = "a later release says much, " * 12 + "only if all data may be lost:"
+    lines = lines_of(Finding("new-kind", WARNING, "web", fix=command("wipefs"), node="n1", quoted=text))
+    assert lines[-1].endswith(": hbmgr status web")
+    assert "wipefs" not in "".join(lines)
+
+
+def test_command_inside_a_sentence_stays_on_one_line():
+    restart = "hbmgr off web && hbmgr on web"
+    text = f"web: n2 now has the newer files and images of n1; to restart with them: {restart}"
+    assert wrap_sentence(text, 80)[-1] == restart
