@@ -93,6 +93,7 @@ monkey: venv setup-slow ## random use of two real nodes, judged from outside (ro
 test-agents: venv setup-slow ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
 	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py tests/lab/sweep
 	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab -m any_agent)
+	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab/installation/real_agent_readings.py)
 
 vm-clean: ## remove the image of the VM tier's machines and the kept clusters (up to 25 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*

@@ -24,6 +24,7 @@ def mount(name, more=""):
 
 
 # For each section: its lines, and its reading by each agent that accepts it.
+# The images are on localhost, because the status of agent 1.8 pulls a missing one.
 CASES = {
     "ip#1": ("ipname = 192.0.2.10; ipdev = lo", both("ip", "192.0.2.10")),
     "disk#1": ("name = plain", {"2.1": Reading("vg", "plain")}),
@@ -49,13 +50,14 @@ CASES = {
     ),
     "fs#6": (mount("f", "monitor@n1 = yes; optional@n2 = true"), both("fs", "/srv/f", ("monitor",))),
     "share#1": ("type = nfs; path = /srv/a; opts = 192.0.2.1(ro)", both("nfs", "/srv/a")),
-    "container#1": ("image = plain:1", {"2.1": Reading("docker", "plain:1")}),
-    "container#2": ("type = oci; run_image = old:1", {"2.1": Reading("docker", "old:1")}),
+    "container#1": ("image = localhost/plain:1", {"2.1": Reading("docker", "plain:1")}),
+    "container#2": ("type = oci; run_image = localhost/old:1", {"2.1": Reading("docker", "old:1")}),
     "container#3": (
-        "type = docker; image = new:1; run_image = old:1",
+        "type = docker; image = localhost/new:1; run_image = localhost/old:1",
         {"1.8": Reading("docker", "old:1"), "2.1": Reading("docker", "new:1")},
     ),
-    "container#4": ("type = kvm", both("kvm", "web")),
+    "container#4": ("type = kvm", {"2.1": Reading("kvm", "web")}),
+    "container#5": ("type = kvm; name = guest", both("kvm", "guest")),
     "app#1": ("script = /bin/true; start = 1", both("app", "true")),
 }
 NODE_FILE = "[node]\noci = docker\n"

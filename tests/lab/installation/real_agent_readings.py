@@ -25,6 +25,7 @@ def test_agent_has_the_defaults_and_aliases_that_we_assume(workdir, needs_root):
         if version == "2.1":
             node.write("etc/opensvc/node.conf", NODE_FILE)
         else:
+            node.write("usr/local/sbin/exportfs", "#!/bin/sh\n", 0o755)  # or the agent refuses the file
             node.run(["ln", "-s", "/usr/bin/svcmgr", "/etc/opensvc/web"]).check()
         answer = node.agent("web", "print", "status", "--refresh", "--format", "json", timeout_s=120)
     print(answer.out, answer.err)
