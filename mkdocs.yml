@@ -40,6 +40,7 @@ nav:
       - applications.md
       - stacks.md
       - stock-applications.md
+      - jobs.md
       - disks.md
       - docker-engine.md
       - restarts.md

@@ -63,6 +63,14 @@ class Rearrangement:
         return None
 
 
+@dataclass(frozen=True)
+class Bystanders:
+    """What runs on a node, and ends with an application although its service's file does not name it."""
+
+    units: tuple[str, ...] = ()
+    containers: tuple[str, ...] = ()
+
+
 class Difference(enum.Enum):
     """How a service's new file differs from its old one."""
 
@@ -95,6 +103,7 @@ class ServiceChange:
     layout: Optional[Rearrangement] = None
     synced: tuple[str, ...] = ()  # the directories of a new service that a [sync#N] copies
     replica: Optional[Replica] = None  # the disk of a new service, if DRBD is to replicate it
+    bystanders: Mapping[str, Bystanders] = field(default_factory=dict)  # by node to stop
 
     @property
     def difference(self) -> Difference:

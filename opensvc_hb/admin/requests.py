@@ -40,8 +40,10 @@ from opensvc_hb.admin.data.application import (
     RestartApplication,
     StopApplication,
 )
+from opensvc_hb.admin.data.bystanders import RestoreBystanders
 from opensvc_hb.admin.data.contents import FindDiskUse, MeasureDirectories, RenameAside, RenameBack
 from opensvc_hb.admin.data.maintenance import ClaimDisks, MountDisks, ReleaseDisks, UnmountDisks
+from opensvc_hb.admin.data.parents import MakeParents
 from opensvc_hb.admin.data.parts import FindParts
 from opensvc_hb.admin.data.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.data.service_file import ApplyFile, ReadFile, RemoveFile, ReplaceFile, WriteFile
@@ -71,6 +73,7 @@ from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.admin.services.protect import WriteProtection
 from opensvc_hb.admin.services.protection_choice import DescribeMachine, SetManualTakeover
 from opensvc_hb.admin.services.remove import ForgetPlans, RequireMounts, SwitchAway, TurnOff
+from opensvc_hb.admin.services.surroundings import ListSurroundings
 from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.offer import MakeOffer
@@ -105,6 +108,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools, BeginCopies),
     # its application, its data and its file
     (StopApplication, RestartApplication, RunCommands, RenameAside, RenameBack),
+    (ListSurroundings, RestoreBystanders, MakeParents),
     (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
     (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
     (TurnOff, SwitchAway, RequireMounts, ForgetPlans),

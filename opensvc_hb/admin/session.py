@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Callable, Container, ContextManager, Optional, Protocol, Sequence
 
 from opensvc_hb.admin.nodes.request import Reply, Request
@@ -42,6 +42,7 @@ class Session:
     operator: Operator
     is_dry_run: bool = False
     has_consent: bool = False  # the option --yes
+    shown_notes: set[str] = field(default_factory=set)  # the notes that a further service need not repeat
 
     @property
     def node(self) -> str:

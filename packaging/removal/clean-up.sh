@@ -3,6 +3,7 @@
 # hbmgr import has switched OpenHA off. Nobody but a person knows whether its services run on the other node now.
 rm -f /etc/systemd/system/opensvc-openha.service.d/opensvc-hb.conf
 rmdir /etc/systemd/system/opensvc-openha.service.d 2>/dev/null || true
+rm -f /etc/tmpfiles.d/opensvc-hb-mounts-*.conf
 units=
 for drop_in in /etc/systemd/system/*.d/zz-opensvc-hb.conf; do
     [ -e "$drop_in" ] || continue

@@ -33,6 +33,8 @@ def store_container(
     folder = data_dir / "containers" / (container_id or id_of(name))
     folder.mkdir(parents=True, exist_ok=True)
     labels = {PROJECT: stack.name, f"{PROJECT}.working_dir": str(stack)} if stack else {}
+    if stack:
+        labels[f"{PROJECT}.config_files"] = str(stack / "compose.yaml")
     files = {
         "config.v2.json": {
             "Name": f"/{name}",

@@ -2,8 +2,7 @@
 
 A stamp in the data directory tells when the disk last had all files. A start examines the younger layers, and
 lists those whose files are incomplete. A layer stays on the list until docker has removed it.
-The classic store records the size of each file. Containerd's store does not, so there an empty file that is
-younger than the stamp counts as damage.
+The classic store records the size of each file. Containerd's store does not, so it is only synced.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ import hashlib
 import json
 import os
 import shlex
-import stat
 import zlib
 from pathlib import Path
 from typing import Any, Callable, Iterable, Iterator, Mapping, Optional
@@ -61,14 +59,9 @@ class Layers:
         if not synced_at:
             return
         damaged = self._damaged()
-        layer_store, snapshot_store = self.stores
-        for layer in _younger_than(layer_store, synced_at):
+        for layer in _younger_than(self.stores[0], synced_at):
             folder = self._data / "overlay2" / text_of(layer / "cache-id")
             file = _incomplete_file(layer, folder)
-            if file is not None:
-                damaged[str(folder)] = file
-        for folder in _younger_than(snapshot_store, synced_at - UNPACK_LIMIT_S):
-            file = _empty_file(folder, synced_at)
             if file is not None:
                 damaged[str(folder)] = file
         if damaged != self._damaged():
@@ -88,12 +81,6 @@ class Layers:
     def problems(self) -> Iterator[str]:
         """Yield a line for each damaged image. A pull uses a layer that exists, so the image has to go."""
         for folder, file in sorted(self._damaged().items()):
-            if Path(folder).parent == self._snapshots:
-                yield (
-                    f"an image was pulled just before its node failed, and its file {file} is empty: remove "
-                    f"that image with its containers, and pull it again; if it works, delete {self._list}"
-                )
-                continue
             images = self._images_with(Path(folder).name)
             if images:  # otherwise the pull was interrupted, and only the next one will use the layer
                 yield (
@@ -165,15 +152,4 @@ def _incomplete_file(layer: Path, folder: Path) -> Optional[str]:
                 return name
         except OSError:
             return name
-    return None
-
-
-def _empty_file(snapshot: Path, synced_at: float) -> Optional[str]:
-    top = snapshot / "fs"
-    is_of_container = (snapshot / "work/work").exists() or (top / ".dockerenv").exists()
-    for parent, _, names in () if is_of_container else os.walk(top):
-        for path in (Path(parent, name) for name in names):
-            status = path.lstat()
-            if stat.S_ISREG(status.st_mode) and not status.st_size and status.st_ctime >= synced_at:
-                return f"/{path.relative_to(top)}"
     return None

@@ -18,25 +18,25 @@ from opensvc_hb.agent.resource import Fact, HoldingKind, ResourceContext, read_m
 from opensvc_hb.linux.containers.stored_containers import Bind, StoredContainer
 from opensvc_hb.linux.network.addresses import all_records, read_network
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
-from opensvc_hb.linux.tracking.outside_needs import places_of_bind
+from opensvc_hb.linux.tracking.file_trees import holds_settings
+from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts
 
 from .._path_mounts import fs_mounts
 
 # A start of the engine makes these, or a boot empties them; so does a cleaner of logs and caches.
 _MADE_ANEW = re.compile(r"/(var/)?(tmp|log|cache)(/|$)|/dev/shm(/|$)|/(var/)?run/(docker|containerd)")
 _GONE_AFTER_BOOT = re.compile(r"/(var/)?run/")
-# The files here differ between nodes, or come with their packages, so they only have to exist.
-_SYSTEM_FILE = re.compile(r"/(proc|sys|dev|run|boot|usr|lib|lib64|bin|sbin|var)/|/etc/[^/]+$|/etc/ss[hl]/")
 _ENGINE_INTERFACE = re.compile(r"docker0|br-[0-9a-f]{12}")
 # Where the link that stands for a missing path leads. Nobody can make a directory there.
 _NOWHERE = "/proc/missing-on-this-node/opensvc-hb-keeps-docker-from-creating-it"
 
 
 def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) -> Iterator[Fact]:
-    """Yield the paths outside the service's disk, except the data: those have their own warning."""
+    """Yield the paths outside the service's disk that must exist; data and compared paths are left out."""
     mount_points = [os.path.realpath(mnt) for _, mnt in fs_mounts(context.service_resources())]
     node_paths = [os.path.realpath(path) for path in context.default("node_paths") or ()]
     finder = DataFinder(read_mounts(), [*mount_points, *node_paths])
+    paths = ContainerPaths(containers, finder, context.run)
     for stored in containers:
         for bind in stored.binds if stored.is_deployed else ():
             path = os.path.realpath(bind.source)
@@ -45,17 +45,16 @@ def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) 
                 continue
             if is_below(path, mount_points):
                 yield Fact("target of", bind.source, fix=f"{stored.name} mounts it: make the same link")
-            elif not _MADE_ANEW.match(path) and not any(places_of_bind(bind, stored.name, finder)):
+                continue
+            is_compared = comparable_parts(bind.source, finder) == [bind.source] and holds_settings(path)
+            if not (is_compared or _MADE_ANEW.match(path) or any(paths.places_of(bind, stored.name))):
                 name = path if is_below(bind.source, mount_points) else bind.source
                 yield _path_fact(bind._replace(source=name), stored.name, is_below(path, node_paths))
 
 
 def _path_fact(bind: Bind, container_name: str, is_nodes_own: bool) -> Fact:
-    path = os.path.realpath(bind.source)
     if is_nodes_own and bind.is_written:
         return Fact("needed path", bind.source, fix=f"{container_name} does not start without it: create it")
-    if Path(path).is_file() and not (is_nodes_own or _SYSTEM_FILE.match(path)):
-        return Fact("file", bind.source, fix=f"{container_name} mounts it")
     return Fact("mounted path", bind.source, fix=f"{container_name} mounts it: copy or mount it there")
 
 

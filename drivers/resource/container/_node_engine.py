@@ -40,11 +40,12 @@ from ._daemon import KILL_LIMIT_S, NODE_PID_FILE
 from ._layers import Layers
 from ._needs import missing_sources, without_empty_folders
 from ._processes import EngineProcesses, Role, kill_all
+from ._stale_rules import remove_stale_rules
 from ._storage import leftover_mounts
 from ._troubles import should_run
 
 SYNC_LIMIT_S = 10.0
-FOLLOW_LIMIT_S = 5.0  # so long may one status go on starting containers
+FOLLOW_LIMIT_S = 5.0  # so long may one round go on starting containers
 # With the default timeout, a node has 1.5 s to end all. Dozens of containers need most of it to exit.
 URGENT_GRACE_S = 0.3
 START_ROUNDS = 3  # a container may need the network of another one, whose start has failed too
@@ -145,6 +146,7 @@ class NodeEngine(external_manager.ExternallyManaged):
             self._context.warning(f"{error.filename}: {error.strerror}")
         if is_new_here:
             self._clean_up()  # the guardian only kills and unmounts
+            remove_stale_rules(self._context)
         with without_empty_folders(stored_containers(self.folders.data)):
             self._start_units(limit_s)
             data_root = self.api.data_root()
@@ -154,10 +156,16 @@ class NodeEngine(external_manager.ExternallyManaged):
             self._start_the_rest(math.inf)
         self._remove_rival_bridges()
 
+    def confirm_daemon(self) -> bool:
+        """Tell whether dockerd is still the one whose containers were started, and note the time if so."""
+        is_known = text_of(self._seen_path) == str(_daemon_started_at())
+        if is_known:
+            self._note_daemon()
+        return is_known
+
     def follow_restart(self) -> None:
         """If systemd or a person has replaced dockerd, start what the new one has left."""
-        if text_of(self._seen_path) == str(_daemon_started_at()):
-            self._note_daemon()
+        if self.confirm_daemon():
             return
         reply = self.query()
         if reply.state is ReportedState.UP and not reply.is_stopping:
@@ -204,7 +212,7 @@ class NodeEngine(external_manager.ExternallyManaged):
         interrupted = Interrupted(self.folders.data)
         pending = []
         for stored in stored_containers(self.folders.data):
-            is_left = stored.is_deployed if stored in interrupted else bool(stored.start_error)
+            is_left = stored in interrupted or bool(stored.start_error)
             is_wanted = is_left and should_run(stored, interrupted) and not stored.container.is_alive
             if is_wanted and not missing_sources(stored):
                 pending.append(stored.container)

@@ -113,9 +113,10 @@ class Project(Containers):
             return False
         try:
             stored = stored_container(self._docker.data_root(), container.id)
+            is_marked = stored is not None and stored.is_stopped_by_hand  # any `docker kill` does that
+            return is_marked and not self._docker.has_sent_only_reloads(container)
         except ActionError:
             return False
-        return stored is not None and stored.is_stopped_by_hand
 
     @property
     def stop_note(self) -> str:

@@ -6,17 +6,21 @@ when the engine left its last node (`linux/containers/interrupted`).
 
 from __future__ import annotations
 
+import json
 from typing import Iterator, Mapping, Optional, Sequence
 
+from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.declared import running_for_s
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.restart_policies import STABLE_S, restarts_after
 from opensvc_hb.linux.containers.stored_containers import StoredContainer, stored_containers
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process.secret_words import without_secrets
 
 from ._needs import missing_sources, missing_text
 
+CONFIRM_S = 0.5  # a trouble counts if it lasts so long; a deployment passes through many odd states
 LOOP_RESTARTS = 3  # after so many restarts, a container counts as failing until it has run for a while
 _ERROR_CHARS_MAX = 200
 
@@ -46,6 +50,21 @@ def container_troubles(engine: Engine, data_dir: str) -> dict[str, str]:
         health = f"docker inspect --format '{{{{json .State.Health}}}}' {container.name}"
         troubles.setdefault(container.id, f"the container {container.name} is unhealthy: {health}")
     return troubles
+
+
+def lasting_troubles(troubles: Mapping[str, str], record_path: str, now: float) -> list[str]:
+    """Return the troubles that an earlier status has also found, and record all for the next one."""
+    try:
+        recorded = dict(json.loads(bytes_of(record_path)))
+    except (ValueError, TypeError):
+        recorded = {}
+    found_at = {container_id: recorded.get(container_id, now) for container_id in troubles}
+    if found_at != recorded:
+        try:
+            run_file.put(record_path, json.dumps(found_at).encode())
+        except OSError:  # no later status could confirm them
+            return list(troubles.values())
+    return [line for container_id, line in troubles.items() if now - found_at[container_id] >= CONFIRM_S]
 
 
 def _of_running(

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import time
 from typing import ClassVar, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
@@ -37,6 +36,8 @@ from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager, install_command
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.managers.unit_ties import stopped_with
 from opensvc_hb.linux.process.read_ahead import read_ahead
 from opensvc_hb.linux.tracking.data_paths import is_below
 
@@ -48,9 +49,8 @@ from ._daemon import NODE_PID_FILE, program_path
 from ._lan_addresses import announce_containers
 from ._needs import hardware_facts, path_facts
 from ._node_engine import NodeEngine
-from ._troubles import container_troubles
+from ._troubles import container_troubles, lasting_troubles
 
-CONFIRM_S = 0.5  # a trouble counts if it lasts so long; a deployment passes through many odd states
 ALARMS_MAX = 8
 _SHARED_MACHINE = "docker belongs to the whole machine, so it needs a node without OSVC_ROOT"
 
@@ -126,11 +126,16 @@ class DockerHost(ExternallyManagedResource):
 
     def protect(self) -> None:
         if self._owns_machine and self._runs_here:
-            self.managed.follow_restart()
-            self._follow_deployment()
+            self._request_round()
 
-    def _follow_deployment(self) -> None:
-        """After a deployment, a pull, new settings or an upgrade, have the nodes compared now."""
+    def maintain(self) -> None:
+        """Do what no status may do: start containers, and sync. Each round of the node calls this."""
+        if self._owns_machine and self._runs_here:
+            self.managed.follow_restart()
+            self.managed.sync_layers()
+
+    def _request_round(self) -> None:
+        """After a deployment, a pull, new settings or a new dockerd, have the node's next round begin now."""
         engine = self.managed
         times = []
         for changed in (
@@ -142,10 +147,8 @@ class DockerHost(ExternallyManagedResource):
             with contextlib.suppress(OSError):
                 times.append(os.stat(changed).st_mtime_ns)  # noqa: PTH116 - some are text
         path = f"{self.context.runtime}/{self.context.svcname}.deployed"
-        if (
-            text_of(path) != str(times)
-            and self.context.ask_daemon({"request": "compare", "wait": False})["ok"]
-        ):
+        is_due = not engine.confirm_daemon() or text_of(path) != str(times)
+        if is_due and self.context.ask_daemon({"request": "compare", "wait": False})["ok"]:
             run_file.put(path, str(times).encode())
 
     # -- findings --------------------------------------------------------------------------------
@@ -159,9 +162,11 @@ class DockerHost(ExternallyManagedResource):
         if not self._runs_here:
             return
         if occasion.is_thorough:
-            self.managed.sync_layers()
+            yield from self._tied_units()
         if occasion.wants_dangers:
-            yield from findings_of(Severity.DANGER, [*self.managed.layers.problems(), *self._troubles()])
+            yield from findings_of(
+                Severity.DANGER, [*self.managed.layers.problems(), *self._troubles(occasion)]
+            )
 
     def _obstacle(self) -> Optional[Finding]:
         """Return why docker cannot start here, or would start without the service's containers."""
@@ -180,20 +185,31 @@ class DockerHost(ExternallyManagedResource):
                 return Finding(f"{problem}: give all nodes the same {settings_file}", is_sendable=True)
         return None
 
-    def _troubles(self) -> list[str]:
+    def _tied_units(self) -> Iterator[Finding]:
+        """Yield each unit whose work ends with docker's stop, and that nothing starts after a move."""
+        graph = UnitGraph(self.context.run)
+        with contextlib.suppress(ActionError):  # the status reports that systemd does not answer
+            for unit in stopped_with(graph, [DOCKER_UNIT]):
+                has_work = unit_groups.processes_of(unit) or "\nExecStop=" in systemd_unit.unit_text(unit)
+                if has_work and unit not in graph.values_of(DOCKER_UNIT, "Wants"):
+                    problem = f"{unit} stops with docker, and stays down after a move"
+                    cause = f"{problem}: add a section [app#N] with  unit = {unit}"
+                    yield Finding(cause, "", Severity.WARNING, unit, is_advisory=True)
+
+    def _troubles(self, occasion: Occasion) -> list[str]:
         engine = self.managed
         try:
-            first = container_troubles(engine.api, engine.folders.data)
-            if not first:
-                return []
-            time.sleep(CONFIRM_S)
-            reply = engine.query()
-            if reply.state is not ReportedState.UP or reply.is_stopping:  # the status reports that
-                return []
-            second = container_troubles(engine.api, engine.folders.data)
+            troubles = container_troubles(engine.api, engine.folders.data)
+            if troubles:
+                reply = engine.query()
+                if reply.state is not ReportedState.UP or reply.is_stopping:  # the status reports that
+                    troubles = {}
         except ActionError as error:
             return [f"its containers were not checked: {error}"] if engine.has_daemon else []
-        lines = [line for container_id, line in second.items() if container_id in first]
+        lasting = lasting_troubles(
+            troubles, f"{self.context.runtime}/{self.context.svcname}.troubles", boottime()
+        )
+        lines = list(troubles.values()) if occasion is Occasion.CHECK else lasting
         if len(lines) > ALARMS_MAX:
             lines[ALARMS_MAX:] = [f"{len(lines) - ALARMS_MAX} more containers have a fault: docker ps --all"]
         return lines

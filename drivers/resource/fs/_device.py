@@ -55,6 +55,7 @@ from ._activation import activation_findings
 from ._answers import allows_reset, is_unreadable, stuck_requests
 from ._file_system import PROBE_TIMEOUT_S, FileSystem
 from ._last_disk import DiskMemory
+from ._space import FullDiskNote
 
 CACHE_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
 DEVICE_POLL_S = 0.05
@@ -131,6 +132,8 @@ class DeviceFileSystem(FileSystem):
                 raise ActionError(reason)
             if reason:  # an urgent stop thaws the file system: another node may soon have the disk
                 run_logged(self.context, ["fsfreeze", "-u", mount.mount_point], PROBE_TIMEOUT_S)
+            if self.stop_by is not None:  # an urgent stop asks a disk nothing
+                FullDiskNote(self.context, self.rid).renew(mount)
         super().stop()
         if self._busy_devices():
             self._release_device(old_mounts)
@@ -208,6 +211,7 @@ class DeviceFileSystem(FileSystem):
 
     def note_used_disk(self, disk: UsedDisk) -> None:
         self._memory.note(disk, self._disk)
+        FullDiskNote(self.context, self.rid).forget()  # the node that has mounted it reports its space
 
     @property
     def _memory(self) -> DiskMemory:

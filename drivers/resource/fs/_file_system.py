@@ -42,7 +42,7 @@ from .._keywords import required_path
 from .._path_mounts import locate, sibling_mounts_of
 from .._reservation_check import require_reservation
 from ..share._exports import ETAB
-from ._space import space_findings
+from ._space import FullDiskNote, space_findings
 from ._unmounting import Unmounter
 
 PROBE_TIMEOUT_S = 5.0
@@ -225,6 +225,7 @@ class FileSystem(Resource):
             if self.type_to_mount() != "none":  # a bind mount has no space of its own
                 yield from space_findings(mounted[-1])
             return
+        yield from FullDiskNote(self.context, self.rid).findings(self.mnt)
         may_bind_file = self.type_to_mount() == "none" and not Path(self.dev).is_dir()
         if not (may_bind_file and Path(self.mnt).is_file()):
             yield from _mount_point_findings(path_mounts.path)

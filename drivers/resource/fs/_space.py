@@ -2,36 +2,76 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
-from typing import Iterator
+from typing import Iterator, Optional
 
-from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.agent.resource import Finding, ResourceContext, Severity
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking.data_paths import is_disk_type
 
 FULL_PERCENT = 90
+USED_UP_PERCENT = 98  # an application that fails for lack of space may free a little as it ends
 AMPLE_BYTES = 100 << 30  # this much free space is enough on a disk of any size
 
 
 def space_findings(mount: Mount) -> Iterator[Finding]:
-    """Yield at most one finding. A server is not asked, because it may hang."""
+    """Yield at most one finding."""
+    resource = _lacking(mount, FULL_PERCENT)
+    if resource is not None:
+        yield _finding(mount.mount_point, resource, "-i" if resource == "inodes" else "-h")
+
+
+class FullDiskNote:
+    """Whether a file system was full at its unmount here. If no node can start on it, no `df` shows that."""
+
+    def __init__(self, context: ResourceContext, rid: str) -> None:
+        self._svcname = context.svcname
+        self._path = f"{context.runtime}/{context.svcname}.{rid}.full"
+
+    def renew(self, mount: Mount) -> None:
+        resource = _lacking(mount, USED_UP_PERCENT)
+        if resource is None:
+            self.forget()
+            return
+        with contextlib.suppress(OSError):
+            run_file.put(self._path, resource.encode())
+
+    def forget(self) -> None:
+        with contextlib.suppress(OSError):
+            run_file.remove(self._path)
+
+    def findings(self, mount_point: str) -> Iterator[Finding]:
+        resource = text_of(self._path)
+        if resource:
+            cause = (
+                f"{mount_point} had no {resource} left when it was unmounted, so a start may fail. "
+                "Grow it (docs/disks.md), or mount it and delete files"
+            )
+            fix = f"hbmgr off {self._svcname} && hbmgr mount {self._svcname}"
+            yield Finding(cause, fix, Severity.WARNING, "space", is_advisory=True)
+
+
+def _lacking(mount: Mount, percent: int) -> Optional[str]:
+    """Return "space" or "inodes" if that share of it is used. A server is not asked, because it may hang."""
     if "ro" in mount.options or not (is_disk_type(mount.fs_type) or mount.fs_type == "tmpfs"):
-        return
+        return None
     try:
         usage = os.statvfs(mount.mount_point)
     except OSError:  # the status reports a file system that has failed
-        return
-    lacks_bytes = _is_nearly_used_up(usage.f_blocks - usage.f_bfree, usage.f_bavail)
+        return None
+    lacks_bytes = _has_used(percent, usage.f_blocks - usage.f_bfree, usage.f_bavail)
     if lacks_bytes and usage.f_bavail * usage.f_frsize < AMPLE_BYTES:
-        yield _finding(mount.mount_point, "space", "-h")
-    elif _is_nearly_used_up(usage.f_files - usage.f_ffree, usage.f_favail):
-        yield _finding(mount.mount_point, "inodes", "-i")
+        return "space"
+    return "inodes" if _has_used(percent, usage.f_files - usage.f_ffree, usage.f_favail) else None
 
 
-def _is_nearly_used_up(used: int, available: int) -> bool:
+def _has_used(percent: int, used: int, available: int) -> bool:
     """Count as df does, without root's reserve. btrfs has no count of inodes."""
-    return used > 0 and 100 * used >= FULL_PERCENT * (used + available)
+    return used > 0 and 100 * used >= percent * (used + available)
 
 
 def _finding(mount_point: str, resource: str, df_option: str) -> Finding:

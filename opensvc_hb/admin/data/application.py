@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Optional, Sequence
 
+from opensvc_hb.admin.change import Bystanders
+from opensvc_hb.admin.data.bystanders import find_bystanders
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.new_service import NewService
@@ -36,6 +38,7 @@ class Judgement:
     runs: bool = False
     restarts: Commands = ()  # what starts the application again after a stop
     triggers: tuple[Trigger, ...] = ()  # the node's socket and path units that start the application
+    bystanders: Bystanders = field(default_factory=Bystanders)
 
 
 @dataclass(frozen=True)
@@ -69,8 +72,10 @@ class JudgeService(Request[Judgement]):
         warnings += name_warnings(self.disk)
         runs = not (service.agent and errors) and _is_running(service)
         restarts = of_application_kinds(lambda kind: kind.restart_commands(service)) if runs else []
+        bystanders = find_bystanders(service) if runs else Bystanders()
+        restarts += [("systemctl", "start", unit) for unit in bystanders.units]
         commands = tuple(map(tuple, restarts))
-        return Judgement(tuple(errors), tuple(warnings), runs, commands, service.loose_triggers())
+        return Judgement(tuple(errors), tuple(warnings), runs, commands, service.loose_triggers(), bystanders)
 
     def _driver_findings(self, service: NewService) -> tuple[list[str], list[str]]:
         """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""

@@ -9,7 +9,7 @@ import time
 from dataclasses import replace
 from typing import Container, Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.admin.change import Difference, ServiceChange
+from opensvc_hb.admin.change import Bystanders, Difference, ServiceChange
 from opensvc_hb.admin.data.application import JudgeNewText, JudgeService
 from opensvc_hb.admin.data.contents import MeasureDirectories
 from opensvc_hb.admin.data.directories import BLANK, DirStats
@@ -36,6 +36,7 @@ class Verdict(NamedTuple):
     restarts: Mapping[str, Commands]  # by node on which they run, the commands that revert a stop
     triggers: Mapping[str, tuple[Trigger, ...]]
     has_own_errors: bool
+    bystanders: Mapping[str, Bystanders] = {}  # by node
 
 
 class DataChoice(NamedTuple):
@@ -70,6 +71,9 @@ def judge_applications(session: Session, change: ServiceChange) -> Verdict:
         restarts=restarts,
         triggers={node: judgement.triggers for node, judgement in judgements.items() if judgement.triggers},
         has_own_errors=bool(judgements[session.node].errors),
+        bystanders={
+            node: each.bystanders for node, each in judgements.items() if each.bystanders != Bystanders()
+        },
     )
 
 
@@ -92,7 +96,10 @@ def _once_each(lines_by_node: Mapping[str, Sequence[str]]) -> list[str]:
 def with_stops(change: ServiceChange, verdict: Verdict, node: str, stops_here: bool) -> ServiceChange:
     """Note what is to be stopped, and keep what an interrupted run has stopped already."""
     stopped = {name: commands for name, commands in verdict.restarts.items() if name != node or stops_here}
-    return replace(change, restarts={**stopped, **change.restarts})
+    bystanders = {name: found for name, found in verdict.bystanders.items() if name in stopped}
+    return replace(
+        change, restarts={**stopped, **change.restarts}, bystanders={**bystanders, **change.bystanders}
+    )
 
 
 def judge_new_text(session: Session, change: ServiceChange, texts: Mapping[str, str]) -> None:

@@ -19,6 +19,7 @@ from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_triggers import bound_triggers
@@ -99,13 +100,22 @@ def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
     commands = []
     for fs_type, device, mount_point in _file_systems(root, node, name):
         mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
-        commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
+        making = ["-o", "X-mount.mkdir"] if _guards_jobs(root, node, name) else []
+        commands.append((shlex.join(["mount", *mount_flags, device, mount_point, *making]), mount_point))
     if commands:
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
         activations = of_disk_kinds(lambda kind: kind.activations(config))
         first_command, mount_point = commands[0]
         commands[0] = (" && ".join([*activations, first_command]), mount_point)
     return commands
+
+
+def _guards_jobs(root: Root, node: str, name: str) -> bool:
+    with contextlib.suppress(HbError):  # an invalid file has removed no mount point
+        return choose_agent(root).active is None and bool(
+            Loader(root, node).service(name).defaults["guard_jobs"]
+        )
+    return False
 
 
 def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, str]]:

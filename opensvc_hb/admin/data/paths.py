@@ -9,9 +9,9 @@ from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.agent.monitoring import disk_layout
 from opensvc_hb.linux.homes import person_in
 from opensvc_hb.linux.kernel_files import names_in
-from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder
+from opensvc_hb.linux.tracking.data_paths import LOOSE_FILES, contains, is_below, is_node_folder
 
-_MOUNTABLE_NODE_FOLDERS = ("/srv", "/opt", "/mnt", "/media")  # never proposed, but a node boots without them
+_MOUNTABLE_NODE_FOLDERS = ("/srv", "/opt", "/mnt", "/media", LOOSE_FILES)  # a node boots without these
 
 
 def parse_mount(path_text: str) -> str:

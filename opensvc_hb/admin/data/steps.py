@@ -21,6 +21,7 @@ from opensvc_hb.admin.data.disk import DataDisk
 from opensvc_hb.admin.data.holders import content_text, total_content
 from opensvc_hb.admin.data.judging import ContentsByNode, DataChoice
 from opensvc_hb.admin.data.maintenance import MaintenanceSteps
+from opensvc_hb.admin.data.parents import GiveParents
 from opensvc_hb.admin.data.service_file import ApplyFile, RemoveFile, ReplaceFile, WriteFile
 from opensvc_hb.admin.data.work import (
     CheckGathering,
@@ -190,7 +191,7 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
         text = f"make {_listed_directories(change.synced)} on each node that lacks it"
         works = [On(node, make) for node in survey.nodes]
         works += [On(node, BeginCopies(change.service, survey.nodes[0])) for node in survey.nodes]
-        before_copy.append(Step(text, InOrder(works)))
+        before_copy.append(Step(text, InOrder([GiveParents(change.service, change.synced), *works])))
     for node in reversed(survey.nodes):
         if survey.texts[node]:  # an interrupted run has written it
             before_copy.append(Step(f"take the file back on {node}", On(node, RemoveFile(change.service))))

@@ -6,18 +6,27 @@ The kernel shows where it writes now (`agent/service/local_data`), and `hints.py
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import os
 import pwd
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Mapping, Sequence
+from typing import Sequence
 
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.directories import measure
 from opensvc_hb.admin.data.hints import DataHint, HintFinder, Traces
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import services_by_mount_point
-from opensvc_hb.admin.host.units import data_directories, is_job, other_units, unit_properties, units_using
+from opensvc_hb.admin.host.units import (
+    data_directories,
+    is_job,
+    listeners_of,
+    other_units,
+    unit_properties,
+    units_using,
+)
+from opensvc_hb.admin.kinds.base import Companion
 from opensvc_hb.admin.kinds.table import of_application_kinds
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.session import Session
@@ -27,6 +36,7 @@ from opensvc_hb.agent.service.node_named_data import named_data_finder, running_
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import settings
@@ -46,7 +56,9 @@ class DataReport:
     homes: tuple[str, ...] = ()  # the directories that its units name; they need not exist
     needs_bytes: int = 0
     config_paths: tuple[str, ...] = ()
-    companions: Mapping[str, str] = field(default_factory=dict)  # further units that belong to it, and why
+    user_config_paths: tuple[str, ...] = ()  # those of them that only the process of another user shows
+    companions: tuple[Companion, ...] = ()
+    binds_each_address: bool = False  # True if it listens at single addresses, which it finds at its start
     named_after_node: tuple[str, ...] = ()  # the paths of its data that have this node's name
     required: tuple[str, ...] = ()  # the directories that move without a question
 
@@ -83,7 +95,8 @@ class DataSurvey:
         self._covered = covered_paths(self._root, service.config, self._holdings)
         self._packages = Packages(run)
         self._servers = settings.server_packages(self._packages, self._units, self._pids)
-        self._config_paths = settings.guess_config_paths(self._units, self._pids, self._servers)
+        self._settings = settings.find_settings(UnitGraph(run), self._packages, self._units, self._pids)
+        self._config_paths = [*self._settings.by_root, *self._settings.by_users]
 
     def report(self) -> DataReport:
         service = self._service
@@ -106,10 +119,17 @@ class DataSurvey:
             homes=tuple(homes),
             needs_bytes=sum(measure(folder).needs_bytes for folder in folders),
             config_paths=tuple(self._config_paths),
-            companions=self._companions(folders) if self._units else {},
+            user_config_paths=tuple(self._settings.by_users),
+            companions=self._companions(folders) if self._units else (),
+            binds_each_address=self._binds_each_address(),
             named_after_node=self._named_after_node(folders),
             required=tuple(place.path for place in required),
         )
+
+    def _binds_each_address(self) -> bool:
+        addresses = [ipaddress.ip_address(listener.address) for listener in listeners_of(self._pids)]
+        has_single = any(not (address.is_unspecified or address.is_loopback) for address in addresses)
+        return has_single and not self._service.has_engine
 
     def _named_after_node(self, folders: Sequence[str]) -> tuple[str, ...]:
         service = self._service
@@ -151,7 +171,7 @@ class DataSurvey:
                 accounts.append(pwd.getpwnam(name))
         return [account for account in dict.fromkeys(accounts) if account.pw_uid not in (0, settings.NOBODY)]
 
-    def _companions(self, folders: Sequence[str]) -> dict[str, str]:
+    def _companions(self, folders: Sequence[str]) -> tuple[Companion, ...]:
         """Return the units without a service that use the same data, or come with the same package."""
         reasons = {}
         for package in self._servers:
@@ -161,4 +181,10 @@ class DataSurvey:
         mount_points = names_of(self._holdings, HoldingKind.MOUNT_POINT)
         reasons.update(units_using([*folders, *mount_points], self._units))
         free_units = [unit for unit in other_units(self._units) if kind_of_drop_in(unit) is None]
-        return {unit: reasons[unit] for unit in sorted(free_units) if unit in reasons and not is_job(unit)}
+        companions = of_application_kinds(lambda kind: kind.companions(self._service))
+        companions += [
+            Companion(unit, reasons[unit])
+            for unit in sorted(free_units)
+            if unit in reasons and not is_job(unit)
+        ]
+        return tuple({companion.unit: companion for companion in companions}.values())

@@ -14,6 +14,7 @@ from opensvc_hb.admin.data.disk import DataDisk, copies_file
 from opensvc_hb.admin.data.holders import total_content
 from opensvc_hb.admin.data.judging import ContentsByNode, DataChoice, judge_data
 from opensvc_hb.admin.data.maintenance import MountDisks, UnmountDisks
+from opensvc_hb.admin.data.parents import GiveParents
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.kinds.base import WantedDisk
 from opensvc_hb.admin.kinds.table import DescribeDisk, require_usable_disk
@@ -56,12 +57,13 @@ class EraseFileSystem:
 
 @dataclass(frozen=True)
 class CopyDirectories:
-    """Copy this node's directories to the disk."""
+    """Copy this node's directories to the disk, and give the other nodes a place for them."""
 
     disk: DataDisk
     copied: Mapping[str, DirStats]
 
     def __call__(self, session: Session) -> None:
+        GiveParents(self.disk.service, list(self.copied))(session)
         self.disk.copy(list(self.copied), total_content(self.copied.values()).needs_bytes, session.report)
 
 

@@ -6,9 +6,14 @@ import os
 from typing import Collection, Sequence
 
 from opensvc_hb.admin.host.programs import stdout_of
-from opensvc_hb.linux.kernel_files import all_pids, text_of
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT
+from opensvc_hb.linux.kernel_files import all_pids, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import parse_properties
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import template_of
+from opensvc_hb.linux.managers.unit_ties import is_free_and_active, stopped_with
+from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT, Listener, read_listeners
 from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder, link_of, written_files
 from opensvc_hb.linux.tracking.strangers import place_of
 
@@ -18,6 +23,7 @@ _SYSTEM_UNIT_PREFIXES = (
     *("docker", "containerd", "libvirt", "virt", "multipath", "iscsi", "NetworkManager", "chrony"),
     *("unattended", "ifup@", "wpa_supplicant", "qemu-guest-agent"),
 )
+_DHCP_CLIENT_PORTS = ("68/udp", "546/udp")
 
 
 def running_units() -> list[str]:
@@ -49,6 +55,46 @@ def other_units(own_units: Collection[str]) -> dict[str, list[int]]:
         if place.unit and not (is_own or place.engine or place.unit.startswith(_SYSTEM_UNIT_PREFIXES)):
             pids_by_unit.setdefault(place.unit, []).append(pid)
     return pids_by_unit
+
+
+def listening_units(own_units: Collection[str]) -> dict[str, list[Listener]]:
+    """Return the listeners of each enabled unit that is neither the system's nor a service's."""
+    graph = UnitGraph(run)
+    found = {}
+    for unit, pids in sorted(other_units(own_units).items()):
+        listeners = listeners_of(pids)
+        if listeners and is_free_and_active(graph, unit) and graph.node_dependents(unit, (), ()):
+            found[unit] = listeners
+    return found
+
+
+def listeners_of(pids: Sequence[int]) -> list[Listener]:
+    """Return the fixed ports at which processes wait for clients."""
+    open_names: set[str] = set()
+    for pid in pids:
+        open_names.update(name for _, name in open_files(pid))
+    own = {listener for name, listener in read_listeners().items() if name in open_names}
+    servers = [listener for listener in own if listener.name not in _DHCP_CLIENT_PORTS]
+    return sorted(listener for listener in servers if listener.port < FIRST_RANDOM_PORT)
+
+
+def ports_text(listeners: Sequence[Listener]) -> str:
+    return f"port {', '.join(dict.fromkeys(listener.name for listener in listeners))}"
+
+
+def tied_units(units: Sequence[str]) -> list[str]:
+    """Return the running units of no service that a stop of these ends, by systemd or by docker's client."""
+    graph = UnitGraph(run)
+    tied = stopped_with(graph, units)
+    if DOCKER_UNIT in units:
+        for unit in sorted(graph.values_of(DOCKER_UNIT, "WantedBy") + list(other_units(units))):
+            if is_free_and_active(graph, unit) and _runs_docker(graph, unit):
+                tied.append(unit)
+    return [unit for unit in dict.fromkeys(tied) if unit not in units and not is_job(unit)]
+
+
+def _runs_docker(graph: UnitGraph, unit: str) -> bool:
+    return any(path.endswith(("docker", "docker-compose")) for path in graph.programs_of(unit, "ExecStart"))
 
 
 def units_using(folders: Sequence[str], own_units: Collection[str]) -> dict[str, str]:

@@ -32,6 +32,14 @@ class Position(NamedTuple):
     dialect: str  # the installed agent's file format ("1.5" ... "2.1"); empty for the embedded agent
 
 
+class Companion(NamedTuple):
+    """A unit that `add` asks about."""
+
+    unit: str
+    reason: str  # the words that follow its name
+    is_proposed: bool = True  # the answer that Enter gives
+
+
 class ApplicationKind:
     """A kind of application. The base class itself stands for a service without one."""
 
@@ -49,7 +57,7 @@ class ApplicationKind:
     is_repeated = False  # True if a service may have several
     is_path = False  # True if an application is named by a file
     is_stack = False  # True if several share a disk as independent stacks (`services/stack_choice`)
-    has_companions = False  # True if further ones may belong to it (`DataReport.companions`)
+    has_companions = False  # True if further units may belong to it (`DataReport.companions`)
     uses_docker = False  # True if it runs in the node's own docker
     brings_directories = False  # True if it needs a disk, and has `required_places`
     shows_sockets = True  # False if the node's kernel cannot see whether it hangs
@@ -112,6 +120,10 @@ class ApplicationKind:
 
     def required_places(self, service: NewService, finder: DataFinder) -> list[DataPlace]:
         """Return the directories that move without a question."""
+        return []
+
+    def companions(self, service: NewService) -> list[Companion]:
+        """Return the units that may have to move with it, besides those that use its data."""
         return []
 
     def blank_directories(self, service: NewService) -> list[str]:

@@ -6,28 +6,34 @@ Changes nothing.
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import os
+import re
 from pathlib import Path
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.engines import docker_containers, refuse_snap
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import WHOLE_DOCKER, services_by_mount_point
-from opensvc_hb.admin.host.units import unit_properties
-from opensvc_hb.admin.kinds.base import ApplicationKind, Position
+from opensvc_hb.admin.host.units import listening_units, ports_text, tied_units, unit_properties
+from opensvc_hb.admin.kinds.base import ApplicationKind, Companion, Position
 from opensvc_hb.admin.service_text import values_of
 from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers import node_engine
 from opensvc_hb.linux.containers.declared import PROJECT
 from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT, ENGINE, UNITS, engine_folders
-from opensvc_hb.linux.containers.stored_containers import StoredContainer, stored_containers
+from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.managers.packages import Packages
+from opensvc_hb.linux.managers.systemd_unit import unit_text
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking import outside_needs
+from opensvc_hb.linux.tracking import outside_needs, settings
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, contains, is_below
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
 
@@ -49,6 +55,7 @@ class DockerKind(ApplicationKind):
         "On the other nodes, no boot, no `docker ps` and no upgrade starts it."
     )
     family = "container"
+    has_companions = True
     uses_docker = True
     brings_directories = True
     shows_sockets = False  # docker's own health checks tell that
@@ -84,16 +91,32 @@ class DockerKind(ApplicationKind):
         idle = [stored.name for stored in containers] or _volumes()
         if idle and not any(stored.container.is_alive for stored in containers):
             warnings.append(f"its docker has containers or volumes that nothing runs: {_listed(idle)}")
-        loose = [stored.name for stored in containers if _stays_down(stored) and not stored.is_of_stack]
-        if loose:
-            problem = f"{_listed(loose)} would not start after a move, for lack of a restart policy"
-            warnings.append(f"{problem}: docker update --restart unless-stopped NAME")
-        dependents = unit_properties("RequiredBy,BoundBy", DOCKER_UNIT).split()
-        units = sorted(unit for unit in dependents if unit not in (*UNITS, *service.units))
-        if units:
-            problem = f"{_listed(units)} needs docker, and fails at a boot, which no longer starts docker"
-            warnings.append(f"{problem}: disable it, or let it move with --kw app#1.unit={units[0]}")
+        temporary = [
+            stored.name for stored in containers if stored.is_temporary and stored.container.is_alive
+        ]
+        if temporary:
+            warnings.append(f"docker's stop ends {_listed(temporary)} for good, unless a unit runs it again")
+        for number, unit in enumerate(tied_units([*UNITS, *service.units]), len(service.units) + 1):
+            problem = f"{unit} stops with docker, and would stay down after a move or a boot"
+            warnings.append(f"{problem}: let it move with --kw app#{number}.unit={unit}")
         return warnings
+
+    def companions(self, service: NewService) -> list[Companion]:
+        """A listening unit may be the node's own, so Enter takes only one that names a container's port."""
+        if not service.has_engine:
+            return []
+        own_units = [*UNITS, *service.units]
+        tied = tied_units(own_units)
+        companions = [Companion(unit, "stops with docker") for unit in tied]
+        for unit, listeners in listening_units([*own_units, *tied]).items():
+            public = [each for each in listeners if not ipaddress.ip_address(each.address).is_loopback]
+            if public:
+                container = _container_behind(unit)
+                reason = f"listens on {ports_text(public)}"
+                if container is not None:
+                    reason += f", and its settings name a port of {container}"
+                companions.append(Companion(unit, reason, is_proposed=container is not None))
+        return companions
 
     def runs(self, service: NewService) -> bool:
         """Even an idle socket counts: a request on it would start docker during the copy."""
@@ -105,7 +128,7 @@ class DockerKind(ApplicationKind):
         folders = engine_folders()
         usages = ("docker's images, containers and volumes", "containerd's images")
         places = [DataPlace(folder, usage) for folder, usage in zip(folders.all, usages)]
-        stacks = outside_needs.stack_places(stored_containers(folders.data), finder)
+        stacks = outside_needs.ContainerPaths(stored_containers(folders.data), finder, run).stack_places()
         foreign = services_by_mount_point(service.loader.root, service.loader.node)
         taken = [*foreign, *(mount.mount_point for mount in read_mounts())]
         return [*places, *(_parent_or_itself(stack, stacks, finder, taken) for stack in stacks)]
@@ -128,10 +151,14 @@ class DockerKind(ApplicationKind):
         if not service.has_engine:
             return []
         containers = stored_containers(engine_folders().data)
-        left = [stored.container for stored in containers if _stays_down(stored)]
+        left = [
+            stored.container for stored in containers if stored.container.is_alive and not stored.is_temporary
+        ]
         left.sort(key=lambda container: container.started_at)
         commands: list[Sequence[str]] = [("systemctl", "start", unit) for unit in _active_units()]
-        return [*commands, *(("docker", "start", container.id) for container in left)]
+        # A unit's stop may remove its containers, and its start makes new ones.
+        start = ("sh", "-c", '! docker container inspect "$0" >/dev/null 2>&1 || docker start "$0"')
+        return [*commands, *((*start, container.id) for container in left)]
 
     def notes(self, change: ServiceChange) -> list[str]:
         if WHOLE_DOCKER not in values_of(change.text):
@@ -147,9 +174,15 @@ def _active_units() -> list[str]:
     return [unit for unit, state in zip(UNITS, states) if state not in ("inactive", "failed")]
 
 
-def _stays_down(stored: StoredContainer) -> bool:
-    """Tell whether a container runs, and a new start of docker would not start it."""
-    return stored.container.is_alive and not (stored.has_lasting_policy or stored.is_temporary)
+def _container_behind(unit: str) -> Optional[str]:
+    """Return a container whose published port a unit's settings name, as those of a proxy do."""
+    paths = settings.find_settings(UnitGraph(run), Packages(run), [unit], []).by_root
+    texts = [unit_text(unit), *(text for _, text in settings.settings_texts(paths))]
+    named_ports = set(map(int, re.findall(r":(\d{2,5})\b", "\n".join(texts))))
+    for container in docker_containers():
+        if any(port.number in named_ports for port in container.ports):
+            return container.name
+    return None
 
 
 def _volumes() -> list[str]:
@@ -214,7 +247,8 @@ def _parent_or_itself(
     """Return the directory around a stack if it can move: a later stack beside it then needs no command."""
     parent = str(Path(stack.path).parent)
     for place in finder.of_folder(parent, "the stacks' files"):
-        is_free = not any(is_below(path, [parent]) for path in taken)
+        is_of_system = is_below(parent, ["/etc"]) and bool(Packages(run).owners([parent]))
+        is_free = not is_of_system and not any(is_below(path, [parent]) for path in taken)
         if is_free and (not place.obstacle or _has_only_stacks(parent, stacks, finder)):
             return place._replace(obstacle="")
     return stack

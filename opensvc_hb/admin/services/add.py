@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Container, Mapping, Optional, Sequence
 
-from opensvc_hb.admin.change import ServiceChange, new_suffix
+from opensvc_hb.admin.change import Bystanders, ServiceChange, new_suffix
 from opensvc_hb.admin.daemon import is_at_rest, nodes_running, wait_for_first_reports
 from opensvc_hb.admin.data.application import ProbeAddresses
+from opensvc_hb.admin.data.bystanders import RestoreBystanders
 from opensvc_hb.admin.data.contents import FindDiskUse
 from opensvc_hb.admin.data.copies import judge_copies, replaced_directories
 from opensvc_hb.admin.data.directories import BLANK, DirStats
@@ -29,14 +30,14 @@ from opensvc_hb.admin.data.steps import Survey, change_steps
 from opensvc_hb.admin.data.stored import continued_change
 from opensvc_hb.admin.data.survey import describe_applications
 from opensvc_hb.admin.data.work import KeepCopies
-from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import own_program
 from opensvc_hb.admin.host.reservations import DoTrialStep, TrialStep
 from opensvc_hb.admin.kinds.copies import LOSS_TEXT
 from opensvc_hb.admin.kinds.disk import usable_bytes
 from opensvc_hb.admin.kinds.table import of_application_kinds
-from opensvc_hb.admin.plan import GiveOrder, Plan, Step, StepsFailed, approve, mark_finished
+from opensvc_hb.admin.plan import GiveOrder, On, Plan, Step, StepsFailed, approve, mark_finished, results_of
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import shown_text
@@ -51,12 +52,15 @@ from opensvc_hb.admin.services.protection_choice import (
 )
 from opensvc_hb.admin.services.replica_copy import await_copy, replicated_resources, restore_replicas
 from opensvc_hb.admin.services.reservation_trial import DiskStep, config_of, end_killed_trial
+from opensvc_hb.admin.services.surroundings import report_surroundings
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.first import FirstSync
 from opensvc_hb.agent.config.late_writes import accepts_late_writes, has_shared_disk, reserves_disks
 from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
+from opensvc_hb.agent.service.mount_points import tidy_idle_node
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
@@ -148,6 +152,8 @@ class AddCommand:
         # Start even if the service runs elsewhere: a node that gets the file late has the service frozen.
         if will_start and (not nodes_running(session.root, name) or steps):
             steps.append(Step(f"start {name}", StartNewService(name), is_final=True))
+        if will_start:
+            steps += _bystander_steps(change)
         if steps or earlier:
             steps += self._first_sync.steps(session)
         if not steps:
@@ -164,8 +170,12 @@ class AddCommand:
         results = self._run(change, steps, will_start)
         if will_start:
             report_differences(session, name)
+        elif not self._draft.own_facts.dialect:
+            tidy_idle_node(session.root, Loader(session.root, session.node).service(name))
         report_old_files(session, change, survey, results)
+        report_surroundings(session, name, session.node, session.nodes.names[1:])
         self._report_result(change, will_start)
+        _require_all_back(change, results)
 
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name
@@ -289,7 +299,8 @@ class AddCommand:
                 replaced = replaced_directories(choice, session.nodes.names[1:], verdict.restarts)
                 change = replace(change, source=choice.source)
                 survey = replace(survey, choice=choice, replaced=replaced)
-            return with_stops(change, verdict, session.node, stops_here=False), survey
+            will_start = self._wanted.start or session.operator.is_interactive or session.has_consent
+            return with_stops(change, verdict, session.node, draft.needs_restart and will_start), survey
 
         if len(draft.directories) > 1:  # the first survey may have known only the mount point
             seen = self._survey_disk(change)
@@ -413,6 +424,31 @@ class AddCommand:
             if program.startswith(f"{folder}/") and not Path(program).exists():
                 cause = f"{change.device} is empty, and {folder} does not have it either"
                 raise Refused(f"{program} does not exist: {cause}")
+
+
+def _bystander_steps(change: ServiceChange) -> list[Step]:
+    steps = []
+    for node, stopped in change.bystanders.items():
+        text = (
+            f"start {', '.join(stopped.units)} again"
+            if stopped.units
+            else "check that the containers run again"
+        )
+        steps.append(
+            Step(f"on {node}, {text}", On(node, RestoreBystanders(change.service, stopped)), is_final=True)
+        )
+    return steps
+
+
+def _require_all_back(change: ServiceChange, results: Sequence[object]) -> None:
+    lines = []
+    for node, down in zip(change.bystanders, results_of(Bystanders, results)):
+        lines += [f"  {unit} on {node}: systemctl status {unit}" for unit in down.units]
+        lines += [f"  the container {name} on {node}: docker ps --all" for name in down.containers]
+    if lines:
+        raise StepFailed(
+            "\n".join([f"{change.service} is added, but these ran before, and are down:", *lines])
+        )
 
 
 def _old_directories(choice: DataChoice, running_nodes: Container[str]) -> dict[str, tuple[str, ...]]:

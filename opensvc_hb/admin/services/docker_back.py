@@ -21,10 +21,11 @@ from opensvc_hb.admin.data.maintenance import MaintenanceSteps, MountDisks
 from opensvc_hb.admin.data.work import copy_to_draft, delete_draft, use_draft
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
-from opensvc_hb.admin.plan import GiveOrder, On, Step
+from opensvc_hb.admin.plan import GiveOrder, On, Step, stored_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
 from opensvc_hb.agent.monitoring.parted_stacks import has_engine
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.node_engine import UNITS, engine_folders, installed_units
@@ -46,6 +47,7 @@ class WayBack(NamedTuple):
     before: Sequence[Step]
     after: Sequence[Step]
     summary: str
+    start: StartDocker  # the plan stores it, because the last step runs when the service has no file any more
 
 
 def way_back(session: Session, name: str) -> Optional[WayBack]:
@@ -59,10 +61,12 @@ def way_back(session: Session, name: str) -> Optional[WayBack]:
     if not all(is_below(folder, disk.bound) for folder in engine_folders().all):
         return None
     node = session.node
-    after = [Step(f"start docker on {node}", StartDocker(), is_final=True)]
-    summary = f"{name} is removed. Docker runs on {node} without the cluster, with all its data"
+    members = Loader(session.root, node).service(name).of_group("app")
+    options = [member.resource.options for member in members if not member.disable]
+    start = StartDocker(tuple(str(each["unit"]) for each in options if "unit" in each))
+    last_part = _last_part(name, node, start)
     if not all(existing.texts.values()):  # an interrupted command has copied all, and removed a file
-        return WayBack([], after, summary)
+        return last_part
     existing.require_free()
     maintenance = MaintenanceSteps(name, existing.session.nodes.names, existing.holder)
     restart = GiveOrder("on", name, _REASON) if nodes_running(session.root, name) else None
@@ -82,7 +86,22 @@ def way_back(session: Session, name: str) -> Optional[WayBack]:
         maintenance.unmount(),
         maintenance.release(),
     ]
-    return WayBack(before, after, f"{summary}. {disk.device} keeps a copy that nothing uses")
+    summary = f"{last_part.summary}. {disk.device} keeps a copy that nothing uses"
+    return last_part._replace(before=before, summary=summary)
+
+
+def unfinished_way_back(session: Session, name: str) -> Optional[WayBack]:
+    """Return what is left if a command was interrupted after it had removed the service's last file."""
+    plan = stored_plan(session.root, "remove", name)
+    if plan is None or "units" not in plan.decisions:
+        return None
+    return _last_part(name, session.node, StartDocker(tuple(plan.decisions["units"])))
+
+
+def _last_part(name: str, node: str, start: StartDocker) -> WayBack:
+    step = Step(f"start {', '.join(['docker', *start.units])} on {node}", start, is_final=True)
+    summary = f"{name} is removed. Docker runs on {node} without the cluster, with all its data"
+    return WayBack([], [step], summary, start)
 
 
 def _on_disk(disk: DataDisk) -> list[str]:
@@ -160,20 +179,20 @@ class UseCopies:
 
 @dataclass(frozen=True)
 class StartDocker:
-    """Start docker, and the stacks' containers that ran without a restart policy."""
+    """Start docker, the containers that ran, and the units that have moved with it."""
+
+    units: tuple[str, ...] = ()
 
     def __call__(self, session: Session) -> None:
-        if not wait_until(lambda: not any(map(kind_of_drop_in, UNITS)), DROP_IN_LIMIT_S):
-            raise StepFailed(
-                "the daemon has not released docker's units: when it has, systemctl start docker"
-            )
+        if not wait_until(lambda: not any(map(kind_of_drop_in, (*UNITS, *self.units))), DROP_IN_LIMIT_S):
+            raise StepFailed("the daemon has not released docker's units: see hbmgr status")
         data_dir = engine_folders().data
         interrupted = Interrupted(data_dir)
-        left = [
-            stored for stored in stored_containers(data_dir) if stored in interrupted and stored.is_deployed
-        ]
+        left = [stored for stored in stored_containers(data_dir) if stored in interrupted]
         run_ok("systemctl", "daemon-reload")
         run_ok("systemctl", "start", "--", *installed_units())
         for stored in sorted(left, key=lambda each: each.container.started_at):
             if not stdout_of("docker", "start", stored.container.id):
                 session.report(f"warning: {stored.name} has not started: docker start {stored.name}")
+        for unit in self.units:
+            run_ok("systemctl", "start", "--", unit)

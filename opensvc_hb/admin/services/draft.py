@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import secrets
@@ -14,11 +15,11 @@ from opensvc_hb.admin.data.survey import DataReport, FindData
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.host.services import services_by_mount_point
-from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, WantedDisk
+from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, Position, WantedDisk
 from opensvc_hb.admin.kinds.copies import is_copyable
 from opensvc_hb.admin.kinds.disk import common_disks, usable_bytes
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, require_usable_disk
-from opensvc_hb.admin.service_text import quoted, values_of, with_keywords
+from opensvc_hb.admin.service_text import quoted, sections_of, values_of, with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, command_warnings, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
@@ -31,6 +32,7 @@ from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, volume_of
 
 _ADJUSTMENT = re.compile(r"(DEFAULT|env|(ip|hb|check)#\w+)\.|fs#\w+\.mnt_opt")
@@ -73,6 +75,7 @@ class ServiceDraft:
         self.left_behind: Sequence[DataPlace] = ()
         self.warnings: Sequence[str] = ()
         self.addresses = wanted.addresses
+        self.needs_restart = False  # True if the application would not notice its new address
         self.node_facts: dict[str, NodeFacts] = {}
 
     @property
@@ -296,11 +299,21 @@ class ServiceDraft:
 
     def _offer_companions(self) -> None:
         companions = self._data_report().companions
-        for name, reason in companions.items():
-            if self._operator.confirm(f"{name} {reason}. Make it a part of the service?"):
-                self.programs.append(name)
+        for unit, reason, is_proposed in companions:
+            if self._operator.confirm(f"{unit} {reason}. Make it a part of the service?", is_proposed):
+                self._add_unit(unit)
         if companions:
             self.discover()
+
+    def _add_unit(self, unit: str) -> None:
+        unit_kind = APPLICATION_KINDS["unit"]
+        if self.kind is unit_kind:
+            self.programs.append(unit)
+            return
+        taken = sections_of(self.render(), "app")
+        number = next(number for number in itertools.count(1) if f"app#{number}" not in taken)
+        for keyword, value in unit_kind.section(unit, Position(number, number, ""), {}).items():
+            self._keywords.append(f"app#{number}.{keyword}={value}")
 
     # -- the disk and the data --------------------------------------------------------------------
 
@@ -379,8 +392,9 @@ class ServiceDraft:
         self.directories = list(dict.fromkeys((*self.directories, *on_disk)))
         report = self._data_report()
         is_embedded = not self.own_facts.dialect
-        if is_embedded and report.config_paths and "\nconfig_paths " not in self.render():
-            self._keywords.append(f"DEFAULT.config_paths={' '.join(report.config_paths)}")
+        self.needs_restart = report.binds_each_address and bool(self.addresses)
+        if is_embedded:
+            self._keywords[:0] = self._policy_lines(report)  # a later line of --kw replaces one
         spare_nodes = self._session.nodes.names[1:]
         chooser = DataChooser(self._operator, self.disk, is_embedded, self._wanted.move_data, spare_nodes)
         choice = chooser.choose(report)
@@ -390,6 +404,19 @@ class ServiceDraft:
         if (self.disk or self.synced) and spare_nodes:
             moved = [os.path.realpath(folder) for folder in (*self.directories, *self.synced)]
             self._warn_of_named_data([path for path in report.named_after_node if is_below(path, moved)])
+
+    def _policy_lines(self, report: DataReport) -> list[str]:
+        lines = []
+        if is_run_by_systemd(self._session.root.top):  # a boot must remove the mount points
+            lines.append("DEFAULT.guard_jobs=true")
+        if report.config_paths and "\nconfig_paths " not in self.render():
+            lines.append("DEFAULT.find_settings=true")
+            if report.user_config_paths:  # a sync sends these only with the operator's word
+                lines.append(f"DEFAULT.config_paths={' '.join(report.user_config_paths)}")
+        for number, address in enumerate(self._interfaces(), 1):
+            if report.binds_each_address and address not in self._placer.netmasks:
+                lines.append(f"ip#{number}.alias=false")
+        return lines
 
     def _warn_of_named_data(self, paths: Sequence[str]) -> None:
         """The name may be there by chance, so without a terminal this is only a warning."""

@@ -32,6 +32,7 @@ from opensvc_hb.admin.services.move_outcome import (
     states_text,
     unstarted_stack_lines,
 )
+from opensvc_hb.admin.services.surroundings import report_surroundings
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.service.loader import Loader
@@ -165,7 +166,9 @@ def run_drill(session: Session, name: str) -> Optional[Drill]:
             _require_recent_peer(root, status, node)
     ports: list[Sequence[str]] = []
     for member in members:
-        ports += _check_target(session, target, status["services"][member]["service"])
+        svcname = status["services"][member]["service"]
+        ports += _check_target(session, target, svcname)
+        report_surroundings(session, svcname, source, [target])
     _warn_of_bad_compose_files(session, members)
     if trip["group"][1:]:
         session.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")

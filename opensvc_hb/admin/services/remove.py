@@ -15,7 +15,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
-from opensvc_hb.admin.services.docker_back import WayBack, way_back
+from opensvc_hb.admin.services.docker_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
@@ -99,6 +99,10 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         raise Refused(f"{error}\n{_UNCHANGED_TEXT}") from error
     end_killed_trial(session, name)
     by_node = {node: parts for node, parts in replies.items() if parts.exists}
+    unfinished = None if by_node or leaves_data else unfinished_way_back(session, name)
+    if unfinished is not None:
+        _return_docker(session, name, by_node, unfinished)
+        return
     if not by_node:
         if not session.is_dry_run:
             session.nodes.send_to_all(ForgetPlans(name))
@@ -139,7 +143,7 @@ def _return_docker(session: Session, name: str, by_node: Mapping[str, Parts], ba
     steps = [*back.before, *removal_steps(name, stopped), *back.after]
     with data_lock(session.root):
         if approve(session, steps, declined_text=_UNCHANGED_TEXT):
-            run_change(session, Plan(["remove", name], [name], steps))
+            run_change(session, Plan(["remove", name], [name], steps, back.start))
             session.report(back.summary)
 
 

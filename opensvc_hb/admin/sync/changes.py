@@ -17,8 +17,6 @@ from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.admin.sync.users import with_users
 from opensvc_hb.agent.adapters.comparison.ages import has_never_run
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_created_ns, image_id, probe
-from opensvc_hb.agent.adapters.comparison.sources import files_in
-from opensvc_hb.agent.adapters.comparison.stacks import holds_settings
 from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, requirement_command
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.resource import ActionError, Fact
@@ -36,6 +34,7 @@ from opensvc_hb.linux.containers.clients import DockerClient
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.file_trees import files_in, holds_settings
 from opensvc_hb.node.finding.checks import fetch_fix
 from opensvc_hb.node.paths import Root
 

@@ -6,6 +6,7 @@ import contextlib
 from typing import Iterator, Sequence
 
 from opensvc_hb.agent.adapters.comparison.facts import ServiceFacts
+from opensvc_hb.agent.adapters.comparison.stacks import read_only_paths
 from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.config.named import Named, named_in
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, KEYWORD_BY_NAME
@@ -18,6 +19,7 @@ from opensvc_hb.agent.service.local_data import excluded_paths, read_paths
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.prerequisites import named_by_resource, provided_by
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.comparison_records import DescribedFact
@@ -67,6 +69,8 @@ class Services:
             stack = member.resource.stack()
             if stack is not None:
                 paths += [mount.path for mount in stack.mounts() if mount.is_read_only]
+            elif ENGINE in member.resource.holds():
+                paths += read_only_paths((), has_engine=True, skipped=self.skipped(svcname, self.loader.node))
         config_paths = self.config_paths(svcname)
         return [path for path in paths if not is_below(path, config_paths)]
 

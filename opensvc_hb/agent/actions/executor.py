@@ -22,6 +22,7 @@ from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.mount_points import tidy_mount_points
 from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, WRITING_GROUPS, group_order
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
@@ -115,6 +116,8 @@ class ActionExecutor:
             for member in self.service.members:
                 with contextlib.suppress(*DRIVER_ERRORS):  # a failed cleanup must not fail the action
                     member.resource.clear_up()
+            if not self.options.dry_run:
+                tidy_mount_points(self.loader.root, self.service)
 
     def run(self, action: str) -> int:
         if action == "boot":

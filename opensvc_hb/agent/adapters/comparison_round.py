@@ -5,11 +5,12 @@ Each task has its own time limit, and one that hangs has no result. Runs in: a w
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from dataclasses import replace
 from functools import partial
-from typing import Callable, Iterable, Mapping, Sequence, TypeVar
+from typing import Callable, Iterable, Mapping, Protocol, Sequence, TypeVar, runtime_checkable
 
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.script_services import find_script_service
@@ -19,10 +20,12 @@ from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
+from opensvc_hb.agent.service.mount_points import tidy_idle_node
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.agent.support.daemon_link import STACK_ALLOWANCE_S
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
     Description,
@@ -42,6 +45,13 @@ COMPARE_LIMIT_S = 15.0
 _NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 
 
+@runtime_checkable
+class _Maintained(Protocol):
+    """A resource with regular work that is no part of a status: docker as a whole."""
+
+    def maintain(self) -> None: ...
+
+
 def run_comparisons(
     loader: Loader,
     applications_of: ApplicationsOf,
@@ -55,6 +65,7 @@ def run_comparisons(
     observed = []
     for svcname in tasks.to_describe:
         observed += [undeclared_use(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
+    this_round.run_each(this_round.maintain, this_round.with_engine())
     descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
     differences = this_round.run_each(this_round.compare, tasks.to_compare)
     checked = this_round.run_each(findings_of, tasks.to_check)
@@ -94,6 +105,17 @@ class _Round:
         }
         is_busy = partial(is_svc_busy, self._root, svcname)
         return self._observer.observe(svcname, Declared(applications, accepted, section), is_busy)
+
+    def with_engine(self) -> list[str]:
+        return [name for name in self._tasks.to_check if ENGINE in self._tasks.holdings.get(name, ())]
+
+    def maintain(self, svcname: str) -> None:
+        if is_svc_busy(self._root, svcname):
+            return
+        with contextlib.suppress(*DRIVER_ERRORS):  # the status reports a driver's error
+            for resource in self._moving_resources(svcname):
+                if isinstance(resource, _Maintained):
+                    resource.maintain()
 
     def describe(self, svcname: str) -> Description:
         try:
@@ -139,7 +161,9 @@ class _Round:
             if find_script_service(self._root, svcname) is not None:
                 return []
             self._note_disks(svcname, peer.description.disks)
-            return self._comparison(svcname).compare(peer.owner, peer.description)
+            comparison = self._comparison(svcname)
+            tidy_idle_node(self._root, comparison.service)
+            return comparison.compare(peer.owner, peer.description)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return [not_compared(self._failure_text(error))]
 

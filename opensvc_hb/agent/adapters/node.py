@@ -36,6 +36,7 @@ from opensvc_hb.agent.service.holdings import (
     run_limited,
 )
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.mount_points import forget_removed_services
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.support.run_script import run_script
@@ -157,6 +158,7 @@ class NodeAdapter:
     def keep_units(self, declarations: Declarations) -> tuple[Finding, ...]:
         """Keep systemd and the agent's own commands from using what the services hold; return the errors."""
         errors = self._write_drop_ins(declarations)
+        forget_removed_services(self._root)
         try:
             self._agent.guard(declarations)
         except OSError as error:

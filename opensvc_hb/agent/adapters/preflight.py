@@ -31,6 +31,8 @@ from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.jobs import ServiceNames, unguarded_jobs
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import read_paths
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -47,7 +49,7 @@ from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.comparison_records import DescribedFact
-from opensvc_hb.node.finding.checks import HINT, as_advice, as_sendable, check_finding
+from opensvc_hb.node.finding.checks import HINT, JOB_KIND, as_advice, as_sendable, check_finding
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
@@ -225,6 +227,23 @@ class _NodeChecker:
             findings += self._of_column(svcname, line, "check_script", line.check_script)
         return findings
 
+    def _of_jobs(self, config: ResolvedConfig, service: Service) -> Iterator[Finding]:
+        """Yield the first unguarded job of each file. Without `guard_jobs`, only `hbmgr check` names it."""
+        is_guarded = service.defaults["guard_jobs"]
+        if len(config.nodes) < 2 or not (is_guarded or self._occasion is Occasion.CHECK):
+            return
+        warnings: dict[str, str] = {}
+        try:
+            names = ServiceNames.of(config, file_holdings(service))
+            for name, text in unguarded_jobs(self._root.top, service.name, names):
+                warnings.setdefault(name, text)
+        except HbError as error:
+            yield check_finding(service.name, "jobs", Severity.UNKNOWN, f"no job was checked: {error}")
+        for name, text in warnings.items():
+            finding = check_finding(service.name, name, Severity.WARNING, text, kind=JOB_KIND)
+            finding = finding._replace(is_advisory=True)
+            yield finding if is_guarded else as_advice(finding, is_hint=True)
+
     def _of_resources(self, config: ResolvedConfig) -> list[Finding]:
         svcname = config.svcname
         service = self._loader.service(svcname)
@@ -234,6 +253,7 @@ class _NodeChecker:
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
             return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
+        findings += self._of_jobs(config, service)
         if self._choice.active is None:
             findings += _unapplied_changes(self._loader, svcname)
             for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):

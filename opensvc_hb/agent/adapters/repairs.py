@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 
-from opensvc_hb.agent.service.exclusions import is_node_identity
 from opensvc_hb.linux.containers.clients import CLIENTS
 from opensvc_hb.linux.containers.image_names import is_pinned
+from opensvc_hb.linux.tracking.file_trees import is_node_identity
 from opensvc_hb.node.comparison_records import DescribedFact
 
 ENGINE_BY_KIND = {f"{engine} image": engine for engine in CLIENTS}  # the kinds of facts about images

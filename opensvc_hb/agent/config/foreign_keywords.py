@@ -123,7 +123,7 @@ NEWER_KEYS: Mapping[str, frozenset[str]] = {
     "app": _word_set(
         "environment configs_environment secrets_environment umask retcodes user group cwd kill start_timeout"
     ),
-    "ip": _word_set("netns alias expose provisioner wait_dns check_carrier macaddr mode vlan_tag vlan_mode"),
+    "ip": _word_set("netns expose provisioner wait_dns check_carrier macaddr mode vlan_tag vlan_mode"),
     "container": _word_set(
         """image command run_opts detach interactive tty rm entrypoint netns userns pidns ipcns utsns
         volume_mounts devices privileged environment configs_environment secrets_environment

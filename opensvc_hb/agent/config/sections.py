@@ -189,6 +189,15 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "Directories and files with the application's settings: a warning says if they differ between nodes.",
         names=Names.NOTHING,
     ),
+    _bool_keyword(
+        "find_settings",
+        "Also compare the settings that are found by the units and their packages, if config_paths is set.",
+    ),
+    _bool_keyword(
+        "guard_jobs",
+        "Remove the mount points while they are not mounted, and warn of a scheduled job that uses the "
+        "service without a guard.",
+    ),
     scoped(
         "accept_differences",
         "Paths, names or patterns that may differ between nodes, the node's own users of the data, and "

@@ -84,8 +84,8 @@ def _places_in_use(
             for target, source in {**container.writable, **container.volume_paths}.items():
                 places += finder.of_mount([os.path.realpath(source)], target, users[container.id])
     if ENGINE in holdings:
-        stored = stored_containers(engine_folders().data)
-        places += [*outside_needs.data_places(stored, finder), *outside_needs.stack_places(stored, finder)]
+        paths = outside_needs.ContainerPaths(stored_containers(engine_folders().data), finder, run)
+        places += [*paths.data_places(), *paths.stack_places()]
     uncovered = [place for place in places if not is_below(place.path, covered)]
     return [_with_paths(place, sorted(open_files)) for place in top_paths(uncovered)]
 

@@ -19,6 +19,7 @@ from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.run_tool import run as run_tool
+from opensvc_hb.agent.service.mount_points import BOOT_RULES
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
@@ -123,7 +124,7 @@ class Installation:
         present_units = " ".join(unit for unit in (DAEMON, WEB, TIMER) if (units / unit).exists())
         if present_units and has_systemd(root):
             yield _tool_step(f"systemctl stop {present_units}")
-        later_files: list[Path] = []
+        later_files = list(root.top.glob(BOOT_RULES.format("*")))
         for pattern in _LATER_FILES:
             later_files.extend(units.glob(pattern))
         yield from _file_steps(root, dict.fromkeys([*later_files, *self._replaceable, root.top / RECORD]))

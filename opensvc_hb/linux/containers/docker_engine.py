@@ -19,6 +19,7 @@ from opensvc_hb.linux.containers.docker_api import Conversation, EngineTimeout, 
 QUERY_S = 10.0  # time limit of a whole query, because a status must take a bounded time
 # The time limit of each request but a start, added to a stop's grace period, so that no failover hangs.
 ACT_LIMIT_S = 60.0
+_RELOAD_SIGNALS = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 _SIGNAL_AGE_MAX_S = 600.0  # a container that outlives its stop signal for so long has ignored that signal
 SHORT_ID_DIGITS = 12
 _DIGEST_PREFIX = "sha256:"
@@ -285,14 +286,23 @@ class Engine:
 
     def has_sent_stop_signal(self, container: Container) -> bool:
         """Tell whether the daemon's events show that somebody has just sent a container its stop signal."""
+        since = max(container.started_at, time.time() - _SIGNAL_AGE_MAX_S)
+        return str(container.stop_signal_number) in self._sent_signals(container, since)
+
+    def has_sent_only_reloads(self, container: Container) -> bool:
+        """Tell whether the events show signals for a container's last run, and none was meant to end it."""
+        sent_signals = self._sent_signals(container, container.started_at)
+        reloads = {str(number.value) for number in _RELOAD_SIGNALS if number != container.stop_signal_number}
+        return bool(sent_signals) and sent_signals <= reloads
+
+    def _sent_signals(self, container: Container, since: float) -> set[str]:
+        """The daemon keeps only its latest events."""
         now = time.time()
-        since = max(container.started_at, now - _SIGNAL_AGE_MAX_S)
         filters = quote(json.dumps({"container": [container.id], "event": ["kill"]}))
         session = self._connect(self._query_limit_s)
         events = session.request_lines(f"/events?since={since:.9f}&until={now:.9f}&filters={filters}")
         with parsing_docker_reply():
-            sent_signals = [event["Actor"]["Attributes"].get("signal") for event in events]
-        return str(container.stop_signal_number) in sent_signals
+            return {str(event["Actor"]["Attributes"].get("signal")) for event in events}
 
     def clear_restart_policy(self, container: Container) -> None:
         """Remove a container's restart policy, so that the daemon never starts it without the cluster."""

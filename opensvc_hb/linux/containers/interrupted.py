@@ -1,8 +1,9 @@
-"""Which containers ran when docker ended, and are not started again by docker?
+"""Which containers ran when docker ended? Docker does not start all of them again.
 
 One without a restart policy then looks like one that has finished its work. And a dockerd that finds the
 containers of a dead one stops them, and records that as a person's stop, so `unless-stopped` keeps them down
-(seen with Docker 26). A file in the data directory remembers both.
+(seen with Docker 26). So does any `docker kill`, also with a signal that only reloads. A file in the data
+directory therefore remembers each container that ran.
 """
 
 from __future__ import annotations
@@ -37,11 +38,10 @@ class Interrupted:
         started_at = {}
         for stored in containers:
             container = stored.container
-            is_unwatched = container.is_alive and not (stored.has_lasting_policy or stored.is_stopped_by_hand)
             was_left = (
                 stored.is_stopped_by_hand and container.started_at < replaced_at <= container.finished_at
             )
-            if not stored.is_temporary and (is_unwatched or was_left or stored in self):
+            if not stored.is_temporary and (container.is_alive or was_left or stored in self):
                 started_at[container.id] = container.started_at
         if started_at != self._started_at:
             self._started_at = started_at

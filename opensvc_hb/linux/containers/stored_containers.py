@@ -67,6 +67,16 @@ class StoredContainer:
     def stack_folder(self) -> Optional[str]:
         return self.container.labels.get(f"{PROJECT}.working_dir") if self.is_of_stack else None
 
+    @property
+    def stack_files(self) -> list[str]:
+        """The files that compose reads for it; they need not exist."""
+        if self.stack_folder is None:
+            return []
+        labels = self.container.labels
+        variables = labels.get(f"{PROJECT}.environment_file") or f"{self.stack_folder}/.env"
+        names = f"{labels.get(f'{PROJECT}.config_files', '')},{variables}".split(",")
+        return [name for name in names if name.startswith("/")]
+
 
 def stored_containers(data_dir: str) -> list[StoredContainer]:
     """Return the containers by name; one that docker is creating or removing may be left out."""

@@ -6,17 +6,21 @@ Changes nothing. Source: dpkg-query(1), rpm(8).
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import re
 import shutil
+from functools import cached_property
 from pathlib import Path
 from typing import Iterable, NamedTuple, Sequence
 
-from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
 
 QUERY_LIMIT_S = 60.0
+DPKG_STATUS = "/var/lib/dpkg/status"
+_ALGORITHM_BY_DIGITS = {32: "md5", 64: "sha256"}
 _DPKG_FORMAT = "${Package}\t${source:Package}\t${Essential}\t${Provides}\t${Depends}\n"
 _RPM_FORMAT = "%{NAME}\t%{SOURCERPM}\tno\t[%{PROVIDENAME},]\t[%{REQUIRENAME},]\n"
 _SERVICE_FILE = re.compile(r".*/systemd/system/[^/]+\.service|/etc/init\.d/[^/]+")
@@ -38,7 +42,7 @@ class Packages:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._has_dpkg = Path("/var/lib/dpkg/status").exists()
+        self._has_dpkg = Path(DPKG_STATUS).exists()
         self._files: dict[str, list[str]] = {}
 
     def servers(self, paths: Iterable[str]) -> list[Package]:
@@ -73,6 +77,25 @@ class Packages:
                 names += listed.split(", ")
         return sorted(set(names))
 
+    def is_as_shipped(self, path: str, content: bytes) -> bool:
+        """Tell whether a package has put a file of settings there with this content."""
+        digest = self._shipped_digests.get(path, "")
+        algorithm = _ALGORITHM_BY_DIGITS.get(len(digest))
+        return (
+            algorithm is not None
+            and hashlib.new(algorithm, content, usedforsecurity=False).hexdigest() == digest
+        )
+
+    @cached_property
+    def _shipped_digests(self) -> dict[str, str]:
+        if self._has_dpkg:  # its own files are read, because each round of a node may ask
+            digests = dict(re.findall(r"(?m)^ (/.+) ([0-9a-f]{32})\b", text_of(DPKG_STATUS)))
+            for digest, path in re.findall(r"(?m)^(\w+) +(/.+)", text_of("/var/lib/ucf/hashfile")):
+                digests[path] = digest
+            return digests
+        listing = "\n".join(self._query((), ("-qac", "--dump"), ["*"]))
+        return dict(re.findall(r"(?m)^(/.+?) \d+ \d+ ([0-9a-f]{32,}) ", listing))
+
     def files(self, package: Package) -> list[str]:
         if package.name not in self._files:
             self._files[package.name] = self._query(("-L",), ("-ql",), [package.name])
@@ -98,7 +121,7 @@ def settings_named_like(names: Iterable[str], etc: str = "/etc") -> list[str]:
     """Return the places in /etc that have the name of a package or user: /etc/bind for bind9."""
     words: set[str] = set()
     for name in names:
-        words.update((name, _first_word(name), *name.split("-")))
+        words.update((name, f"{name}.d", _first_word(name), *name.split("-")))
     return sorted(f"{etc}/{entry}" for entry in names_in(etc) if entry.removesuffix(".conf") in words)
 
 

@@ -33,6 +33,7 @@ STOP_SETTINGS = {
 _PROPS = (
     *STOP_SETTINGS,
     *("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths"),
+    "RequiresMountsFor",
     *unit_settings.PROPERTIES,
 )
 # Units that always belong to the node, never to a service. Listing the targets here only saves a query.

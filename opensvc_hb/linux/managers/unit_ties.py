@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Collection, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
-from opensvc_hb.linux.managers.unit_graph import STOP_SETTINGS, UnitGraph
+from opensvc_hb.linux.managers.unit_graph import STOP_SETTINGS, UnitGraph, has_node_unit_name
 from opensvc_hb.node.ownership import UNIT_SUFFIXES
 
 
@@ -59,6 +59,20 @@ def stop_ties(
                 yield Tie(problem, remedy, other, "to accept that")
             else:
                 yield Tie(problem, f"{remedy}; or, {_section_remedy(other)}", other, "to accept that")
+
+
+def stopped_with(graph: UnitGraph, units: Sequence[str]) -> list[str]:
+    """Return the active units of no service to which systemd passes a stop of these, the nearest first."""
+    reached = list(units)
+    for unit in reached:  # the list grows during the loop
+        dependents = sorted(set(graph.values_of(unit, *STOP_SETTINGS)) - set(reached))
+        reached += [name for name in dependents if not has_node_unit_name(name)]
+    return [unit for unit in reached[len(units) :] if is_free_and_active(graph, unit)]
+
+
+def is_free_and_active(graph: UnitGraph, unit: str) -> bool:
+    is_free = unit.endswith(".service") and not has_node_unit_name(unit) and kind_of_drop_in(unit) is None
+    return is_free and graph.values_of(unit, "ActiveState") == ["active"]
 
 
 def boot_ties(graph: UnitGraph, own_units: Sequence[str], node_units: Collection[str]) -> Iterator[Tie]:

@@ -17,7 +17,7 @@ from typing import Iterable, Iterator, NamedTuple, Sequence
 from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.stored_containers import volume_device
 from opensvc_hb.linux.homes import person_in
-from opensvc_hb.linux.kernel_files import open_files, text_of
+from opensvc_hb.linux.kernel_files import names_in, open_files, text_of
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, parse_mountinfo
 
 _DISK_FS_TYPES = re.compile(
@@ -49,6 +49,7 @@ _NODE_FOLDERS = re.compile(
     r"|/var/(backups|cache|crash|db|empty|lib|local|lock|log|opt|run|snap|spool|tmp)"
     r"|/var/lib/(apt|containers|dbus|docker|dpkg|libvirt|misc|opensvc|private|rpm|sss|systemd)"
 )
+LOOSE_FILES = "/var/lib/misc"  # the FHS gives it to all programs with a single file, but few use it
 # Several applications may keep their directories in one of these, such as /data or /var/www.
 _COLLECTIONS = re.compile(r"/[^/]*|/(home|var|usr/local)/[^/]+")
 _BACKUP = re.compile(
@@ -242,7 +243,8 @@ class DataFinder:
                 yield DataPlace(path, usage_text, "it is no directory")
 
     def _obstacle(self, folder: str) -> str:
-        if _NODE_FOLDERS.fullmatch(folder):
+        has_one_user = folder == LOOSE_FILES and len(names_in(folder)) == 1
+        if _NODE_FOLDERS.fullmatch(folder) and not has_one_user:
             return "others use it, too"
         person = person_in(folder)
         if person is not None:

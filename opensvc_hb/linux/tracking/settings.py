@@ -10,12 +10,13 @@ import os
 import pwd
 import re
 from pathlib import Path
-from typing import Iterable, Iterator, Optional, Sequence
+from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.homes import LOGIN_UIDS
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.managers.packages import Package, Packages, settings_named_like
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, link_of
 
@@ -36,11 +37,16 @@ def server_packages(packages: Packages, units: Sequence[str], pids: Sequence[int
     return packages.servers(filter(None, files))
 
 
+def _real_uids(pid: int) -> list[int]:
+    """Return the one real user ID of a process; none if it has ended."""
+    return list(map(int, re.findall(r"\nUid:\s+(\d+)", text_of(f"/proc/{pid}/status"))))
+
+
 def accounts_of(pids: Iterable[int]) -> list[pwd.struct_passwd]:
     """Return the users as whom processes run, except root and nobody."""
     uids: set[int] = set()
     for pid in pids:
-        uids.update(map(int, re.findall(r"\nUid:\s+(\d+)", text_of(f"/proc/{pid}/status"))))
+        uids.update(_real_uids(pid))
     accounts = []
     for uid in sorted(uids - {0, NOBODY}):
         with contextlib.suppress(KeyError):
@@ -48,15 +54,60 @@ def accounts_of(pids: Iterable[int]) -> list[pwd.struct_passwd]:
     return accounts
 
 
-def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Sequence[Package]) -> list[str]:
+class FoundSettings(NamedTuple):
+    """The places of an application's settings, by who has chosen them."""
+
+    by_root: list[str]
+    by_users: list[str]  # only the process of another user shows these, so they may be any of the node's
+
+
+def find_settings(
+    graph: UnitGraph, packages: Packages, units: Sequence[str], pids: Sequence[int]
+) -> FoundSettings:
+    """Ask the units, their packages and the processes; raises ActionError."""
+    root_pids = [pid for pid in pids if _real_uids(pid) in ([0], [os.geteuid()])]
+    users = [account.pw_name for account in accounts_of(pids)]  # no process can choose its user
+    named = required_settings(graph, units)
+    for unit in units:
+        unit_settings = graph.settings_of(unit)
+        users += [unit_settings.user] if unit_settings.user not in ("", "root") else []
+        for command in unit_settings.commands:
+            if command.key == "ExecStart":
+                named += _settings_among(command.argv[1:])
+
+    def shown_by(some_pids: Sequence[int]) -> list[str]:
+        servers = server_packages(packages, units, some_pids) if units else []
+        return guess_config_paths(units, some_pids, servers, named, users)
+
+    by_root = shown_by(root_pids)
+    of_all = shown_by(pids) if len(pids) > len(root_pids) else []
+    return FoundSettings(by_root, [path for path in of_all if not is_below(path, by_root)])
+
+
+def required_settings(graph: UnitGraph, units: Sequence[str]) -> list[str]:
+    """Return the directories in /etc that the instance of a template requires: /etc/postgresql/17/main."""
+    words: list[str] = []
+    for unit in units:
+        if "@" in unit:
+            words += graph.values_of(unit, "RequiresMountsFor")
+    return list(_settings_among(words))
+
+
+def guess_config_paths(
+    units: Sequence[str],
+    pids: Sequence[int],
+    servers: Sequence[Package],
+    named: Sequence[str] = (),  # the places that the units name
+    users: Sequence[str] = (),
+) -> list[str]:
     """Return the places in /etc that a command line names, or that are named like a unit, package or user."""
     paths = {f"/etc/{unit.rpartition('.')[0]}" for unit in units}
-    paths = set(filter(os.path.isdir, paths))
+    paths = {*filter(os.path.isdir, paths), *named}
     for pid in pids:
-        paths.update(_settings_on_command_line(pid))
+        paths.update(_settings_among(" ".join(command_line(pid)).split()[1:]))  # its title may be one word
     names = [package.name for package in servers]
     if servers:
-        names += [account.pw_name for account in accounts_of(pids)]
+        names += users
     is_instance = any("@" in unit for unit in units)
     for path in settings_named_like(names):
         if not (is_instance and contains(path, paths)):  # the rest of that directory is for other instances
@@ -66,8 +117,8 @@ def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Seque
     return sorted(path for path in paths if not is_below(path, paths - {path}))
 
 
-def _settings_on_command_line(pid: int) -> Iterator[str]:
-    for file in map(Path, re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid)))):
+def _settings_among(words: Sequence[str]) -> Iterator[str]:
+    for file in map(Path, re.findall(r"(?<![^ =])/etc/\S+", " ".join(words))):
         if file.is_file():
             yield str(file if len(file.parts) < 5 else file.parent)
         elif file.is_dir() and len(file.parts) > 2:
@@ -92,12 +143,12 @@ def settings_texts(paths: Iterable[str]) -> Iterator[tuple[str, str]]:
         if entry.is_dir() and len(entries) < FILES_MAX:
             entries += [entry / name for name in sorted(names_in(entry))]
         else:
-            text = _small_text(entry)
+            text = small_text(entry)
             if text is not None and not text.startswith("#!"):
                 yield str(entry), without_comments(text)
 
 
-def _small_text(path: Path) -> Optional[str]:
+def small_text(path: Path) -> Optional[str]:
     """Return None for anything but a small regular file. A user may put a pipe or a device in its place."""
     with contextlib.suppress(OSError), open_regular(os.path.realpath(path)) as file:
         size_bytes = os.fstat(file.fileno()).st_size

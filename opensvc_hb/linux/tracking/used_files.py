@@ -33,7 +33,7 @@ _FURTHER_SETTINGS = re.compile(r"/etc/|.*\.(conf|cfg|cnf|ini|env|toml|ya?ml)$")
 _OF_THE_SYSTEM = re.compile(
     r"/(usr/(?!local/)|lib(64)?/|s?bin/|etc/pki/ca-trust/)|.*(/ca-certificates\.crt$|snakeoil)"
 )
-_SHARED_KEY_FOLDER = re.compile(r"/etc(/(ssl|pki|pki/tls)(/certs|/private)?)?")
+SHARED_KEY_FOLDER = re.compile(r"/etc(/(ssl|pki|pki/tls)(/certs|/private)?)?")
 _PATTERN = re.compile(r"""(?<![\w/.})$*~-])(/\w[\w./@+-]*)/([\w.-]*\*[\w.-]*)(?![\w./*-])""")
 _MINOR_VERSION = re.compile(r"(\.so\.\d+)[.\d]+$")
 
@@ -100,24 +100,24 @@ class UsedFiles:
     def _candidates(self, text: str) -> Iterator[str]:
         if text.startswith("-----BEGIN "):  # base64 has slashes
             return
-        for path in filter(self._is_reachable, paths_in(text)):
+        for path in filter(self.is_reachable, paths_in(text)):
             yield path
-            if not (_SHARED_KEY_FOLDER.fullmatch(path) or is_node_folder(path)):
+            if not (SHARED_KEY_FOLDER.fullmatch(path) or is_node_folder(path)):
                 for name in islice(filter(_CERTIFICATE.match, sorted(names_in(path))), MATCHES_MAX):
                     yield f"{path}/{name}"
         for folder, pattern in _PATTERN.findall(text):
             is_of_settings = _FURTHER_SETTINGS.match(f"{folder}/{pattern}")
-            if is_of_settings and self._is_reachable(folder) and not _SHARED_KEY_FOLDER.fullmatch(folder):
+            if is_of_settings and self.is_reachable(folder) and not SHARED_KEY_FOLDER.fullmatch(folder):
                 yield from sorted(glob.glob(f"{folder}/{pattern}"))[:MATCHES_MAX]  # noqa: PTH207 - absolute
 
-    def _is_reachable(self, path: str) -> bool:
+    def is_reachable(self, path: str) -> bool:
         return not is_below(path, self._other_mounts) and self._is_wanted(path)
 
     def _counts(self, path: str) -> bool:
-        if not self._is_reachable(path) or not os.path.isfile(path):  # noqa: PTH113 - it may be too long
+        if not self.is_reachable(path) or not os.path.isfile(path):  # noqa: PTH113 - it may be too long
             return False
         target = os.path.realpath(path)
-        if _NODES_OWN.match(path) or _NODES_OWN.match(target) or not self._is_reachable(target):
+        if _NODES_OWN.match(path) or _NODES_OWN.match(target) or not self.is_reachable(target):
             return False
         return not _CHANGING.match(target) or bool(_CERTIFICATE.match(target))
 

@@ -145,7 +145,7 @@ class WholeHost(StackHost):
     def expect_nothing_on(self, node: Server) -> None:
         assert not node.status("pgrep --list-name 'dockerd|containerd|docker-proxy|httpd'")
         assert not re.search(rf"/var/lib/docker|{SERVICE}-disk", node.status("cat /proc/1/mountinfo"))
-        assert not node.run("find /var/lib/docker /var/lib/containerd -mindepth 1")
+        assert not node.run("find /var/lib -maxdepth 2 -path '*/docker/*' -o -path '*/containerd/*'")
 
     def expect_green(self) -> None:
         """No command has the nodes compared: they must find that out by themselves."""
@@ -160,7 +160,7 @@ class WholeHost(StackHost):
         """Return the status, once it has all these texts."""
 
         def status() -> str:
-            return " ".join(self.active.status("hbmgr status").split())
+            return " ".join(self.active.status("hbmgr status --all").split())
 
         began_at = time.monotonic()
         assert poll(lambda: all(text in status() for text in texts), FINDING_LIMIT_S, pause_s=2.0), status()

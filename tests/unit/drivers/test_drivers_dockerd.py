@@ -5,16 +5,17 @@ from __future__ import annotations
 import gzip
 import json
 import os
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.resource import CommandResult, Status
 from opensvc_hb.linux.containers import node_engine
 from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.node_engine import EngineFolders
 from opensvc_hb.linux.containers.stored_containers import stored_containers
-from opensvc_hb.linux.tracking import data_paths, outside_needs
+from opensvc_hb.linux.tracking import data_paths, file_trees, outside_needs
 from opensvc_hb.linux.tracking.data_paths import DataFinder
 from tests.unit.driver_loader import Recorder, context, converted, driver, module
 from tests.unit.stored_engine import bind, id_of, store_container, store_volume
@@ -101,6 +102,20 @@ def test_container_without_a_policy_is_missed_from_the_end_of_docker_to_its_next
     assert troubles(tmp_path, web="exited") == []
 
 
+def test_container_that_has_got_a_signal_to_reload_is_missed_after_the_end_of_docker(tmp_path):
+    store_container(tmp_path, "web", HasBeenManuallyStopped=True)
+    Interrupted(str(tmp_path)).note(stored_containers(str(tmp_path)))
+    store_container(tmp_path, "web", HasBeenManuallyStopped=True, state=ENDED)
+    assert "ran until docker ended" in troubles(tmp_path, web="exited")[0]
+
+
+def test_trouble_counts_when_two_statuses_in_a_row_have_found_it(tmp_path):
+    lasting = module("container._troubles").lasting_troubles
+    statuses = [{"a": "down"}, {"a": "down", "b": "new"}, {}, {"a": "down"}]
+    answers = [lasting(found, f"{tmp_path}/record", now) for now, found in enumerate(statuses)]
+    assert answers == [[], ["down"], [], []]
+
+
 @pytest.mark.parametrize(("replaced_at", "is_missed"), [(-10.0, False), (10.0, True), (90.0, False)])
 def test_stop_by_a_new_dockerd_is_not_that_of_a_person(tmp_path, replaced_at, is_missed):
     state = {"Running": False, "FinishedAt": "2026-01-01T10:01:00Z"}
@@ -124,6 +139,39 @@ def data_dir(tmp_path, monkeypatch):
     return tmp_path / "docker"
 
 
+def paths_of(data_dir, finder):
+    """Only /etc/ssl belongs to a package."""
+
+    def run(argv, _limit_s):
+        return CommandResult(argv, 0, "openssl: /etc/ssl" if "/etc/ssl" in argv else "", "")
+
+    return outside_needs.ContainerPaths(stored_containers(str(data_dir)), finder, run)
+
+
+def test_written_path_moves_and_read_path_is_compared_unless_it_is_too_large(tmp_path, data_dir, monkeypatch):
+    monkeypatch.setattr(data_paths, "_NO_DATA", data_paths.re.compile("(?!)"))
+    monkeypatch.setattr(data_paths, "_NODE_FOLDERS", data_paths.re.compile(f"{tmp_path}/home"))
+    monkeypatch.setattr(file_trees, "FILES_MAX", 2)
+    for name in ("rows/1", "certificates/1", "films/1", "films/2", "home/compose.yaml"):
+        put(tmp_path / name, b"1")
+    read = [tmp_path / "certificates", tmp_path / "films", tmp_path / "rows/1", "/etc/hostname", "/usr/bin"]
+    mounts = [bind(tmp_path / "rows"), *(bind(path, is_written=False) for path in read)]
+    store_container(data_dir, "web", mounts=mounts, stack=tmp_path / "home")
+    paths = paths_of(data_dir, DataFinder((), ()))
+    assert [place.path for place in paths.data_places()] == [f"{tmp_path}/rows", f"{tmp_path}/films"]
+    assert paths.compared() == [
+        f"{tmp_path}/{name}" for name in ("certificates", "home/.env", "home/compose.yaml")
+    ]
+
+
+def test_written_directory_in_etc_moves_unless_a_package_has_made_it(data_dir, monkeypatch):
+    store_container(data_dir, "web", mounts=[bind("/etc/docker/volumes"), bind("/etc/ssl")])
+    monkeypatch.setattr(data_paths.Path, "is_dir", lambda _: True)
+    assert [place.path for place in paths_of(data_dir, DataFinder((), ())).data_places()] == [
+        "/etc/docker/volumes"
+    ]
+
+
 def test_docker_cannot_make_a_missing_source_during_the_start(tmp_path, data_dir):
     source = tmp_path / "pool/photos"
     store_container(data_dir, "web", mounts=[bind(source), bind(tmp_path)])
@@ -140,7 +188,7 @@ def test_directory_of_a_bind_mount_or_of_a_volume_is_data_unless_it_moves(tmp_pa
     store_container(data_dir, "web", mounts=mounts)
     store_container(data_dir, "experiment", "no", [bind(tmp_path / "tried")], state=ENDED)
     finder = DataFinder((), [str(tmp_path / "moved")])
-    places = outside_needs.data_places(stored_containers(str(data_dir)), finder)
+    places = paths_of(data_dir, finder).data_places()
     assert [place.path for place in places] == [str(tmp_path / "photos"), str(tmp_path / "albums")]
     (place,) = finder.of_mount([f"{data_dir}/volumes/albums/_data"], "/albums")
     assert (place.path, place.obstacle) == (str(tmp_path / "albums"), "")
@@ -186,10 +234,24 @@ def test_image_with_a_short_file_is_damaged_until_it_is_removed(tmp_path, conten
     assert not list(store.problems())
 
 
-def test_empty_file_in_a_young_layer_of_containerd_counts_as_damage(tmp_path):
+def test_empty_file_in_a_layer_of_containerd_is_no_damage_even_if_an_older_release_has_listed_it(tmp_path):
     store = synced_long_ago(tmp_path)
-    put(store.stores[1] / "1/fs/bin/shop", b"")
-    put(store.stores[1] / "2/fs/.dockerenv", b"")
+    put(store.stores[1] / "1/fs/lib/__init__.py", b"")
+    put(tmp_path / "opensvc-hb.damaged", {str(store.stores[1] / "1"): "/lib/__init__.py"})
     store.examine()
-    (line,) = store.problems()
-    assert "/bin/shop is empty" in line
+    assert not list(store.problems())
+
+
+def test_only_the_rules_of_containers_are_removed(tmp_path):
+    stale = "PREROUTING -d 172.18.0.2/32 ! -i br-0123456789ab -j DROP"
+    own = ["PREROUTING -d 10.0.0.1/32 ! -i lo -j DROP", "PREROUTING -d 172.17.0.0/16 ! -i docker0 -j DROP"]
+    restored = []
+
+    def run(argv, _limit_s):
+        if argv[0] == "iptables-restore":
+            restored.extend(Path(argv[-1]).read_text().splitlines())
+        rules = [stale, *own] if argv[0] == "iptables" else []
+        return CommandResult(argv, 0, "".join(f"-A {rule}\n" for rule in rules), "")
+
+    module("container._stale_rules").remove_stale_rules(context(tmp_path, Recorder())._replace(run=run))
+    assert restored == ["*raw", f"-D {stale}", "COMMIT"]

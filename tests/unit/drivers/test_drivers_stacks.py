@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -494,6 +495,15 @@ def test_only_unless_stopped_stays_down_and_only_after_a_stop_by_hand(
         node.resource().before_stop()
     end(web, 137)
     store_container(node.top, "web", container_id=web.id, HasBeenManuallyStopped=is_by_hand)
+    assert node.resource().status() is status
+
+
+@pytest.mark.parametrize(("sent", "status"), [(signal.SIGHUP, Status.DOWN), (signal.SIGKILL, Status.WARN)])
+def test_crash_after_a_signal_to_reload_is_no_stop_by_hand(node, sent, status):
+    web = replace_by_updater(node, "web", "unless-stopped")
+    web.earlier_signal = sent.value
+    end(web, 137)
+    store_container(node.top, "web", container_id=web.id, HasBeenManuallyStopped=True)
     assert node.resource().status() is status
 
 

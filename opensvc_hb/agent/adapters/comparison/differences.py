@@ -13,12 +13,12 @@ from opensvc_hb.agent.adapters.comparison.ages import AGED_KINDS, Ages, has_neve
 from opensvc_hb.agent.adapters.comparison.facts import (
     ADDRESS_ORIGIN,
     CONTENT_ORIGIN,
+    JOB_ORIGIN,
     SYSTEM_ORIGIN,
     ServiceFacts,
 )
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
-from opensvc_hb.agent.adapters.comparison.sources import FILES_MAX, files_in
-from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, holds_settings, stack_obstacles
+from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
 from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.support.last_equal import Newer, file_name, remember
@@ -27,6 +27,7 @@ from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.comparison_records import (
     START_FAILS,
@@ -111,7 +112,7 @@ class NodeComparison(ServiceFacts):
             if fact.kind in AGED_KINDS and fact.value:
                 by_key[fact.kind, fact.name] = ages.age(fact)
             elif fact.kind == "settings in":  # a removal changes the time of its directory
-                folders = {Path(file).parent for file in files_in(fact.name)}
+                folders = {Path(file).parent for file in files_in(fact.name, self._is_compared)}
                 by_key[fact.kind, fact.name] = Age(latest_change_ns([Path(fact.name), *folders]))
         return replace(description, facts=[*description.facts, *self._own_file_facts()], ages=by_key)
 
@@ -127,17 +128,21 @@ class NodeComparison(ServiceFacts):
     def _facts_to_compare(self, described: Sequence[DescribedFact]) -> list[DescribedFact]:
         """Return the facts whose origins this node has, and one for each file that only this node has."""
         origins = {"", *units_of(self._held), *self._scripts, *(resource.rid for resource in self._resources)}
-        origins.add(SYSTEM_ORIGIN)
+        origins.update((SYSTEM_ORIGIN, JOB_ORIGIN))
         facts = [
             fact for fact in described if fact.origin in origins or fact.origin.startswith(ADDRESS_ORIGIN)
         ]
         own_files: set[str] = set()
         for fact in facts:
             if fact.kind == "settings in" and not self._is_library(fact.name):
-                own_files.update(files_in(fact.name))
+                own_files.update(files_in(fact.name, self._is_compared))
         for path in sorted(own_files - {fact.name for fact in described}):
             if self._is_compared(path):
                 facts.append(DescribedFact("", "file", path))
+        described_jobs = {fact.name for fact in described if fact.origin == JOB_ORIGIN}
+        for (origin, kind, name), own in self._driver_facts.items():
+            if (origin, kind) == (JOB_ORIGIN, "job") and described and name not in described_jobs:
+                facts.append(DescribedFact(origin, kind, name, fix=own.fix))
         return facts
 
     def _is_library(self, tree: str) -> bool:
@@ -282,6 +287,7 @@ class NodeComparison(ServiceFacts):
         errors = [difference for difference in differences if difference.prevents]
         failing = {error.subject for error in errors}
         warnings = [difference for difference in differences if difference.subject not in failing]
+        warnings = list({warning.cause: warning for warning in warnings}.values())  # of two origins
         findings = []
         if errors:
             causes = "; ".join(dict.fromkeys(error.cause for error in errors))

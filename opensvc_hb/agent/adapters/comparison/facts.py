@@ -11,8 +11,6 @@ from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.adapters.comparison.probes import image_content, probe
 from opensvc_hb.agent.adapters.comparison.sources import (
-    FILES_MAX,
-    files_in,
     is_installed,
     log_facts,
     owner_facts,
@@ -21,7 +19,6 @@ from opensvc_hb.agent.adapters.comparison.sources import (
     unit_facts,
 )
 from opensvc_hb.agent.adapters.comparison.stacks import (
-    holds_settings,
     image_facts,
     read_only_paths,
     stack_fact,
@@ -29,7 +26,8 @@ from opensvc_hb.agent.adapters.comparison.stacks import (
 from opensvc_hb.agent.adapters.installed_names import Unchecked
 from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.exclusions import is_accepted, is_node_identity
+from opensvc_hb.agent.service.exclusions import is_accepted
+from opensvc_hb.agent.service.jobs import job_facts
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
 from opensvc_hb.agent.service.ports import ServicePorts
@@ -45,8 +43,14 @@ from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import recent_writes
-from opensvc_hb.linux.tracking.data_paths import is_below, written_files
-from opensvc_hb.linux.tracking.settings import guess_config_paths, login_users, server_packages
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, written_files
+from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings, is_node_identity
+from opensvc_hb.linux.tracking.settings import (
+    FoundSettings,
+    find_settings,
+    login_users,
+    required_settings,
+)
 from opensvc_hb.linux.tracking.used_files import UsedFiles
 from opensvc_hb.node.comparison_records import (
     DescribedFact,
@@ -58,6 +62,7 @@ from opensvc_hb.node.ownership import Holding, HoldingKind
 SYSTEM_ORIGIN = "system"
 ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
 CONTENT_ORIGIN = "image content"  # its facts have a digest of the image, and only excuse a different ID
+JOB_ORIGIN = "#jobs"  # like the ID of a resource, so that its facts may bring their own values
 TREE_KINDS = ("settings in", "too many files in")
 
 
@@ -84,9 +89,8 @@ class ServiceFacts:
         self._packages = Packages(run)
         self.config = loader.read_config(name)
         self.section = loader.settings_section
-        needed = [
-            member for member in loader.service(name).members if not (member.disable or member.optional)
-        ]
+        self.service = loader.service(name)
+        needed = [member for member in self.service.members if not (member.disable or member.optional)]
         self._resources = [member.resource for member in needed if not isinstance(member.resource, Unchecked)]
         self._scripts: list[str] = []
         self._driver_facts: dict[tuple[str, str, str], Fact] = {}  # by origin, kind and name
@@ -94,6 +98,8 @@ class ServiceFacts:
             self._scripts += [path for _, path in resource.programs() if path.startswith("/")]
             for fact in resource.facts():
                 self._driver_facts[resource.rid, fact.kind, fact.name] = fact
+        for fact in job_facts(loader.root.top, name):
+            self._driver_facts[JOB_ORIGIN, fact.kind, fact.name] = fact
         self._accepted = read_paths(self.config, self.section, "accept_differences")
         self._mounts = [holding.name for holding in uses if holding.kind is HoldingKind.MOUNT_POINT]
         self._skipped_paths = [*self._mounts, *excluded_paths(self.config), str(loader.root.etc)]
@@ -122,36 +128,35 @@ class ServiceFacts:
             return f"#{hashlib.blake2b(fact_value, key=self._digest_key, digest_size=8).hexdigest()}"
         return "present" if fact_value is True else str(fact_value or "")[:200]
 
-    def _guessed_config_paths(self, pids: Sequence[int]) -> list[str]:
-        units = units_of(self._held)
-        servers = server_packages(self._packages, units, pids) if units else []
-        return guess_config_paths(units, pids, servers)
-
-    def _config_paths(self, pids: Sequence[int], root_pids: Sequence[int]) -> tuple[list[str], list[str]]:
+    def _config_paths(self, pids: Sequence[int]) -> tuple[list[str], list[str]]:
         """Return the paths of the settings, and separately those that only another user's process shows."""
-        paths = list(read_paths(self.config, self.section, "config_paths"))
-        if paths:
-            return paths, []
-        paths = self._guessed_config_paths(root_pids)
-        of_all = self._guessed_config_paths(pids) if len(pids) > len(root_pids) else []
-        return paths, [path for path in of_all if not is_below(path, paths)]
+        units = units_of(self._held)
+        stated = read_paths(self.config, self.section, "config_paths")
+        if stated and not self.service.defaults["find_settings"]:
+            found = FoundSettings(required_settings(self._graph, units), [])
+        else:
+            found = find_settings(self._graph, self._packages, units, pids)
+
+        def is_further(path: str) -> bool:
+            """If the file names a part of a directory, only that part counts."""
+            return not is_below(path, stated) and not contains(path, stated)
+
+        return [*stated, *filter(is_further, found.by_root)], list(filter(is_further, found.by_users))
 
     def _tree_facts(self, paths: Sequence[str]) -> Iterator[Fact]:
         for path in filter(self._is_compared, (file.rstrip("/") for file in paths)):
-            files = files_in(path)
+            files = files_in(path, self._is_compared)
             yield from (Fact("file", file) for file in files or [path])
             yield Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, "")
 
     @cached_property
     def _read_only_paths(self) -> list[str]:
-        paths: list[str] = []
-        for stack in self.stacks:
-            paths += read_only_paths(stack, self._is_followed)
-        return paths
+        paths = read_only_paths(self.stacks, ENGINE in self._held, self._skipped_paths)
+        return list(filter(self._is_followed, paths))
 
     def _read_only_facts(self) -> Iterator[Fact]:
         for path in self._read_only_paths:
-            if holds_settings(path):
+            if holds_settings(path) or (ENGINE in self._held and is_below(path, ["/etc"])):
                 yield from self._tree_facts([path])
             else:
                 yield Fact("directory" if Path(path).is_dir() else "system file", path)
@@ -188,7 +193,7 @@ class ServiceFacts:
     def _path_facts(self, pids: Sequence[int], root_pids: Sequence[int]) -> _Found:
         """Return the facts of the settings, of the files that these name, and of what the processes use."""
         user_pids = [pid for pid in pids if pid not in root_pids]
-        paths, guessed_paths = self._config_paths(pids, root_pids)
+        paths, guessed_paths = self._config_paths(pids)
         settings = _Found(
             [*self._tree_facts(paths), *self._read_only_facts()], [*self._tree_facts(guessed_paths)]
         )

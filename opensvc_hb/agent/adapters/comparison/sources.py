@@ -19,15 +19,12 @@ from opensvc_hb.linux.kernel_files import command_line, open_files
 from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_settings import UnitSettings
+from opensvc_hb.linux.tracking.file_trees import FILES_MAX
 from opensvc_hb.linux.tracking.used_files import is_system_file
 
-FILES_MAX = 300  # the most files that are read in one directory tree
 _ENTRIES_MAX = 30  # the most entries of one directory whose owners are read
 _DYNAMIC_UIDS = range(61184, 65536)  # systemd's DynamicUser=, and nobody
 _SHELL = re.compile("(bash|dash|(gnu-|rust-)?coreutils)[ -]")  # packages whose versions are not compared
-IGNORED_FILE = re.compile(
-    r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
-)
 
 
 def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
@@ -107,18 +104,6 @@ def permission_facts(facts: Iterable[Fact]) -> Iterator[Fact]:
     """Yield the permissions of each file, program and directory, and of the directories above them."""
     for path in (Path(fact.name) for fact in facts if fact.kind in ("file", "program", "directory")):
         yield from (Fact("permissions of", str(entry)) for entry in (path, *path.parents) if entry.name)
-
-
-def files_in(path: str) -> list[str]:
-    """Return the first files of a tree, without backup copies and the keys that each node generates."""
-    files = []
-    for folder, _, names in os.walk(path):
-        for name in names:
-            if not IGNORED_FILE.search(os.path.realpath(f"{folder}/{name}")):
-                files.append(f"{folder}/{name}")
-            if len(files) == FILES_MAX:
-                return files
-    return files
 
 
 def owner_facts(top_dir: Path, uids: list[int], has_containers: bool) -> Iterator[Fact]:

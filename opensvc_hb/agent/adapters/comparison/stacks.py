@@ -6,24 +6,25 @@ start makes it.
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
-from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterator, Mapping, NamedTuple, Sequence
 
-from opensvc_hb.agent.adapters.comparison.sources import FILES_MAX, files_in
 from opensvc_hb.agent.resource import Fact
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.docker_networks import Network, Networks
+from opensvc_hb.linux.containers.node_engine import engine_folders
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, decode_stack, encode_stack
 from opensvc_hb.linux.containers.stack_networks import SubnetConflict, subnet_conflicts
+from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below, is_node_folder, may_be_data
+from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
+from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts
 from opensvc_hb.node.comparison_records import DescribedFact, Description
 
 _STACK_ORIGIN = "stack"  # older releases do not know this origin, and so skip its facts
-_SETTINGS_BYTES_MAX = 16 << 20
 _INTERFACES = Path("/sys/class/net")
 
 
@@ -47,20 +48,19 @@ def image_facts(stack: Stack) -> list[Fact]:
     return [Fact("docker image", image, must_exist=True) for image in stack.images]
 
 
-def read_only_paths(stack: Stack, is_followed: Callable[[str], bool]) -> Iterator[str]:
-    """Yield the paths on the node's own disks that the containers only read."""
-    finder = DataFinder(read_mounts(), ())
-    for path in sorted({mount.path for mount in stack.mounts() if mount.is_read_only and not mount.volume}):
-        is_own = is_followed(path) and not is_node_folder(path) and may_be_data(path)
-        if is_own and finder.is_on_local_disk(os.path.realpath(path)):
-            yield path
-
-
-def holds_settings(path: str) -> bool:
-    """Tell whether a path is small enough to be compared and sent file by file, unlike a library of films."""
-    files = [Path(name) for name in files_in(path) or [path]]
-    size_bytes = sum(file.stat().st_size for file in files if file.is_file())
-    return len(files) < FILES_MAX and size_bytes <= _SETTINGS_BYTES_MAX
+def read_only_paths(stacks: Sequence[Stack], has_engine: bool, skipped: Sequence[str]) -> list[str]:
+    """Return the paths on the node's own disks that the containers read, and that do not move."""
+    if not (stacks or has_engine):
+        return []
+    finder = DataFinder(read_mounts(), skipped)
+    if has_engine:
+        return ContainerPaths(stored_containers(engine_folders().data), finder, run).compared()
+    paths: set[str] = set()
+    for stack in stacks:
+        for mount in stack.mounts():
+            if mount.is_read_only and not mount.volume:
+                paths.update(comparable_parts(mount.path, finder))
+    return sorted(paths)
 
 
 def stack_obstacles(

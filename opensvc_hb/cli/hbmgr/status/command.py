@@ -17,7 +17,7 @@ from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import query_daemon, query_status, stale_daemon_text
 from opensvc_hb.node.findings import findings_of, is_fault
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
+from opensvc_hb.node.status_types import AlarmStatus, NodeStatus, runs_on
 
 SCREEN_LINES_MIN = 24  # a serial console reports no size
 RECENT_JOURNAL_BYTES = 512 << 10  # `status SVC` reads this much of each journal's end (1,500 entries)
@@ -32,6 +32,8 @@ class NoSuchService(HbError):
 def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show the state of the cluster as this node sees it, or of some services."""
     requested_names = None if options.services is None else service_names(options)
+    if options.here:
+        return _answer_here(options, root, requested_names)
     if options.watch:
         return _run_watch(options, root, requested_names)
     status = _query_status(root, requested_names)
@@ -51,6 +53,34 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
         print(mount_notes(root, status), end="")
     has_fault = any(map(is_fault, findings_of(status)))
     return ExitCode.FAILED if options.exit_code and has_fault else ExitCode.DONE
+
+
+def _answer_here(options: argparse.Namespace, root: Root, names: Optional[Sequence[str]]) -> ExitCode:
+    """The guard of a scheduled job. It prints only an error, which cron then mails."""
+    if not names or options.watch or options.exit_code:
+        raise WrongInvocation("status --here: name a service, and use neither --watch nor --exit-code")
+    runs_here = _runs_here(root, names)
+    print_result(options, {"here": runs_here}, "")
+    return ExitCode.DONE if runs_here else ExitCode.FAILED
+
+
+def _runs_here(root: Root, names: Sequence[str]) -> bool:
+    from opensvc_hb.agent.config.names import list_services
+    from opensvc_hb.client import DaemonError, DaemonForbidden
+    from opensvc_hb.linux.tracking.started_flag import is_started
+    from opensvc_hb.node.installed_agent import choose_agent
+
+    try:
+        status = _query_status(root, names)
+    except DaemonError as error:
+        # A job of any user needs an answer, and a restart of the daemon must not cost a backup.
+        if all(is_started(root, name) for name in names):
+            return True
+        has_flags = choose_agent(root).active is None and set(names) <= set(list_services(root))
+        if has_flags and isinstance(error, DaemonForbidden):
+            return False
+        raise
+    return all(status["node"] in runs_on(service) for service in status["services"].values())
 
 
 def _screen_height() -> int:
@@ -154,6 +184,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_more_services(parser)
     add_flag(parser, "--all", "each alarm, the lease, each link, and each reason")
     add_flag(parser, "--exit-code", "1 if any node has found a fault, else 0")
+    add_flag(parser, "--here", "for cron: exit with 0 if SVC runs on this node, else 1")
     add_flag(parser, "--watch", "draw it again and again, until Ctrl-C", "-w")
     add_value(
         parser, "--interval", "SECONDS", "with --watch: between two looks (1)", type=as_seconds, default=1.0

@@ -12,7 +12,7 @@ from opensvc_hb.node.finding.briefs.peers import PEER_BRIEFS
 from opensvc_hb.node.finding.briefs.rules import ANY_RULE, RULE_BRIEFS, RULE_STEPS
 from opensvc_hb.node.finding.briefs.services import SERVICE_BRIEFS
 from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard
-from opensvc_hb.node.finding.checks import CHECK_VARIANTS
+from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
 from opensvc_hb.node.finding.record import Finding, filled
 
@@ -85,6 +85,8 @@ def _case(finding: Finding) -> str:
     """Return the variant, or a case that only the short form tells apart."""
     if is_of_guard(finding):
         return "guard"
+    if finding.id == "needs-repair" and finding.facts.get("kind") == JOB_KIND:  # its line must never be cut
+        return JOB_KIND
     if finding.id in ("nodes-differ", "node-unlike") and finding.fix is not None:
         return "fetch" if "--fetch-from" in finding.fix.words else "sync"
     return finding.variant or ("healing" if finding.is_healing else "")

@@ -80,6 +80,11 @@ SERVICE_BRIEFS = {
         ("needs-repair/check", "needs-repair/check-with-fix"),
         Brief("{service} [needs|need] a repair on {node}: <{subject}: >{reason}."),
     ),
+    "needs-repair/job": Brief(
+        "The job {subject} on {node} uses {service}, and has no guard.",
+        "After a move it runs without the data.",
+        "For its new line: hbmgr status {name}",
+    ),
     "needs-repair/check-with-sync": Brief(
         "{node} lacks something for {service}: <{subject}: >{reason}.",
         "",

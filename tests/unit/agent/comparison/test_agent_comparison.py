@@ -20,7 +20,7 @@ from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.image_names import name_to_save
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackMount, StackService
 from opensvc_hb.linux.managers import systemd_unit
-from opensvc_hb.linux.tracking import settings
+from opensvc_hb.linux.tracking import file_trees, outside_needs, settings
 from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
 from tests.unit.fake_systemd import FakeSystemd
@@ -40,7 +40,9 @@ class Licence(Resource):
 
 def patch_comparison(monkeypatch, name, value):
     """Replace a name in each module of the comparison that has it."""
-    modules = [module for module in (differences, facts, probes, sources) if hasattr(module, name)]
+    modules = [
+        module for module in (differences, facts, file_trees, probes, sources) if hasattr(module, name)
+    ]
     assert modules
     for module in modules:
         monkeypatch.setattr(module, name, value)
@@ -276,7 +278,7 @@ def test_spare_node_keeps_the_description_of_a_stack_and_compares_what_it_names(
     monkeypatch.setattr(facts.ServiceFacts, "stacks", [shop, Stack("other")])
     monkeypatch.setattr(Containers, "existing", lambda _self: [])
     monkeypatch.setattr(stacks, "SYSTEM_SOCKET", str(nodes.top / "no.sock"))
-    monkeypatch.setattr(stacks, "may_be_data", bool)  # the test's own directory is temporary
+    monkeypatch.setattr(outside_needs, "may_be_data", bool)  # the test's own directory is temporary
     monkeypatch.setattr(stacks.DataFinder, "is_on_local_disk", lambda *_: True)
     nodes.held = [("compose project", "shop")]
     patch_comparison(monkeypatch, "run", docker_with("abc", ["1"]))
@@ -333,7 +335,8 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     )
     monkeypatch.setattr(FsExt, "sys_path", nodes.top / "sys")
     monkeypatch.setattr("opensvc_hb.linux.storage.disks.device_number", lambda _path: "8:0")
-    monkeypatch.setattr(Loader, "service", lambda *_: SimpleNamespace(members=[member], enabled=[member]))
+    service = SimpleNamespace(name="db", defaults={"guard_jobs": False}, members=[member], enabled=[member])
+    monkeypatch.setattr(Loader, "service", lambda *_: service)
     nodes.describe()
     files[name].write_text(value)
     assert list(nodes.compare()) == [kind]
@@ -413,6 +416,29 @@ def test_settings_are_found_in_a_directory_with_another_name(monkeypatch):
     }
     monkeypatch.setattr(settings, "names_in", entries.get)
     assert settings.guess_config_paths(["slapd.service"], [], []) == ["/etc/ldap/slapd.d"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "trees"),
+    [
+        ("", ["found"]),
+        ("config_paths = TOP/more", ["more"]),
+        ("config_paths = TOP/more\nfind_settings = true", ["found", "more"]),
+        ("config_paths = TOP/found/part\nfind_settings = true", ["found/part"]),
+    ],
+)
+def test_found_settings_count_beside_stated_ones_only_with_the_keyword(nodes, monkeypatch, lines, trees):
+    monkeypatch.setattr(facts, "find_settings", lambda *_: settings.FoundSettings([f"{nodes.top}/found"], []))
+    nodes.configure(lines.replace("TOP", str(nodes.top)))
+    assert [row[2] for row in nodes.describe() if row[1] == "settings in"] == [
+        f"{nodes.top}/{tree}" for tree in trees
+    ]
+
+
+def test_instance_has_the_settings_that_its_unit_requires(monkeypatch):
+    graph = SimpleNamespace(values_of=lambda *_: ["/etc/postgresql/17/main", "/var/lib/postgresql/17/main"])
+    monkeypatch.setattr(Path, "is_dir", lambda _: True)
+    assert settings.required_settings(graph, ["postgresql@17-main.service"]) == ["/etc/postgresql/17/main"]
 
 
 def test_start_script_beside_the_service_file_is_compared(nodes):

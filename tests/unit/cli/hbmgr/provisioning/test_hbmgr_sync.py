@@ -19,13 +19,13 @@ from opensvc_hb.admin.sync.first import FirstSync
 from opensvc_hb.admin.sync.offer import make_offer
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.repairs import requirement_command
-from opensvc_hb.agent.service.exclusions import is_node_identity
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking.file_trees import is_node_identity
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.comparison_records import (
     UNLIKE,

@@ -1,0 +1,61 @@
+"""What else does the stop of a new service's application take down, and is it back at the end of `add`?"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+
+from opensvc_hb.admin.change import Bystanders
+from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.programs import run_ok
+from opensvc_hb.admin.host.units import tied_units, unit_properties
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.containers.node_engine import engine_folders
+from opensvc_hb.linux.containers.stored_containers import StoredContainer, stored_containers
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.node.paths import Root
+
+RETURN_LIMIT_S = 30.0  # a unit may be active before its containers run
+
+
+def find_bystanders(service: NewService) -> Bystanders:
+    if not is_run_by_systemd(service.loader.root.top):
+        return Bystanders()
+    containers = stored_containers(engine_folders().data) if service.has_engine else []
+    running = [_name_of(stored) for stored in containers if stored.container.is_alive]
+    return Bystanders(tuple(tied_units(units_of(service.all_holdings()))), tuple(running))
+
+
+def _name_of(stored: StoredContainer) -> str:
+    """A unit that runs `docker run --rm` may get another name at each start."""
+    return f"of {stored.container.image} (--rm)" if stored.is_temporary else stored.name
+
+
+@dataclass(frozen=True)
+class RestoreBystanders(Request[Bystanders]):
+    """Start the units that a stop has taken along; the reply has all that is still down."""
+
+    verb = "service bystanders"
+
+    service: str
+    stopped: Bystanders
+
+    def answer(self, root: Root, node: str) -> Bystanders:
+        for unit in self.stopped.units:
+            with contextlib.suppress(StepFailed):  # the reply names it
+                run_ok("systemctl", "start", "--", unit)
+        wait_until(lambda: not self._missing_containers(), RETURN_LIMIT_S, 1.0)
+        units = [
+            unit for unit in self.stopped.units if unit_properties("ActiveState", unit).strip() != "active"
+        ]
+        return Bystanders(tuple(units), self._missing_containers())
+
+    def _missing_containers(self) -> tuple[str, ...]:
+        if not self.stopped.containers:
+            return ()
+        containers = stored_containers(engine_folders().data)
+        running = {_name_of(stored) for stored in containers if stored.container.is_alive}
+        return tuple(name for name in self.stopped.containers if name not in running)

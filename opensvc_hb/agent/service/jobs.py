@@ -1,0 +1,159 @@
+"""Which scheduled jobs use a service, and do they run only where it runs?
+
+A job uses a service if it names its directory, its unit or its engine, itself or in a script that it calls.
+No shell is parsed, so the answer only warns. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from functools import lru_cache
+from pathlib import Path
+from typing import Iterator, NamedTuple, Optional, Sequence
+
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.resource import Fact
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.local_data import read_paths
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers.node_engine import ENGINE
+from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.managers.packages import Packages
+from opensvc_hb.linux.process.secret_words import without_secrets
+from opensvc_hb.linux.safe_paths import other_writer
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.data_paths import contains, is_below
+from opensvc_hb.linux.tracking.jobs import Job, JobKind, scheduled_jobs
+from opensvc_hb.linux.tracking.settings import paths_in, small_text, without_comments
+from opensvc_hb.linux.tracking.used_files import UsedFiles, is_system_file
+from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+
+_JOBS_CACHE_S = 2.0  # how long one reading is reused for further services
+_OUR_GUARD = re.compile(r"hbmgr status (?:(\S+) --here|--here ([\w.,-]+))")
+_OTHER_GUARD = re.compile(r"\b(mountpoint|findmnt|is-active|ConditionPathIsMountPoint)\b")
+_DOCKER_CALL = re.compile(r"(?:(?<![\w./-])|bin/)docker(-compose)?\s")
+
+
+class ServiceNames(NamedTuple):
+    """The words by which a text can name a service."""
+
+    folders: Sequence[str]
+    units: Sequence[str]
+    has_engine: bool
+
+    @classmethod
+    def of(cls, config: ResolvedConfig, holdings: Sequence[Holding]) -> ServiceNames:
+        folders = list(names_of(holdings, HoldingKind.MOUNT_POINT))
+        for section in config.file.sections:
+            if section.startswith("sync#"):
+                folders += [path.rstrip("/") for path in read_paths(config, section, "src")]
+        return cls(folders, list(names_of(holdings, HoldingKind.UNIT)), ENGINE in holdings)
+
+    def in_settings(self, text: str) -> Optional[str]:
+        """Return the first directory or unit that a text names."""
+        paths = paths_in(text)
+        for folder in self.folders:
+            if any(is_below(path, [folder]) for path in paths):
+                return folder
+        words = re.findall(r"[\w@.-]+", text)
+        return next((unit for unit in self.units if unit in words), None)
+
+    def in_commands(self, text: str) -> Optional[str]:
+        """A command also reaches a directory by its parent, and a unit by its short name."""
+        named = self.in_settings(text)
+        if named is not None:
+            return named
+        for path in paths_in(text):
+            is_whole_word = re.search(rf"""{re.escape(path)}/?\*?(?![^\s"';)])""", text)  # not /srv/$NAME
+            if is_whole_word and contains(path, self.folders):
+                return path
+        orders = " ".join(re.findall(r"\b(?:systemctl|service|invoke-rc\.d) ([^\n;&|]*)", text)).split()
+        for unit in self.units:
+            if unit.removesuffix(".service") in orders:
+                return unit
+        return "docker" if self.has_engine and _DOCKER_CALL.search(text) else None
+
+
+class NodeJob(NamedTuple):
+    """A job, with the scripts that it calls."""
+
+    job: Job
+    scripts: Sequence[str]
+    text: str  # its commands, and those of its scripts
+    is_of_package: bool  # True if nobody has written or changed it
+
+    @property
+    def services(self) -> list[str]:
+        """The services that its guard names."""
+        return ",".join(map("".join, _OUR_GUARD.findall(self.text))).split(",")
+
+    @property
+    def is_guarded(self) -> bool:
+        return bool(_OUR_GUARD.search(self.text) or _OTHER_GUARD.search(self.text))
+
+
+def node_jobs(top: Path) -> Sequence[NodeJob]:
+    """Return the jobs of the node whose root directory is `top`; raises ActionError."""
+    return _read_jobs(top, int(boottime() / _JOBS_CACHE_S))
+
+
+@lru_cache(maxsize=1)
+def _read_jobs(top: Path, _period: int) -> Sequence[NodeJob]:
+    packages = Packages(run)
+    jobs = []
+    for job in scheduled_jobs(top):
+        own_files = [file for file in job.files if not is_system_file(file)]
+        is_of_package = all(packages.is_as_shipped(file, bytes_of(file)) for file in own_files)
+        scripts = {} if is_of_package else _scripts_in(job.command)
+        jobs.append(NodeJob(job, list(scripts), "\n".join([job.command, *scripts.values()]), is_of_package))
+    return jobs
+
+
+def _scripts_in(command: str) -> dict[str, str]:
+    """Return the text of each script of the site that a command names, if it is on the node's own disks."""
+    finder = UsedFiles(read_mounts(), lambda path: not is_system_file(path))
+    scripts = {}
+    for path in filter(finder.is_reachable, paths_in(command)):
+        text = small_text(Path(path)) or ""
+        is_script = text.startswith("#!") or (text and path.endswith(".sh"))
+        if is_script and Path(path).name != "hbmgr":
+            scripts[path] = without_comments(text)
+    return scripts
+
+
+def unguarded_jobs(top: Path, svcname: str, names: ServiceNames) -> Iterator[tuple[str, str]]:
+    """Yield the name and the warning of each job that also runs while the service is on another node."""
+    for found in node_jobs(top):
+        used = None if found.is_of_package or found.is_guarded else names.in_commands(found.text)
+        if used is not None:
+            problem = f"the job {found.job.name} uses {used}, even if {svcname} is on another node"
+            yield found.job.name, f"{problem}. {_remedy(found.job, svcname)}"
+
+
+def _remedy(job: Job, svcname: str) -> str:
+    program = shutil.which("hbmgr") or "hbmgr"  # cron's PATH has only /usr/bin and /bin
+    guard = f"{program.removeprefix('/usr/bin/')} status {svcname} --here"
+    if job.kind is JobKind.TIMER:
+        return f"Write  ExecCondition={guard}  into [Service] of {job.unit}"
+    if job.kind is JobKind.SCRIPT:
+        return f"Write  {guard} || exit 0  before its first command"
+    return f"Write  {job.schedule} {guard} || exit 0; {without_secrets(job.command)}  as its line"
+
+
+def job_facts(top: Path, svcname: str) -> Iterator[Fact]:
+    """Yield what each node needs of the jobs whose guard names a service.
+
+    `hbmgr sync` may send a file of root that has no other jobs. A crontab also has those of its node.
+    """
+    jobs = node_jobs(top)
+    for name in dict.fromkeys(found.job.name for found in jobs if svcname in found.services):
+        of_file = [found for found in jobs if found.job.name == name]
+        own = [found for found in of_file if svcname in found.services]
+        lines = sorted(f"{found.job.schedule} {found.text}" for found in own)
+        yield Fact("job", name, os.fsencode("\n".join(lines)), "give each node the same job")
+        if own == of_file and name.startswith(str(top / "etc/cron.")) and other_writer(name) is None:
+            yield Fact("file", name)
+            for found in own:
+                yield from (Fact("file", script) for script in found.scripts)

@@ -1,0 +1,97 @@
+"""Which scheduled jobs does this node have? The lines of crontabs, cron's scripts, and enabled timers.
+
+Only files are read. Changes nothing. Source: crontab(5), cron(8), run-parts(8), systemd.timer(5).
+"""
+
+from __future__ import annotations
+
+import enum
+import os
+import re
+from pathlib import Path
+from typing import Iterator, NamedTuple
+
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.linux.tracking.settings import small_text, without_comments
+
+_USER_FOLDERS = ("var/spool/cron/crontabs", "var/spool/cron")  # Debian's, and Red Hat's
+_PERIODS = ("hourly", "daily", "weekly", "monthly", "yearly")
+_UNIT_FOLDERS = (
+    "etc/systemd/system",
+    "usr/local/lib/systemd/system",
+    "usr/lib/systemd/system",
+    "lib/systemd/system",
+)
+_SKIPPED_NAME = re.compile(r"\..*|.*(~|\.(bak|old|orig|swp|disabled|dpkg-\w+|ucf-\w+|rpm\w+))")
+_SCHEDULE = r"(?:@\w+|[\d*]\S*(?:\s+\S+){4})\s+"
+_USER_LINE = re.compile(rf"({_SCHEDULE})(.+)")
+_SYSTEM_LINE = re.compile(rf"({_SCHEDULE}\S+\s+)(.+)")  # it also names the user
+_UNIT_WORK = re.compile(r"(?m)^\s*(?:Exec|Condition|Environment|WorkingDirectory)\w*\s*=.*")
+
+
+class JobKind(enum.Enum):
+    """How a job is written down."""
+
+    LINE = enum.auto()
+    SCRIPT = enum.auto()
+    TIMER = enum.auto()
+
+
+class Job(NamedTuple):
+    """One scheduled job."""
+
+    kind: JobKind
+    name: str  # its file, or its timer
+    command: str  # the rest of its line, its script, or the commands of its unit
+    schedule: str = ""  # the part of a crontab's line before the command
+    unit: str = ""  # the unit that a timer starts
+    files: tuple[str, ...] = ()  # the files that define it
+
+
+def scheduled_jobs(top: Path) -> list[Job]:
+    """Return the jobs of the node whose root directory is `top`, except the timers of services."""
+    jobs: list[Job] = []
+    for file in (str(top / "etc/crontab"), *_files_of(top / "etc/cron.d")):
+        jobs += _lines_of(file, _SYSTEM_LINE)
+    for folder in _USER_FOLDERS:
+        for file in _files_of(top / folder):
+            jobs += _lines_of(file, _USER_LINE)
+    for period in _PERIODS:
+        for file in _files_of(top / f"etc/cron.{period}"):
+            if os.access(file, os.X_OK):
+                script = without_comments(small_text(Path(file)) or "")
+                jobs.append(Job(JobKind.SCRIPT, file, script, files=(file,)))
+    return [*jobs, *_timers(top)]
+
+
+def _files_of(folder: Path) -> list[str]:
+    return [str(folder / name) for name in sorted(names_in(folder)) if not _SKIPPED_NAME.fullmatch(name)]
+
+
+def _lines_of(file: str, pattern: re.Pattern[str]) -> Iterator[Job]:
+    for line in (small_text(Path(file)) or "").splitlines():
+        match = pattern.fullmatch(line.strip())
+        if match:
+            yield Job(JobKind.LINE, file, match[2], " ".join(match[1].split()), files=(file,))
+
+
+def _timers(top: Path) -> Iterator[Job]:
+    folders = [str(top / folder) for folder in _UNIT_FOLDERS]
+    own_folder = Path(folders[0])
+    for timer in sorted({link.name for link in own_folder.glob("*.wants/*.timer")}):
+        timer_files = paths_of_unit(timer, folders)
+        timer_text = "".join(f"{text_of(file)}\n" for file in timer_files)
+        is_masked = not timer_text.strip()
+        if is_masked or kind_of_drop_in(timer, own_folder):
+            continue
+        *_, unit = (
+            timer.removesuffix("timer") + "service",
+            *re.findall(r"(?m)^Unit\s*=\s*(\S+\.\w+)", timer_text),
+        )
+        unit_files = paths_of_unit(unit, folders)
+        if not kind_of_drop_in(unit, own_folder):
+            unit_text = "\n".join(map(text_of, unit_files)).replace("\\\n", " ")
+            command = "\n".join(_UNIT_WORK.findall(unit_text))
+            yield Job(JobKind.TIMER, timer, command, unit=unit, files=(*timer_files, *unit_files))

@@ -1,0 +1,176 @@
+"""A job runs where its service runs: its warning, its guard, its comparison, and the missing mount point."""
+
+import hashlib
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent.adapters.preflight import node_findings, round_findings
+from opensvc_hb.agent.service import jobs, mount_points
+from opensvc_hb.agent.service.jobs import ServiceNames
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.status import command
+from opensvc_hb.client import DaemonDown, DaemonForbidden
+from opensvc_hb.linux.managers import packages
+from opensvc_hb.linux.tracking.started_flag import set_started
+from tests.unit.agent.comparison.test_agent_comparison import nodes
+
+__all__ = ["nodes"]
+NAMES = ServiceNames(["/opt/stacks"], ["nginx.service"], has_engine=True)
+BACKUP = "rsync -a --delete /opt/stacks/ /var/backups/stacks/"
+GUARD = "hbmgr status db --here"
+DISK = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = "
+
+
+@pytest.fixture(autouse=True)
+def plain_node(nodes, monkeypatch):
+    """A node without packages, whose jobs are read at each question."""
+    monkeypatch.setattr(packages, "DPKG_STATUS", str(nodes.write("status")))
+    monkeypatch.setattr(jobs, "_read_jobs", jobs._read_jobs.__wrapped__)
+    monkeypatch.setattr(jobs, "shutil", SimpleNamespace(which=lambda _: "/usr/bin/hbmgr"))
+    monkeypatch.setattr(jobs, "read_mounts", tuple)
+    monkeypatch.setattr(mount_points, "busy_packager", str)
+
+
+def warnings(nodes):
+    return [text for _, text in jobs.unguarded_jobs(nodes.root.top, "db", NAMES)]
+
+
+@pytest.mark.parametrize(
+    ("text", "used"),
+    [
+        (BACKUP, "/opt/stacks"),
+        ("cd '/opt/stacks/blog' && git pull", "/opt/stacks"),
+        ("rsync -a --delete /opt/ nas:", "/opt"),
+        ("systemctl reload nginx", "nginx.service"),
+        ("/usr/bin/docker exec db dump", "docker"),
+        ("tar cf /opt/stacks.tar /opt/$NAME /opt/other", None),
+        ("cd / && hbmgr drill nginx; du /var/log/docker -s", None),
+    ],
+)
+def test_command_uses_a_service_if_it_names_its_directory_unit_or_engine(text, used):
+    assert NAMES.in_commands(text) == used
+
+
+@pytest.mark.parametrize(
+    ("file", "schedule"),
+    [("etc/cron.d/backup", "0 3 * * mon root"), ("var/spool/cron/crontabs/alice", "@daily")],
+)
+def test_line_that_the_warning_prints_ends_it(nodes, file, schedule):
+    nodes.write(f"node/{file}", f"MAILTO=root\n# 1 2 * * * root {BACKUP}\n  {schedule}\t{BACKUP}\r\n")
+    (warning,) = warnings(nodes)
+    line = warning.split("  ")[1]
+    assert line == f"{schedule} {GUARD} || exit 0; {BACKUP}"
+    nodes.write(f"node/{file}", line)
+    assert warnings(nodes) == []
+
+
+def test_script_of_a_timer_is_read(nodes):
+    script = nodes.write("backup", f"#!/bin/sh\n{BACKUP}")
+    nodes.write("node/etc/systemd/system/backup.timer", "[Timer]\nUnit=copy.service")
+    nodes.write("node/etc/systemd/system/copy.service", f"[Service]\nExecStart={script}")
+    assert warnings(nodes) == [], "it is not enabled"
+    nodes.write("node/etc/systemd/system/timers.target.wants/backup.timer")
+    (warning,) = warnings(nodes)
+    nodes.write("node/etc/systemd/system/copy.service.d/override.conf", warning.split("  ")[1])
+    assert warnings(nodes) == []
+
+
+def test_job_of_a_package_is_no_warning_until_somebody_changes_it(nodes):
+    file = nodes.write("node/etc/cron.daily/shop", BACKUP)
+    nodes.write(
+        "status", f"Conffiles:\n {file} {hashlib.md5(BACKUP.encode(), usedforsecurity=False).hexdigest()}"
+    )
+    assert warnings(nodes) == []
+    file.write_text(f"{BACKUP} -v")
+    assert len(warnings(nodes)) == 1
+
+
+@pytest.mark.parametrize(
+    ("lines", "in_status", "in_check"),
+    [
+        ("", [], ["hint"]),
+        ("guard_jobs = true", ["needs-repair"], ["needs-repair"]),
+        ("guard_jobs = true\naccept_differences = */backup", [], ["advice"]),
+    ],
+)
+def test_only_a_service_with_the_keyword_has_the_warning_in_its_status(nodes, lines, in_status, in_check):
+    file = str(nodes.write("node/etc/cron.d/backup", f"@daily root {BACKUP}"))
+    nodes.configure(f"{lines}\n{DISK}/opt/stacks")
+    loader = Loader(nodes.root, "n1")
+    assert [each.id for each in round_findings(loader, "db") if each.subject == file] == in_status
+    assert [each.id for each in node_findings(loader) if each.subject == file] == in_check
+
+
+def test_guarded_job_that_only_one_node_has_is_a_difference(nodes):
+    nodes.describe()
+    crontab = nodes.write("node/var/spool/cron/root", f"@daily {GUARD} || exit 0; {BACKUP}\n")
+    assert f"job {crontab} is present (n1: missing)" in nodes.compare()["warnings"]
+    nodes.describe()
+    crontab.write_text(f"{crontab.read_text()}@daily fstrim -a\n")
+    assert nodes.compare() == {}
+    crontab.write_text("@daily fstrim -a\n")
+    assert f"job {crontab} is missing" in nodes.compare()["warnings"]
+
+
+@pytest.mark.parametrize(("further", "kinds"), [("", ["job", "file"]), ("@daily root fstrim -a", ["job"])])
+def test_file_is_sent_only_if_each_of_its_jobs_has_the_guard(nodes, further, kinds):
+    nodes.write("node/etc/cron.d/backup", f"@daily root {GUARD} || exit 0; {BACKUP}\n{further}")
+    assert [fact.kind for fact in jobs.job_facts(nodes.root.top, "db")] == kinds
+
+
+def guard(nodes, monkeypatch, answer):
+    def query(*_):
+        if isinstance(answer, Exception):
+            raise answer
+        return {"node": "n1", "services": {"db": {"instances": {"n1": {"state": answer}}}}}
+
+    monkeypatch.setattr(command, "_query_status", query)
+    return command.show_status(make_parser(["status"]).parse_args(GUARD.split()[1:]), nodes.root)
+
+
+@pytest.mark.parametrize(
+    ("state", "code"), [("STARTED", 0), ("FROZEN_START", 0), ("STOPPING", 1), ("STOPPED", 1)]
+)
+def test_guard_is_silent_and_succeeds_only_where_the_service_runs(nodes, monkeypatch, capsys, state, code):
+    assert guard(nodes, monkeypatch, state) == code
+    assert capsys.readouterr() == ("", "")
+
+
+def test_guard_answers_any_user_and_reports_what_it_cannot_know(nodes, monkeypatch):
+    forbidden, down = (kind.__new__(kind) for kind in (DaemonForbidden, DaemonDown))
+    assert guard(nodes, monkeypatch, forbidden) == 1
+    with pytest.raises(DaemonDown):
+        guard(nodes, monkeypatch, down)
+    set_started(nodes.root, "db")
+    assert guard(nodes, monkeypatch, forbidden) == guard(nodes, monkeypatch, down) == 0
+
+
+@pytest.mark.parametrize("obstacle", ["none", "no keyword", "files", "started"])
+def test_spare_node_removes_an_empty_mount_point(nodes, obstacle):
+    folder = nodes.top / "data"
+    folder.mkdir()
+    nodes.configure(f"guard_jobs = {obstacle != 'no keyword'}\n{DISK}{folder}")
+    if obstacle == "files":
+        nodes.write("data/rows")
+    if obstacle == "started":
+        set_started(nodes.root, "db")
+    with service_lock(nodes.root, "db"):
+        nodes.compare()
+    assert folder.exists(), "an action may be about to mount it"
+    nodes.compare()
+    assert folder.exists() == (obstacle != "none")
+
+
+def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(nodes):
+    (nodes.top / "link").symlink_to("my data")
+    nodes.configure(f"guard_jobs = true\n{DISK}{nodes.top}/link")
+    nodes.compare()
+    mount_points.forget_removed_services(nodes.root)
+    rules = nodes.root.top / mount_points.BOOT_RULES.format("db")
+    assert rules.read_text().splitlines()[1:] == [f'r! "{nodes.top}/my data"']
+    (nodes.root.etc / "db.env").unlink()
+    mount_points.forget_removed_services(nodes.root)
+    assert not rules.exists()

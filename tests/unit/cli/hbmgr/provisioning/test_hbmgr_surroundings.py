@@ -1,0 +1,110 @@
+"""What one host has and another lacks; what a stop takes along; the parents of moved directories."""
+
+import hashlib
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.admin.change import Bystanders, ServiceChange
+from opensvc_hb.admin.data import bystanders
+from opensvc_hb.admin.data.parents import MakeParents, parents_of
+from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.plan import Plan, Step, StepsFailed, run_plan
+from opensvc_hb.admin.services import add, docker_back, surroundings
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.service import jobs
+from opensvc_hb.linux.managers import packages
+from opensvc_hb.linux.network.listeners import Listener
+from tests.unit.agent.comparison.test_agent_comparison import nodes
+
+__all__ = ["nodes"]
+DISK = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = /opt/stacks"
+
+
+@pytest.fixture
+def lacking(nodes, monkeypatch):
+    """Return a function that compares a host with these files in /etc with one that has the second ones."""
+    monkeypatch.setattr(packages, "DPKG_STATUS", str(nodes.write("status")))
+    monkeypatch.setattr(jobs, "_read_jobs", jobs._read_jobs.__wrapped__)
+    nodes.configure(DISK)
+
+    def listed(files, units):
+        monkeypatch.setattr(surroundings, "listening_units", lambda _: units)
+        paths = [nodes.write(f"node/etc/{name}", text) for name, text in files.items()]
+        reply = surroundings.ListSurroundings("db").answer(nodes.root, "n1")
+        for path in paths:
+            path.unlink()
+        return reply
+
+    def compare(ours, theirs, units=()):
+        entries = surroundings.lacking_entries(listed(ours, dict(units)), listed(theirs, {}))
+        return [entry._replace(name=entry.name.removeprefix(str(nodes.root.top))) for entry in entries]
+
+    return compare
+
+
+def test_hosts_that_were_installed_alike_do_not_differ(nodes, lacking):
+    def files(node, number):
+        own = dict.fromkeys(["machine-id", "ssh/ssh_host_rsa_key", "lvm/archive/a", "shop.conf"], number)
+        return {
+            **own,
+            "postfix/main.cf": f"myhostname = {node}.example.com",
+            "cron.d/renew": f"{number} 3 * * * root renew",
+        }
+
+    digest = hashlib.md5(b"1", usedforsecurity=False).hexdigest()
+    nodes.write("status", f" {nodes.root.top}/etc/shop.conf {digest}")
+    assert lacking(files("n1", "1"), files("n2", "2")) == []
+
+
+def test_difference_is_a_short_note_unless_it_names_the_service(lacking):
+    files = {f"letsencrypt/{number}.pem": "" for number in range(9)}
+    files.update({"borg.yaml": "source: /opt/stacks/blog", "cron.d/renew": "@daily root renew"})
+    entries = lacking(files, {}, {"proxy.service": [Listener("tcp", 443, "::")]})
+    assert "\n".join(surroundings.difference_lines(entries, "n1", "n2")).splitlines() == [
+        "warning: n1: the file /etc/borg.yaml names /opt/stacks, and is missing or different on n2",
+        "note: n1 has these, and on n2 they are missing or different:",
+        "  listening units: proxy.service (port 443)",
+        "  scheduled jobs: /etc/cron.d/renew",
+        "  files: /etc/letsencrypt (9 files)",
+        "Give n2 those that the service needs, and list the others in accept_differences.",
+    ]
+
+
+def test_accepted_difference_is_left_out(nodes, lacking):
+    nodes.configure(f"accept_differences = proxy.service {nodes.root.top}/etc/own\n{DISK}")
+    assert lacking({"own/a": ""}, {}, {"proxy.service": [Listener("tcp", 443, "::")]}) == []
+
+
+def test_add_fails_if_a_unit_that_it_has_stopped_does_not_come_back(monkeypatch):
+    started = []
+    monkeypatch.setattr(bystanders, "run_ok", lambda *argv: started.append(argv[-1]))
+    monkeypatch.setattr(bystanders, "unit_properties", lambda _, unit: {"a": "active", "b": "failed"}[unit])
+    change = ServiceChange("db", bystanders={"n1": Bystanders(("a", "b"))})
+    (step,) = add._bystander_steps(change)
+    down = step.do.request.answer(None, "n1")
+    assert (started, down) == (["a", "b"], Bystanders(("b",)))
+    with pytest.raises(StepFailed, match="b on n1"):
+        add._require_all_back(change, [None, down])
+
+
+def test_missing_parent_gets_the_mode_of_the_first_node_and_others_stay(tmp_path):
+    (tmp_path / "owned/stacks").mkdir(0o710, parents=True)
+    parents = parents_of([f"{tmp_path}/owned/stacks/blog"])
+    shutil.rmtree(tmp_path / "owned/stacks")
+    (tmp_path / "owned").chmod(0o700)
+    MakeParents("db", parents).answer(None, "n2")
+    assert [path.stat().st_mode & 0o777 for path in sorted(tmp_path.rglob("*"))] == [0o700, 0o710]
+
+
+def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nodes):
+    def interrupt(_session):
+        raise KeyboardInterrupt
+
+    session = Session(nodes.root, SimpleNamespace(names=["n1"]), SimpleNamespace(report=print))
+    assert docker_back.unfinished_way_back(session, "db") is None
+    start = docker_back.StartDocker(("nginx",))
+    with pytest.raises(StepsFailed):
+        run_plan(session, Plan(["remove", "db"], ["db"], [Step("start", interrupt, is_final=True)], start))
+    assert [step.do for step in docker_back.unfinished_way_back(session, "db").after] == [start]
