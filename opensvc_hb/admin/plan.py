@@ -10,6 +10,7 @@ the steps that are missing. Stored steps are never replayed, because the data ma
 from __future__ import annotations
 
 import contextlib
+import enum
 import json
 import signal
 import subprocess
@@ -71,6 +72,14 @@ class GiveOrder:
         session.report(give_order(session.root, self.verb, self.service, self.reason))
 
 
+class Impact(enum.Enum):
+    """What a person must know before agreeing. The values are the first headings of a plan."""
+
+    STOPS = "This stops:"
+    ERASES = "This erases, or sets aside:"
+    GRANTS = "This gives rights:"
+
+
 class Step(NamedTuple):
     """One change of a plan."""
 
@@ -78,6 +87,7 @@ class Step(NamedTuple):
     do: Work
     undo: Optional[Work] = None  # reverts `do`, even if `do` failed half-way
     is_final: bool = False  # True if nothing is rolled back once this step has begun
+    impact: Optional[Impact] = None
 
 
 class Plan(NamedTuple):
@@ -103,9 +113,18 @@ def results_of(kind: type[Result], results: Sequence[object]) -> list[Result]:
 
 
 def show_steps(session: Session, steps: Sequence[Step]) -> None:
+    """Show each step once, and those with an impact first. The numbers give their order."""
     session.operator.result["plan"] = [step.text for step in steps]
-    numbered = [f"{number:3}. {step.text}" for number, step in enumerate(steps, 1)]
-    session.report("\n".join(["This will:", *numbered]))
+    lines: list[str] = []
+    for impact in (*Impact, None):
+        numbered = [
+            f"{number:3}. {step.text}" for number, step in enumerate(steps, 1) if step.impact is impact
+        ]
+        if numbered and impact is not None:
+            lines += [impact.value, *numbered]
+        elif numbered:
+            lines += ["The other steps:" if lines else "This will:", *numbered]
+    session.report("\n".join(lines))
 
 
 def approve(
@@ -194,10 +213,12 @@ def run_steps(session: Session, steps: Sequence[Step]) -> list[object]:
     """Do the steps in order, and return their results; raise StepsFailed after a failure or a signal."""
     results = []
     started_count = 0
+    is_shown = session.operator.result.get("plan") == [step.text for step in steps]
+    announce = session.operator.show_activity if is_shown else session.report
     try:
         with _handle_signals(signal.default_int_handler):
             for step in steps:
-                session.report(f"[{started_count + 1}/{len(steps)}] {step.text}")
+                announce(f"[{started_count + 1}/{len(steps)}] {step.text}")
                 started_count = started_count + 1
                 session.operator.changed = True
                 results.append(step.do(session))

@@ -19,6 +19,9 @@ class Operator(Protocol):
 
     def report(self, text: str) -> None: ...
 
+    def show_activity(self, text: str) -> None:
+        """Show what is being done, until the next output; a log does not get it."""
+
     def report_error(self, text: str) -> None:
         """Tell of a failure that does not fail the command."""
 

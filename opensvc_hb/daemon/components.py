@@ -323,6 +323,7 @@ class Components:
             evidence=self._evidence,
             last_verdict=lambda: self._reports.verdict,
             acknowledge_crash=self._acknowledge_crash,
+            write_journal=lambda entry: self._journal.put(self._journal.stamp(entry)),
             adapt_commands=self._adapt_commands,
         )
         self._request_handler = RequestHandler(self._inbox, self._sources, access_rights)

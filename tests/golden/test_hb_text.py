@@ -147,7 +147,7 @@ def test_status_page_shows_count_and_reason_of_rejected_heartbeats_on_silent_lin
     link = next(one for one in document["links"] if one["role"] == "listener")
     link["rejected"] = {"unknown key": 12}
     lines = status_text(document, shows_all=True).splitlines()
-    assert lines.count("        beats arrive and are rejected: 12 (unknown key)") == 1
+    assert lines.count("        heartbeats arrive and are rejected: 12 (unknown key)") == 1
     link["rejected"] = {RejectReason.NAME_QUERY.value: 10}
     assert "rejected" not in status_text(document, shows_all=True), (
         "it has booted once, and is dead: nothing arrives"

@@ -158,7 +158,7 @@ def _nodes(cluster: WantedCluster) -> list[str]:
 def _monitor_text(cluster: WantedCluster) -> str:
     timeout = f"{cluster.timeout_s:g}"
     lines = [
-        "# The paths of the beats: on each line one node sends, and the other listens.",
+        "# The heartbeats' paths: on each line one node sends, and the other listens.",
         f"# A node that is silent on all of them for {timeout} s (last column) counts as dead.",
     ]
     for number, network in enumerate(cluster.networks):
@@ -222,7 +222,7 @@ _FENCE_HEADER = """# What switches a silent node off, before its services start 
 """
 
 _FALLBACK_TEXT = """
-# A card loses power with its node. The lease and the watchdog then permit the takeover.
+# A BMC loses power with its node. The lease and the watchdog then permit the takeover.
 [hb]
 fence_fallback = lease
 """

@@ -25,7 +25,7 @@ from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts, SetupReq
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
 from opensvc_hb.admin.nodes.login import as_user, sudo_caller
-from opensvc_hb.admin.plan import On, Step
+from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
 from opensvc_hb.linux.kernel_files import text_of
@@ -312,7 +312,9 @@ def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], mo
             steps.append(Step(text, On(node, MakeKey()), On(node, RemoveKey())))
         if not facts[node].is_user_ready and any(server == node for _, server in pairs):
             text = f"on {node}, create the user {OWN_USER}, and write into {SUDO_FILE}: {SUDO_RULE}"
-            steps.append(Step(text, On(node, SetOwnUser(True)), On(node, SetOwnUser(False))))
+            steps.append(
+                Step(text, On(node, SetOwnUser(True)), On(node, SetOwnUser(False)), impact=Impact.GRANTS)
+            )
     for client, server in pairs:
         found = _find_server(session, nodes[client], nodes[server], facts[server], monitor)
         steps += _pair_steps(session.root, nodes[client], server, facts[server], found)
@@ -348,7 +350,7 @@ def _pair_steps(
     login = f"{facts.user}@{found.address} with sudo"
     remember_text = f"on {node}, remember the login {login} in {_login_files(root, server)[0]}, and try it"
     return [
-        Step(accept_text, authorize, On(server, AcceptKey(facts.user, node))),
+        Step(accept_text, authorize, On(server, AcceptKey(facts.user, node)), impact=Impact.GRANTS),
         Step(remember_text, On(node, remember), On(node, ForgetLogin(server))),
     ]
 

@@ -462,6 +462,12 @@ class Setup:
         return steps
 
     def _show(self, files: Sequence[File], shown_names: Sequence[str], warnings: Sequence[str]) -> None:
+        if self._session.is_dry_run:
+            self._show_files(files, shown_names)
+        for warning in warnings:  # after the files, so that they stand next to the plan
+            self._report(warning)
+
+    def _show_files(self, files: Sequence[File], shown_names: Sequence[str]) -> None:
         """Show the generated files; list other files only by name, as they may contain passwords."""
         folder = self._facts[self._session.node].folder
         for file in files:
@@ -470,8 +476,6 @@ class Setup:
             if is_generated:
                 self._report(file.text.rstrip("\n"))
         self._report("")
-        for warning in warnings:  # after the files, so that they stand next to the question
-            self._report(warning)
 
     # -- checks ---------------------------------------------------------------------------------
 

@@ -224,13 +224,13 @@ def _bmc_config(options: SetupOptions, nodes: set[str], extra_files: dict[str, F
     addresses = dict(card.partition("=")[::2] for card in options.card)
     if set(addresses) != nodes or not all(addresses.values()):
         usage_hint = " ".join(f"--card {node}=ADDRESS" for node in sorted(nodes))
-        raise WrongInvocation(f"setup: each node has a card of its own: {usage_hint}")
+        raise WrongInvocation(f"setup: each node has a BMC of its own: {usage_hint}")
     password_file = _add_file(options.card_password_file, extra_files, SECRET_MODE)
     if password_file is None and options.card_password is not None:
         password_file = _BMC_PASSWORD_FILE
         extra_files[password_file] = File(password_file, f"{options.card_password}\n", SECRET_MODE)
     if not options.card_user or password_file is None:
-        raise WrongInvocation("setup: the cards want --card-user USER and --card-password-file FILE")
+        raise WrongInvocation("setup: the BMCs need --card-user USER and --card-password-file FILE")
     return BmcConfig(addresses, options.card_user, password_file)
 
 

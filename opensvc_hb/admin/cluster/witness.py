@@ -27,7 +27,7 @@ from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login
-from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.plan import Impact, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.linux.network.node_address import parse_ip
@@ -123,7 +123,7 @@ def plan_witness(login: Login, nodes: Sequence[SetupFacts]) -> Witness:
         add_user = RunScript(login, scripts.ADD_USER, {"user": user, "password": password, "prefix": prefix})
         is_needed = known_url is not None  # a daemon that runs logs in as this user
         removal = None if is_needed else RunScript(login, scripts.REMOVE_USER, {"user": user})
-        steps.append(Step(text, add_user, removal))
+        steps.append(Step(text, add_user, removal, impact=Impact.GRANTS))
     files = [File(CA_FILE, certificate), File(PASSWORD_FILE, f"{password}\n", SECRET_MODE)]
     return Witness(Etcd(url, prefix, CA_FILE, user, PASSWORD_FILE), files, steps)
 

@@ -39,7 +39,7 @@ from opensvc_hb.admin.host.programs import RunCommands
 from opensvc_hb.admin.kinds.base import WantedDisk
 from opensvc_hb.admin.kinds.copies import BeginCopies
 from opensvc_hb.admin.kinds.table import of_application_kinds, of_disk_kinds
-from opensvc_hb.admin.plan import GiveOrder, InOrder, On, Step, as_final
+from opensvc_hb.admin.plan import GiveOrder, Impact, InOrder, On, Step, as_final
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
 
 MOVE_REASON = "hbmgr move-data"  # by this reason of the target, a repeated command knows that the service ran
@@ -112,7 +112,11 @@ def _stop_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     for node in reversed(survey.nodes):
         if node in change.restarts and not survey.is_copied:
             restart = RestartApplication(change.service, change.stopped_text, change.restarts[node])
-            steps.append(Step(f"stop {change.called} on {node}", On(node, stop), On(node, restart)))
+            steps.append(
+                Step(
+                    f"stop {change.called} on {node}", On(node, stop), On(node, restart), impact=Impact.STOPS
+                )
+            )
     return steps
 
 
@@ -142,7 +146,8 @@ def _renames(change: ServiceChange, by_node: Mapping[str, tuple[str, ...]]) -> l
         if folders:
             text = f"on {node}, rename {_listed_directories(folders)} to *{change.suffix}"
             rename = SetAside(node, RenameAside(change.service, folders, change.suffix, bool(change.synced)))
-            steps.append(Step(text, rename, On(node, RenameBack(change.service, folders, change.suffix))))
+            undo = On(node, RenameBack(change.service, folders, change.suffix))
+            steps.append(Step(text, rename, undo, impact=Impact.ERASES))
     return steps
 
 
@@ -181,7 +186,9 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
         after_copy += of_disk_kinds(lambda kind: kind.steps_after_copy(wanted, is_mounted))
     if wanted is not None and not wanted.own.type and wanted.replica is None:
         text = f"make an ext4 on {wanted.name}"
-        before_copy.append(Step(text, MakeFileSystem(wanted), EraseFileSystem(wanted.name)))
+        before_copy.append(
+            Step(text, MakeFileSystem(wanted), EraseFileSystem(wanted.name), impact=Impact.ERASES)
+        )
     before_copy += _stop_steps(change, survey)
     still_running = [node for node in survey.running_nodes if node not in change.restarts]
     before_copy += of_application_kinds(lambda kind: kind.steps(change, survey.nodes, still_running))
@@ -221,7 +228,9 @@ def _more_directories_frame(change: ServiceChange, survey: Survey) -> _Frame:
     has_old_layout = layout is not None and layout.mount != disk.mount
 
     before_copy = (
-        [Step(f"stop {name}", GiveOrder("off", name, MOVE_REASON), start)] if survey.is_running else []
+        [Step(f"stop {name}", GiveOrder("off", name, MOVE_REASON), start, impact=Impact.STOPS)]
+        if survey.is_running
+        else []
     )
     before_copy.append(maintenance.claim())
     if survey.unbound or has_old_layout:

@@ -19,7 +19,7 @@ from opensvc_hb.admin.host.replicas import (
 )
 from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
-from opensvc_hb.admin.plan import InOrder, On, Step
+from opensvc_hb.admin.plan import Impact, InOrder, On, Step
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -52,7 +52,8 @@ class ReplicatedDisk(StorageKind):
         ]
         for node, claim in _claims(disk, replica).items():
             text = f"{making_text(node, claim.backing)}, as /etc/drbd.d/{replica.resource}.res describes it"
-            steps.append(Step(text, On(node, MakeReplica(service, claim)), On(node, DiscardReplica(service))))
+            make = On(node, MakeReplica(service, claim))
+            steps.append(Step(text, make, On(node, DiscardReplica(service)), impact=Impact.ERASES))
         place = f"{replica.ends[other_node].address}, TCP port {replica.port}"
         begin = On(own_node, BeginFirstCopy(service, replica.port))
         # If the other node went first, DRBD would hold the writes of this primary.

@@ -243,6 +243,8 @@ class AddCommand:
                 report(note)
         if self._protection.is_missing:
             report(f"warning: a paused node can destroy the data on its disk: hbmgr protect {name}")
+        for node in nodes_running(self._session.root, name) if has_started else ():
+            report(f"\n{name} runs on {node}. To see its file: svcmgr -s {name} print config")
         if not has_started:
             report(f"written; the service starts with: hbmgr on {name}")
         elif has_peers:
@@ -277,7 +279,8 @@ class AddCommand:
             draft.discover()
             draft.check_disk(may_format=True)
             seen = self._survey_disk(change)
-        session.report(f"--- {self._name}, on {' and '.join(texts)}\n{shown_text(change.text)}")
+        if session.is_dry_run:
+            session.report(f"--- {self._name}, on {' and '.join(texts)}\n{shown_text(change.text)}")
         for line in (*app_check.restart_notes(change.text), *gateway_notes(change.text)):
             session.report(line)
         verdict = self._judge(change, is_final_check=True)

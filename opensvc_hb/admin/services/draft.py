@@ -445,12 +445,18 @@ class ServiceDraft:
         definition = settings.pop("definition", "")
         return settings, definition
 
+    @property
+    def _environment(self) -> str:
+        """A clustered service is in production, unless an agent or a node.conf demands another type."""
+        is_demanded = any(facts.is_environment_set or facts.dialect for facts in self.node_facts.values())
+        return self.own_facts.environment if is_demanded else "PRD"
+
     def render(self) -> str:
         """Return the service's file."""
         facts = self.own_facts
         spec = ServiceSpec(
             nodes=self._session.nodes.names,
-            environment=facts.environment,
+            environment=self._environment,
             kind=self.kind,
             programs=() if self.stacks else self.programs,
             keywords=self.existing_settings[0],

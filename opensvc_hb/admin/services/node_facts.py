@@ -36,6 +36,7 @@ class NodeFacts:
     addresses: tuple[Address, ...]
     file: str = ""  # the text of the service's file; "" if the node has none
     environment: str = ""
+    is_environment_set: bool = False  # whether node.conf names it
     dialect: str = ""  # the installed agent's file format; "" for the embedded agent
     former: Optional[FormerService] = None  # the application's last service, if that had another disk
     former_mount: str = ""  # the mount point of that service, if it had this disk
@@ -87,6 +88,7 @@ class SurveyNode(Request[NodeFacts]):
             addresses=tuple(addresses_here()),
             file=own_file_text(root, self.service),
             environment=loader.node_configuration.environment,
+            is_environment_set=loader.node_configuration.is_environment_set,
             dialect=installed.dialect(agent.active) if agent.active is not None else "",
             former=former if former.disk and not is_same_disk else None,
             former_mount=former.mount if is_same_disk else "",

@@ -77,8 +77,8 @@ def choose_room(
     by_name = {offer.group or offer.path: offer for offer in fitting}
     if not session.operator.is_interactive:
         options = " or ".join(f"--replicate {node}={name}" for name in by_name)
-        raise Refused(f"name the room for the replica of {node}: {options}")
-    lines = [f"\n{node} has this room for a replica:"]
+        raise Refused(f"name the free space for the replica of {node}: {options}")
+    lines = [f"\n{node} has this free space for a replica:"]
     for name, offer in by_name.items():
         kind = "blank" if offer.group is None else "a new volume in this group"
         lines.append(f"  {name}  {size_text(offer.size_bytes)}  {kind}")

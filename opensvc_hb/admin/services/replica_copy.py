@@ -18,7 +18,7 @@ from opensvc_hb.admin.host.replicas import (
 )
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.kinds.replicated import making_text, resources_of, with_device
-from opensvc_hb.admin.plan import On, Plan, Step, approve, run_plan
+from opensvc_hb.admin.plan import Impact, On, Plan, Step, approve, run_plan
 from opensvc_hb.admin.services.replica_choice import NamedRoom, choose_room
 from opensvc_hb.admin.services.wanted import WantedService
 from opensvc_hb.admin.session import Session
@@ -80,7 +80,12 @@ def _replacement_steps(session: Session, wanted: WantedService, resource: str) -
             write,
             is_final=True,
         ),
-        Step(f"{making_text(node, room)}, which DRBD fills from {sources[0]}", make, is_final=True),
+        Step(
+            f"{making_text(node, room)}, which DRBD fills from {sources[0]}",
+            make,
+            is_final=True,
+            impact=Impact.ERASES,
+        ),
     ]
 
 

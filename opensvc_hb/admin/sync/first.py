@@ -55,7 +55,7 @@ class FirstSync:
             run.left += run.drop_declined(partial(_is_declined, session))
             session.operator.changed = True
             for step in delivery_steps(run.deliveries):
-                session.report(f"  {step.text}")
+                session.operator.show_activity(step.text)
                 run.left += [failure.text for failure in results_of(Undelivered, [step.do(session)])]
         run.remember()
         _report_left(session, run)

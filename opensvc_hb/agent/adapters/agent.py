@@ -148,7 +148,7 @@ class Agent(abc.ABC):
 
     def copy_data(self, svcname: str, copy: DataCopy) -> bool:
         """Make the first copy of a planned move; tell whether all its nodes have the data."""
-        return self.move_copy(svcname, copy).send_first()
+        return self.move_copy(svcname, copy).send_before_stop()
 
     def _patient_rids(self, service: Service, failed_rids: Sequence[str]) -> frozenset[str]:
         """Return the programs that keep their `stop_timeout` in the stop for a recovery."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from typing import Sequence
 
 from opensvc_hb.linux.containers.clients import CLIENTS
 from opensvc_hb.linux.containers.image_names import is_pinned
@@ -23,6 +24,13 @@ def is_synced(fact: DescribedFact) -> bool:
     if fact.kind in ENGINE_BY_KIND:
         return not is_pinned(fact.name)
     return fact.kind in _SYNCED_KINDS and not is_node_identity(fact.name)
+
+
+def in_order_of_repair(facts: Sequence[DescribedFact]) -> list[DescribedFact]:
+    """Sort the packages and accounts among their places, so that each advised command can succeed."""
+    requirements = [fact for fact in facts if fact.kind in REQUIREMENT_KINDS]
+    ordered = iter(sorted(requirements, key=lambda fact: REQUIREMENT_KINDS.index(fact.kind)))
+    return [next(ordered) if fact.kind in REQUIREMENT_KINDS else fact for fact in facts]
 
 
 def advice_for(theirs: DescribedFact, own_value: str) -> str:

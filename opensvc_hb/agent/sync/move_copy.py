@@ -59,6 +59,12 @@ class MoveCopy:
         self._loader.ask_daemon({"request": "changed", "service": self._svcname})
         return is_sent
 
+    def send_before_stop(self) -> bool:
+        """Make the first copy of a move, and tell the history that the service has served until now."""
+        is_sent = self.send_first()
+        self._loader.ask_daemon({"request": "first-copy-ended", "service": self._svcname})
+        return is_sent
+
     def send_first(self) -> bool:
         """Send the data while the service runs; tell whether all nodes have them."""
         root = self._loader.root

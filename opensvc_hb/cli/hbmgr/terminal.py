@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import sys
 from typing import Callable, Iterator, Optional, Sequence
 
@@ -16,7 +17,7 @@ from opensvc_hb.cli.hbmgr.arguments import add_flag
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.printable import sanitize
+from opensvc_hb.parsing.printable import printable, sanitize
 
 
 class Terminal:
@@ -30,6 +31,7 @@ class Terminal:
         self.output: list[str] = []
         self.result: dict[str, object] = {}  # extra keys for the output of --format json
         self.changed = False
+        self._has_activity_line = False
 
     def session(self, root: Root, nodes: Nodes) -> Session:
         return Session(root, nodes, self, self._is_dry_run, self._has_consent)
@@ -42,6 +44,8 @@ class Terminal:
                 return run_task() or ExitCode.DONE
             except KeyboardInterrupt:  # Ctrl-C outside a step; `run_steps` handles it during one
                 raise StepsFailed(f"interrupted{'' if self.changed else ': nothing was changed'}") from None
+            finally:
+                self._erase_activity()
 
         if not self._is_json:
             return run_interruptible()
@@ -61,18 +65,32 @@ class Terminal:
 
     def report(self, text: str) -> None:
         """Print a line, or keep it for the JSON document."""
+        self._erase_activity()
         self.output.append(sanitize(text))
         if not self._is_json:
             with contextlib.suppress(OSError):  # a lost terminal must not abort a step or a rollback
                 print_text(self.output[-1], sys.stdout)
 
+    def show_activity(self, text: str) -> None:
+        if not self._is_json and progress.is_terminal(sys.stderr, os.environ):
+            self._has_activity_line = True
+            progress.raw_writer(2)(progress.ERASE + printable(text, progress.width_getter(2)() - 1))
+
+    def _erase_activity(self) -> None:
+        if self._has_activity_line:
+            self._has_activity_line = False
+            progress.raw_writer(2)(progress.ERASE)
+
     def report_error(self, text: str) -> None:
+        self._erase_activity()
         print_text(text, sys.stderr)
 
     def confirm(self, question: str, default: bool = True) -> bool:
+        self._erase_activity()
         return questions.confirm(question, default)
 
     def choose(self, question: str, choices: Sequence[str], default: Optional[str]) -> str:
+        self._erase_activity()
         return questions.choose_word(question, choices, default)
 
     @contextlib.contextmanager

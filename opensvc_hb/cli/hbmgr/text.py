@@ -134,7 +134,7 @@ def _lease_text(lease: st.LeaseStatus) -> str:
 
 
 def _peer_text(name: str, peer: st.PeerStatus) -> str:
-    text = f"{name}  {peer_text(peer['liveness'])}, last beat {duration_text(peer['last_beat_age_s'])}"
+    text = f"{name}  {peer_text(peer['liveness'])}, last heartbeat {duration_text(peer['last_beat_age_s'])}"
     text += " ago" if peer["last_beat_age_s"] is not None else ""
     if peer["restarting_for_s"]:  # omitted once the peer's restart grace period is over
         text += f", promised to be back within {duration_text(peer['restarting_for_s'])}"
@@ -153,7 +153,7 @@ def links_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     for link in document["links"]:
         lines += _link_line(link, colours)
         if link["role"] == "listener" and link["status"] != "UP" and set(link["rejected"]) - {NAME_QUERY}:
-            lines += wrap_lines("        ", 8, f"beats arrive and are rejected: {_rejected_text(link)}")
+            lines += wrap_lines("        ", 8, f"heartbeats arrive and are rejected: {_rejected_text(link)}")
     return lines
 
 

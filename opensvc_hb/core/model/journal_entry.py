@@ -17,6 +17,7 @@ RESTARTED = "restarted"
 HEARD = "heard"
 REMOVED = "removed"  # a service has left the configuration of a node
 SILENT = "unknown"  # a node that is silent on every link for the timeout
+FIRST_COPY = "copy"  # the kind of the entry at the end of a planned stop's first copy
 _STRING_FIELDS = ("node", "part", "before", "after", "who")
 
 

@@ -16,6 +16,7 @@ from typing import Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.model.journal_entry import (
     BOOTED,
+    FIRST_COPY,
     HEARD,
     REMOVED,
     RESTARTED,
@@ -237,6 +238,11 @@ class _ServiceTrack:
             cause = Cause(f"{failure.resource} was down, then {cause.why}", cause.rule)
         self.closed.append(self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause))
 
+    def prolong_run(self, node: str, until_s: float) -> None:
+        """Record that a stop has only copied data so far, while the service still served."""
+        if self.closed and self.closed[-1].node == node and self.states.get(node) == "STOPPING":
+            self.closed[-1] = self.closed[-1]._replace(end=_exact_time(until_s))
+
     def suspend_run(self, node: str, since_s: float) -> None:
         """Close the run on a silent node provisionally; `reopen_run` or `confirm_run_ended` settles it."""
         cause = Cause(f"{node} was silent", is_node_loss=True)
@@ -407,6 +413,8 @@ class HistoryBuilder:
                 self._on_peer_state(service, node, at_s, facts)
         elif facts.after == REMOVED:
             service.removed_on.add(node)
+        elif record.kind == FIRST_COPY:
+            service.prolong_run(node, at_s)
         elif record.kind == "adopt":
             self._on_adoption(service, node, at_s, facts)
         elif facts.who:

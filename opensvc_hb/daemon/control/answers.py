@@ -15,8 +15,9 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.effects import Reply
+from opensvc_hb.core.model.effects import Journal, Reply
 from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.journal_entry import FIRST_COPY
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, State, Verb
@@ -81,6 +82,7 @@ class Sources:
     evidence: Callable[[NodeState], Evidence] = lambda _state: Evidence()
     last_verdict: Callable[[], Optional[ClusterVerdict]] = lambda: None  # the verdict that was made last
     acknowledge_crash: Callable[[], None] = lambda: None  # ends the alarm about the previous daemon
+    write_journal: Callable[[Journal], None] = lambda _entry: None
     # rewrites the commands suggested in an answer so that they suit this node's OpenSVC agent
     adapt_commands: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
 
@@ -371,6 +373,15 @@ class RequestHandler:
         self._inbox.put(ev.ResourcesReported(name, avail_status, reports, restarts_spent=True))
         reply({"ok": True})
 
+    def _first_copy_ended(
+        self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo
+    ) -> None:
+        """Handle `{"request": "first-copy-ended", "service": S}`. Only the history needs that moment."""
+        instance = _instance_named(self._state(), request)
+        text = "the first copy has ended; the service has served until now"
+        self._sources.write_journal(Journal(instance.service, FIRST_COPY, "", text, ""))
+        reply({"ok": True})
+
     def _changed(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "changed", "service": S}`: an installed agent has acted on the service.
 
@@ -485,6 +496,7 @@ _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, 
 _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCredentials, ReplyTo], None]] = {
     "command": RequestHandler._command,
     "monitor": RequestHandler._handle_monitor,
+    "first-copy-ended": RequestHandler._first_copy_ended,
     "changed": RequestHandler._changed,
     "reserved": RequestHandler._on_reserved,
     "confirm-dead": RequestHandler._confirm_dead,

@@ -87,6 +87,7 @@ _WAITING_VARIANTS = (
     "last-owner",
     "incomplete",
 )
+_ASKING_RULE = "U7"  # a peer is silent, and hb.conf has takeover = ask
 _NO_PROOF_RULE = "U13"  # the lease of a silent peer cannot be acquired
 _PEER_FAILED_RULE = "S5"  # a start or stop has failed on a peer
 _MUTUAL_IDS = ("configuration-differs", "service-file-differs")  # each of two nodes says so of the other
@@ -103,7 +104,7 @@ class Causes:
             self._by_service[finding.service].append(finding)
             if CABLE in finding.facts:
                 by_cable[finding.facts[CABLE_NODE], finding.facts[CABLE]].append(finding)
-        self._waits = [finding for finding in findings if finding.variant in _WAITING_VARIANTS]
+        self._waits = list(filter(waits_for_peer, findings))
         self._cables = {place: _cable_finding(*place, found) for place, found in by_cable.items()}
 
     def root_of(self, finding: Finding) -> Finding:
@@ -179,6 +180,13 @@ class Causes:
 
     def _found(self, service: str, ids: Container[str]) -> list[Finding]:
         return [finding for finding in self._by_service[service] if finding.id in ids]
+
+
+def waits_for_peer(finding: Finding) -> bool:
+    return finding.variant in _WAITING_VARIANTS or (finding.id, finding.subject) == (
+        "service-rule",
+        _ASKING_RULE,
+    )
 
 
 def is_of_guard(finding: Finding) -> bool:

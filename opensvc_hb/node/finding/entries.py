@@ -124,7 +124,7 @@ def _has_service_as_subject(finding: Finding) -> bool:
 def _likeness(finding: Finding) -> Hashable:
     """Return a value that is equal for findings that differ only in their service or their node."""
     facts = {name: value for name, value in finding.facts.items() if name not in _INCIDENTAL_FACTS}
-    quoted = "" if facts else finding.quoted  # an older release sends no facts
+    quoted = "" if facts else finding.cause  # an older release sends no facts
     if finding.id == "peer-lacks-service":
         facts.pop("file", None)
     if finding.id == "data-not-copied" and finding.variant in ("", "away", "kept", "unheard"):

@@ -19,7 +19,7 @@ from opensvc_hb.agent.adapters.comparison.facts import (
 )
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
-from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
+from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.support.last_equal import Newer, file_name, remember
 from opensvc_hb.errors import HbError
@@ -188,7 +188,7 @@ class NodeComparison(ServiceFacts):
         """Yield a finding for each fact that differs here. Only a harmless one can be accepted."""
         contents = {fact.name: fact.value for fact in description.facts if fact.origin == CONTENT_ORIGIN}
         ages = Ages(self._loader.root, [owner])
-        facts = self._facts_to_compare(description.facts)
+        facts = in_order_of_repair(self._facts_to_compare(description.facts))
         equal_versions = self._equal_own_files(description, ages)
         differing_files = []
         for fact in facts:

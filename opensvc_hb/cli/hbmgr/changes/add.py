@@ -176,7 +176,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
             add_option(parser, f"--{option}", kind.metavar, kind.option_help)
     add_flag(parser, "--all-stacks", "each compose stack that runs here without a service")
     add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")
-    add_repeated(parser, "--replicate", "[NODE=]DEVICE|GROUP[:SIZE]", "blank room on each node, for DRBD")
+    add_repeated(parser, "--replicate", "[NODE=]DEVICE|GROUP[:SIZE]", "free space on each node, for DRBD")
     add_flag(parser, "--unencrypted", "let DRBD use a public network")
     add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; may be repeated")
     add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")

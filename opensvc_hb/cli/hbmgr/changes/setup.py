@@ -40,7 +40,7 @@ from opensvc_hb.parsing.printable import size_text
 GUARD_CHOICES = (
     "a disk that both see; 1 MiB of it is enough",
     "a witness: an etcd on a third machine, which this command can set up",
-    "a management card (IPMI) in each node, which powers it off: docs/fencing.md",
+    "a BMC (IPMI) in each node, which powers it off: docs/fencing.md",
     "nothing: when all networks are cut, both nodes run the services",
 )
 GUARD_DISK, GUARD_ETCD, GUARD_BMCS, GUARD_NONE = range(1, 5)
@@ -56,7 +56,7 @@ class SetupDialogue:
         for net in networks:
             print(f"  {net.here.interface:<15}  {net.here.address:<15}  {net.there.address}")
         return questions.prompt(
-            "Which may carry the beats?", ",".join(net.here.interface for net in networks), parse
+            "Which may carry the heartbeats?", ",".join(net.here.interface for net in networks), parse
         )
 
     def choose_guard(
@@ -70,8 +70,8 @@ class SetupDialogue:
             answer = _prompt_word("That machine as USER@HOST, or the URL of an etcd that exists")
             return options._replace(etcd=answer) if "://" in answer else options._replace(witness=answer)
         if guard == GUARD_BMCS:
-            cards = [f"{node}={_prompt_word(f'Address of the card of {node}')}" for node in nodes]
-            user = _prompt_word("User of the cards")
+            cards = [f"{node}={_prompt_word(f'Address of the BMC of {node}')}" for node in nodes]
+            user = _prompt_word("User of the BMCs")
             return options._replace(
                 card=cards, card_user=user, card_password=questions.prompt_secret("Password")
             )
@@ -164,7 +164,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         "the other node, as ssh reaches it; USER needs sudo, and may add :PORT",
         nargs="?",
     )
-    add_single(parser, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
+    add_single(parser, "--networks", "IF[,IF]", "interfaces here that carry heartbeats (all that fit)")
     add_single(parser, "--disk", "DEVICE", "an empty disk that all nodes see")
     add_single(parser, "--witness", "[USER@]HOST", "a third machine, on which an etcd is set up")
     add_single(parser, "--etcd", "URL[,URL]", "an etcd that exists on a third machine")
@@ -174,7 +174,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_file(parser, "--etcd-ca", "certificate that its own is signed by")
     add_value(parser, "--etcd-user", "USER")
     add_file(parser, "--etcd-password-file")
-    add_repeated(parser, "--card", "NODE=ADDRESS", "a node's management card (IPMI)")
+    add_repeated(parser, "--card", "NODE=ADDRESS", "a node's BMC (IPMI)")
     add_value(parser, "--card-user", "USER")
     add_file(parser, "--card-password-file")
     add_flag(parser, "--networks-alone", "no guard: cut off, each node runs the services")

@@ -29,7 +29,7 @@ def _confirm_dead(options: argparse.Namespace, node_root: Root) -> ExitCode:
 def _add_confirm_dead_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "node", "NODE")
     parser.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
-    add_flag(parser, "--force", "although beats arrive that our key does not open")
+    add_flag(parser, "--force", "although heartbeats arrive that our key does not open")
 
 
 def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:

@@ -11,7 +11,7 @@ from opensvc_hb.node.finding.briefs.node import NODE_BRIEFS
 from opensvc_hb.node.finding.briefs.peers import PEER_BRIEFS
 from opensvc_hb.node.finding.briefs.rules import ANY_RULE, RULE_BRIEFS, RULE_STEPS
 from opensvc_hb.node.finding.briefs.services import SERVICE_BRIEFS
-from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard
+from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard, waits_for_peer
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
 from opensvc_hb.node.finding.record import Finding, filled
@@ -42,7 +42,9 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
     brief = _own_words(entry)
     if brief is None or (brief.step.endswith(":") and remedy is None):
         brief = Brief(entry.text)
-    if entry.roots[0].id not in ("service-rule", "replica-writes-wait") or not brief.follows:
+    root = entry.roots[0]
+    names_outage = root.id in ("service-rule", "replica-writes-wait") or waits_for_peer(root)
+    if not (names_outage and brief.follows):
         brief = brief._replace(follows=_consequence(entry) or brief.follows)
     if brief.step:
         return brief, remedy if brief.step.endswith(":") else None

@@ -137,7 +137,7 @@ PEER_BRIEFS = {
         Brief(
             "{subject} has sent no heartbeat since the daemon of {node} started.",
             "It can take nothing over.",
-            "Check its power and its network. If both are fine:",
+            "Check the power and the network of {subject}. If both are fine:",
         ),
     ),
     "peer-never-heard/wait": Brief(
@@ -158,7 +158,7 @@ PEER_BRIEFS = {
     "peer-silent": Brief(
         "{subject} is silent on every link: it is down, or has lost its network.",
         "It can take nothing over.",
-        "Check its power and its network. If both are fine:",
+        "Check the power and the network of {subject}. If both are fine:",
     ),
     "peer-silent/fence-waits": Brief(
         "{subject} is silent on every link, and is powered off in {left_s} s.",

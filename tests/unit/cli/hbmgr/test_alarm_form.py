@@ -10,11 +10,14 @@ from opensvc_hb.cli.hbmgr.text import brief_lines
 from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.daemon.alarms.commands import _ADVICE_BY_RULE, confirm_dead
+from opensvc_hb.daemon.alarms.copies import with_possible_fix
 from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
 from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
 from opensvc_hb.node.finding.entries import make_entries
+from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 from opensvc_hb.node.finding.texts import TEXTS
+from tests.golden.test_screens import running
 
 WITNESS = "the witness 192.0.2.3"
 FIX = command("hbmgr", "sync", "web")
@@ -97,6 +100,23 @@ def test_node_without_peer_and_witness_has_one_alarm():
         "      If you know that n2 is off:",
         "          hbmgr confirm-dead n2 --reason 'powered off'",
     ]
+
+
+def test_equal_alarms_of_this_node_and_a_peer_count_once():
+    own = Finding.of("frozen-everywhere", ERROR, FIX, service="web")._replace(node="n1")
+    assert headline([own, own._replace(node="n2", quoted=own.cause)]) == "1 alarm"
+
+
+def test_no_copy_is_advised_while_its_target_is_away():
+    late = finding_of("data-not-copied", "sync#1")
+    world = running()
+    assert with_possible_fix(late, world.hosts["n1"].core).fix == FIX
+    world.kill("n2")
+    world.run(8)
+    late = with_possible_fix(late, world.hosts["n1"].core)
+    silent = finding_of("peer-silent", "n2", service="")
+    assert late.fix is None
+    assert lines_of(late, late._replace(subject="sync#2"), silent) == lines_of(silent)
 
 
 def test_command_is_not_shown_without_its_condition():

@@ -176,6 +176,17 @@ def test_page_with_long_names_still_fits_wall_display(browser, site, picture):
     assert browser.value(f"{FITS_WIDTH} && {FITS_HEIGHT}")
 
 
+def test_alarms_have_the_full_width_on_a_wall_and_on_a_phone(browser, site, picture):
+    site.cluster = WebCluster(["web"])
+    site.cluster.world.kill("n2")
+    site.cluster.world.run(20)
+    url = site.start()
+    for width in (1400, 360):
+        browser.open(url, width, 800)
+        picture(f"alarm-{width}")
+        assert browser.value(f"{FITS_WIDTH} && one('#alarms').offsetWidth > 0.9 * innerWidth")
+
+
 def test_failing_service_is_listed_first_among_200_services(browser, site, picture):
     site.cluster = WebCluster([f"{name}{number:02}" for name in TEN for number in range(20)])
     world = site.cluster.world

@@ -8,7 +8,7 @@ from datetime import timezone
 import pytest
 
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, SILENT, Facts, JournalRecord
+from opensvc_hb.core.model.journal_entry import BOOTED, FIRST_COPY, HEARD, SILENT, Facts, JournalRecord
 from opensvc_hb.core.reporting.history import histories
 from opensvc_hb.core.reporting.journal_merge import merge_journals, parse_wall_s
 
@@ -41,6 +41,17 @@ def test_outage_during_service_move_is_counted_from_stop_to_end_of_start():
     second = [change("n2", 25, "STARTING", "STARTED")]
     expected = [("n1", 10, 20), ("n2", 25, None)], [("n1", "n2", "switch by root")]
     assert history_of(first, second) == history_of(first) == expected
+
+
+def test_first_copy_of_a_move_is_not_counted_as_outage():
+    first = [
+        change("n1", 10, "STARTING", "STARTED"),
+        change("n1", 20, "STARTED", "STOPPING"),
+        entry("n1", 50, FIRST_COPY, Facts(), "web"),
+        change("n1", 52, "STOPPING", "STOPPED"),
+    ]
+    [outage] = histories([first, [change("n2", 53, "STARTING", "STARTED")]])["web"].outages
+    assert outage.away_s(BEGAN + 60) == 3
 
 
 def test_refused_switch_is_not_counted_as_outage():

@@ -33,7 +33,7 @@ from tests.unit.cli.hbmgr.provisioning.fake_nodes import message_of, reply_of
 NODES = {"n1": [("eth0", "10.0.0.1", 24, False)], "n2": [("eth5", "10.0.0.2", 24, False)]}
 FILE = """\
 [DEFAULT]
-service_type = TST
+service_type = PRD
 nodes = n1 n2
 monitor_action = switch
 

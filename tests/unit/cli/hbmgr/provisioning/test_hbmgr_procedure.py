@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 
-from opensvc_hb.admin.plan import Plan, Step, StepsFailed, run_plan, run_steps, show_steps
+from opensvc_hb.admin.plan import Impact, Plan, Step, StepsFailed, run_plan, run_steps, show_steps
 from opensvc_hb.cli.hbmgr import command
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.errors import ExitCode, HbError
@@ -35,12 +35,29 @@ def fail(_session=None):
     raise HbError("n2: the disk is full")
 
 
-def test_plan_is_printed_with_numbered_steps_and_each_step_is_announced(capsys):
+def test_plan_begins_with_the_steps_that_stop_erase_or_give_rights(capsys):
+    show_steps(
+        session(), [step([], "copy"), *(step([], each.name, impact=each) for each in reversed(Impact))]
+    )
+    assert capsys.readouterr().out.splitlines()[1::2] == [
+        "  4. STOPS",
+        "  3. ERASES",
+        "  2. GRANTS",
+        "  1. copy",
+    ]
+
+
+def test_steps_without_a_shown_plan_are_announced(capsys):
+    run_steps(session(), [step([], "copy it")])
+    assert capsys.readouterr().out == "[1/1] copy it\n"
+
+
+def test_plan_is_printed_with_numbered_steps_and_no_step_is_printed_twice(capsys):
     log, run = [], session()
     steps = [step(log, "stop it"), step(log, "copy it")]
     show_steps(run, steps)
     run_steps(run, steps)
-    assert capsys.readouterr().out == "This will:\n  1. stop it\n  2. copy it\n[1/2] stop it\n[2/2] copy it\n"
+    assert capsys.readouterr().out == "This will:\n  1. stop it\n  2. copy it\n"
     assert (log, run.operator.changed) == (["stop it", "copy it"], True)
 
 

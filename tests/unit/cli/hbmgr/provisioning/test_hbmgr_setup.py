@@ -143,7 +143,7 @@ def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pa
         code, output = pair.set_up("--disk", str(disk), source=source)
         assert (code, pair.files("n1"), pair.files("n2")) == (ExitCode.DONE, files, files)
         assert "nothing was changed" in output
-        assert "dio" in output
+        assert "dio" in pair.set_up("--dry-run", source=source)[1]
         assert files["key"].split()[-1] not in output
 
 
@@ -152,7 +152,7 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
     pair.runs_check = True
     code, output = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, output
-    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", output[output.index("[1/") :] + "\n")
+    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", output + "\n")
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
