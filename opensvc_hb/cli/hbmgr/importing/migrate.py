@@ -18,6 +18,7 @@ from typing import Callable
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr.check.command import file_errors
 from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unfreeze_imported, write_plan
+from opensvc_hb.cli.hbmgr.importing.guardian import dismiss_guardian
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.rehearsal import rehearsed
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
@@ -135,6 +136,11 @@ def _import_files(job: Migration, plan: ImportPlan, openha_processes: Programs) 
         _import_and_start(job)
     except HbError as error:
         stop_daemon(job.root)
+        try:
+            if not is_locked(str(job.root.lock)):
+                dismiss_guardian(job.root)
+        except HbError as problem:  # OpenHA must start in any case
+            job.report(str(problem))
         enable_openha(job.root, plan.programs)
         if not openha_processes:
             raise MigrateFailed(_neither_runs_text(job, error)) from error

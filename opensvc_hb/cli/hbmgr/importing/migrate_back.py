@@ -17,6 +17,7 @@ from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing import migrate
 from opensvc_hb.cli.hbmgr.importing.command import give_order, is_as_imported, stopped_at_import
+from opensvc_hb.cli.hbmgr.importing.guardian import dismiss_guardian
 from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, MigrationRefused, start_daemon
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
 from opensvc_hb.cli.hbmgr.importing.rehearsal import WITH_STOPPED_SERVICES
@@ -86,6 +87,8 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     _end_our_daemon(job, running_names)
     in_openha = _services_in_openha(job, status)
     try:
+        if _silent_peers(status):
+            dismiss_guardian(job.root)
         for name in in_openha.intersection(local_states):
             _write_state(job, name, State.STARTED if name in running_names else State.FROZEN_STOP)
         old_mtimes = {name: _peer_mtime(job, status, name) for name in in_openha}
