@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
-from opensvc_hb.drivers.resource.fs._space import space_findings
+from opensvc_hb.drivers.resource.fs._space import FullDiskNote, space_findings
 from opensvc_hb.linux.containers.docker_engine import parse_entry
 from opensvc_hb.linux.network.listeners import Listener, read_listeners
 from opensvc_hb.linux.storage.mounts import Mount
@@ -201,3 +201,13 @@ def test_data_disk_that_is_nearly_full_is_an_advisory_warning(monkeypatch, optio
     monkeypatch.setattr(os, "statvfs", lambda _path: SimpleNamespace(**(roomy | no_inodes | usage)))
     findings = space_findings(Mount(1, 0, "8:1", "/", "/srv", frozenset([option]), "ext4", "/dev/sda1"))
     assert [(finding.fix, finding.is_advisory) for finding in findings] == [(fix, True) for fix in fixes]
+
+
+def test_disk_that_was_full_at_its_last_unmount_has_the_commands_that_mount_it(tmp_path, monkeypatch):
+    note = FullDiskNote(SimpleNamespace(runtime=tmp_path, svcname="db"), "fs#1")
+    usage = SimpleNamespace(f_blocks=100, f_bfree=5, f_frsize=4096, f_files=0, f_ffree=0, f_favail=0)
+    monkeypatch.setattr(os, "statvfs", lambda _path: usage)
+    for available, fixes in ((0, ["hbmgr off db && hbmgr mount db"]), (5, [])):
+        usage.f_bavail = available
+        note.renew(Mount(1, 0, "8:1", "/", "/srv", frozenset(["rw"]), "ext4", "/dev/sda1"))
+        assert [finding.fix for finding in note.findings("/srv")] == fixes

@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.admin.sync import needs
-from opensvc_hb.agent.adapters.comparison import facts, stacks
+from opensvc_hb.agent.adapters.comparison import facts
 from opensvc_hb.agent.support.last_equal import Newer, newer_of
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.tracking import file_trees
 from opensvc_hb.node.comparison_records import UNLIKE, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
@@ -184,7 +185,7 @@ def test_directory_that_a_container_reads_loses_only_files_that_both_nodes_had(c
 
 @pytest.mark.usefixtures("library")
 def test_library_of_the_spare_node_is_never_removed_and_a_fetch_adds_its_files(cluster, monkeypatch):
-    monkeypatch.setattr(stacks, "FILES_MAX", 3)
+    monkeypatch.setattr(file_trees, "FILES_MAX", 3)
     for number in range(3):
         cluster.write("n2", f"media/{number}", "film")
     assert cluster.sync("web --yes") is ExitCode.FAILED
