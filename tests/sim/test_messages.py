@@ -167,7 +167,7 @@ def test_alarm_that_nobody_could_send_survives_its_end_and_a_power_cut():
     assert "This could not be sent" in message.body
 
 
-def test_outage_during_an_incident_is_told_at_once_and_so_is_its_end():
+def test_outage_during_an_incident_is_reported_at_once_and_so_is_its_end():
     cluster = Cluster()
     cluster.play("kill deb2; 210; disk all fails; 60")
     assert [message.tone.value for message in cluster.messages] == ["warning", "failure"]

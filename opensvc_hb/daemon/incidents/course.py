@@ -19,7 +19,7 @@ UPDATE_S = 300.0  # the least time between two messages of one incident, unless 
 
 @dataclass(frozen=True, order=True)
 class Notice:
-    """What the cluster's last message has told. Of two notices, the greater one counts."""
+    """What the cluster's last message has reported. Of two notices, the greater one counts."""
 
     serial: int = 0
     causes: tuple[str, ...] = ()  # the keys of all that lasted
@@ -38,7 +38,7 @@ class Memory:
     """What a node keeps across a boot. The times are of its own wall clock."""
 
     notice: Notice = Notice()
-    told_until_s: float = 0.0  # the outages that had ended by then were told
+    reported_until_s: float = 0.0  # the outages that had ended by then were reported
     closed_until_s: float = 0.0  # the outages that had ended by then belong to earlier incidents
     undelivered: str = ""  # the time and the title of the first alarm that could not be sent
 
@@ -57,8 +57,8 @@ class Course:
         self._causes: frozenset[str] = frozenset()
         self._changed_at = now  # when a cause last began or ended
         self._news: object = None
-        self._news_at = now  # when the untold outages and events last changed
-        self._told_at = now
+        self._news_at = now  # when the unreported outages and events last changed
+        self._sent_at = now
 
     def adopt(self, notice: Notice, now: float, wall_s: float) -> None:
         """Learn of a peer's message. An outage of the last moments cannot have been in it."""
@@ -67,10 +67,10 @@ class Course:
             self._changed_at = now
 
     def record(self, notice: Notice, now: float, wall_s: float) -> None:
-        """Note a message that has told all up to `wall_s`."""
+        """Note a message that has reported all up to `wall_s`."""
         closed_until_s = self.memory.closed_until_s if notice.is_open else wall_s
         self.memory = Memory(notice, wall_s, closed_until_s)
-        self._told_at = now
+        self._sent_at = now
 
     def keep_undelivered(self, text: str) -> None:
         self.memory = replace(self.memory, undelivered=self.memory.undelivered or text)
@@ -78,7 +78,7 @@ class Course:
     def follow(self, situation: Situation, now: float, wall_s: float) -> None:
         self.memory = replace(  # the clock may have been set back
             self.memory,
-            told_until_s=min(self.memory.told_until_s, wall_s),
+            reported_until_s=min(self.memory.reported_until_s, wall_s),
             closed_until_s=min(self.memory.closed_until_s, wall_s),
         )
         causes = frozenset(situation.waits_s)
@@ -90,45 +90,45 @@ class Course:
         if causes != self._causes:
             self._causes = causes
             self._changed_at = now
-        news = (self._untold_services(situation, wall_s), self._untold_events(situation))
+        news = (self._unreported_services(situation, wall_s), self._unreported_events(situation))
         if news != self._news:
             self._news = news
             self._news_at = now
 
     def is_due(self, situation: Situation, now: float, wall_s: float) -> bool:
-        told = self.memory.notice
-        untold = self._causes.difference(told.causes)
-        ripe = {key for key in untold if now >= self._seen[key].first_at + situation.waits_s[key]}
+        last = self.memory.notice
+        unreported = self._causes.difference(last.causes)
+        ripe = {key for key in unreported if now >= self._seen[key].first_at + situation.waits_s[key]}
         if any(situation.waits_s[key] <= URGENT_S for key in ripe):
             return True
-        if any(unserved_key(service) in untold for service in situation.unserved):
+        if any(unserved_key(service) in unreported for service in situation.unserved):
             return False  # the service soon runs again, or its outage becomes urgent
         is_settled = now >= self._news_at + SETTLE_S
-        interrupted = self._untold_services(situation, wall_s)
-        if is_settled and interrupted.difference(told.affected):
+        interrupted = self._unreported_services(situation, wall_s)
+        if is_settled and interrupted.difference(last.affected):
             return True
-        has_news = bool(interrupted or self._untold_events(situation) or self.memory.undelivered)
+        has_news = bool(interrupted or self._unreported_events(situation) or self.memory.undelivered)
         if not self._is_incident_young(now) and (ripe or (has_news and is_settled)):
             return True
         return self._has_improved(situation, now)
 
     def is_pending(self, situation: Situation, wall_s: float) -> bool:
         """Tell whether time alone could make a message due."""
-        has_news = self._untold_services(situation, wall_s) or self._untold_events(situation)
+        has_news = self._unreported_services(situation, wall_s) or self._unreported_events(situation)
         return bool(has_news or self.memory.undelivered) or self._causes != set(self.memory.notice.causes)
 
     def next_notice(self, situation: Situation, now: float, wall_s: float) -> Notice:
-        told = self.memory.notice
+        last = self.memory.notice
         # A warning that nobody repairs must not keep each later incident open.
-        is_new_incident = not self._is_incident_young(now) and not self._causes.issubset(told.causes)
-        standing = self._causes.intersection(told.causes if is_new_incident else told.standing)
+        is_new_incident = not self._is_incident_young(now) and not self._causes.issubset(last.causes)
+        standing = self._causes.intersection(last.causes if is_new_incident else last.standing)
         standing -= {unserved_key(service) for service in situation.unserved}
         affected = {each.service for each in self.interruptions(situation, wall_s)} | situation.unserved
         return Notice(
-            serial=told.serial + 1,
+            serial=last.serial + 1,
             causes=tuple(sorted(self._causes)),
             standing=tuple(sorted(standing)),
-            affected=() if standing == self._causes else tuple(sorted(affected.union(told.affected))),
+            affected=() if standing == self._causes else tuple(sorted(affected.union(last.affected))),
             unserved=tuple(sorted(situation.unserved)),
             past_events=tuple(sorted(situation.past_events)),
         )
@@ -139,22 +139,22 @@ class Course:
         return [each for each in situation.interruptions if since_s < each.ended_at_s <= wall_s]
 
     def _has_improved(self, situation: Situation, now: float) -> bool:
-        told = self.memory.notice
+        last = self.memory.notice
         calm_s = now - self._changed_at
-        if self._causes.issuperset(told.causes):
+        if self._causes.issuperset(last.causes):
             return False
-        if self._causes.issubset(told.standing):
+        if self._causes.issubset(last.standing):
             return calm_s >= CALM_S
-        if not situation.unserved.issuperset(told.unserved):
+        if not situation.unserved.issuperset(last.unserved):
             return calm_s >= RECOVERY_S
-        return calm_s >= UPDATE_S and self._causes.issubset(told.causes)
+        return calm_s >= UPDATE_S and self._causes.issubset(last.causes)
 
     def _is_incident_young(self, now: float) -> bool:
-        return self.memory.notice.is_open and now < self._told_at + UPDATE_S
+        return self.memory.notice.is_open and now < self._sent_at + UPDATE_S
 
-    def _untold_services(self, situation: Situation, wall_s: float) -> set[str]:
-        since_s = self.memory.told_until_s
+    def _unreported_services(self, situation: Situation, wall_s: float) -> set[str]:
+        since_s = self.memory.reported_until_s
         return {each.service for each in self.interruptions(situation, wall_s) if each.ended_at_s > since_s}
 
-    def _untold_events(self, situation: Situation) -> set[str]:
+    def _unreported_events(self, situation: Situation) -> set[str]:
         return situation.grave_events.difference(self.memory.notice.past_events)

@@ -159,7 +159,7 @@ class Messenger(Worker):
         with contextlib.suppress(OSError, ValueError):
             if path.stat().st_mtime >= set_at_s:
                 return read_record(Memory, json.loads(path.read_bytes()))
-        return Memory(told_until_s=set_at_s, closed_until_s=set_at_s)
+        return Memory(reported_until_s=set_at_s, closed_until_s=set_at_s)
 
     def _store(self, memory: Memory) -> None:
         if memory != self._stored:

@@ -89,14 +89,14 @@ def _bad_news(situation: Situation, interruptions: Sequence[Interruption], entri
     return cause
 
 
-def _good_news(status: NodeStatus, interruptions: Sequence[Interruption], told: Notice) -> str:
+def _good_news(status: NodeStatus, interruptions: Sequence[Interruption], last: Notice) -> str:
     verdict = status["verdict"]["text"]
-    if told.is_open or not interruptions:
+    if last.is_open or not interruptions:
         return verdict
     return f"{_subject((each.service for each in interruptions), 'was', 'were')} interrupted; now {verdict}"
 
 
-def _client_lines(situation: Situation, interruptions: Sequence[Interruption], told: Notice) -> list[str]:
+def _client_lines(situation: Situation, interruptions: Sequence[Interruption], last: Notice) -> list[str]:
     lines = []
     unseen = _unseen_services(situation)
     if situation.unserved - unseen:
@@ -108,8 +108,8 @@ def _client_lines(situation: Situation, interruptions: Sequence[Interruption], t
         by_cause.setdefault(each.outage.cause.why, []).append(each)
     for why, group in list(by_cause.items())[-ITEMS_MAX:]:
         lines.append(_outage_line(group, why))
-    if not lines and told.affected:
-        return [f"The alarm about the clients of {names_text(told.affected, NAMES_MAX)} has ended."]
+    if not lines and last.affected:
+        return [f"The alarm about the clients of {names_text(last.affected, NAMES_MAX)} has ended."]
     return lines or ["The nodes have seen no interruption of a service."]
 
 
