@@ -239,6 +239,54 @@ def test_migrate_command_converts_node_and_reverts_it_while_peer_runs_openha(lab
     assert len(lab.spans()) == 2, lab.report()
 
 
+@pytest.mark.nightly
+def test_both_nodes_migrate_together_with_stopped_services(lab):
+    pair = Pair(lab, [REGISTRY], TIMEOUT_S)
+    n1, n2 = lab.nodes
+    pair.run_openha()
+    pair.make_key()
+    for node in (n2, n1):
+        by_the_guide(node, "service -A SVC freeze-stop", "registry").check()
+    wait_shown(pair, COLUMNS + TABLE.format("registry", "n1", "FROZEN_STOP", "n2", "FROZEN_STOP"))
+    for node in lab.nodes:
+        by_the_guide(node, "ezha kill").check()
+        by_the_guide(node, "hbmgr import /usr/local/cluster").check()
+        settings = node.root / "etc/opensvc/hb/hb.conf"
+        settings.write_text(settings.read_text().replace("protocol = both", "protocol = native"))
+    lab.start_daemons()
+    lab.wait(lambda: hears(n1, "n2", 3) and hears(n2, "n1", 3), "every link is up")
+    by_the_guide(n1, "hbmgr on SVC", "registry").check()
+    wait_states(pair, n2, registry={"n1": "STARTED", "n2": "STOPPED"})
+    assert not lab.overlaps()
+
+
+IMPATIENT = """
+import sys
+from opensvc_hb.cli.hbmgr.command import main
+from opensvc_hb.cli.hbmgr.importing import migrate
+
+migrate.PEER_WAIT_S = 3.0
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+@pytest.mark.nightly
+def test_service_runs_on_if_the_node_returns_to_openha_because_its_peer_is_not_heard(lab):
+    """The guardian must let go of it, although no peer has heard of its freeze."""
+    pair = Pair(lab, [REGISTRY], TIMEOUT_S)
+    n1, n2 = lab.nodes
+    pair.run_openha()
+    pair.make_key()
+    instances = pair.same_instances()
+    by_the_guide(n2, "service -A SVC freeze-stop", "registry").check()
+    wait_shown(pair, COLUMNS + TABLE.format("registry", "n1", "STARTED", "n2", "FROZEN_STOP"))
+    for node in (n1, n2):
+        by_the_guide(node, "ezha kill").check()
+    result = n1.run([sys.executable, "-c", IMPATIENT, "migrate", str(n1.root / CLUSTER)], 120)
+    assert (result.status, "OpenHA runs here again" in result.err) == (1, True), result
+    lab.hold(lambda: pair.same_instances() == instances, 2 * TIMEOUT_S, "nobody ends what runs")
+
+
 KILLED_BEHIND_A_LINE = """
 import builtins, os, signal, sys
 from opensvc_hb.cli.hbmgr.command import main

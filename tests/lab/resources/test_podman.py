@@ -102,8 +102,14 @@ def test_podman_container_runs_on_exactly_one_node_through_switch_and_faults(sit
     n2.start_daemon()
     site.lab.wait(lambda: n1.states("web") == {"n1": "STARTED", "n2": "STOPPED"}, "both agree")
 
+    silent_podman = n1.root / "silent-podman"
+    n1.write(silent_podman.name, "#!/bin/sh\nexec sleep 20\n", 0o755)
+    n1.run(["mount", "--bind", str(silent_podman), "/usr/bin/podman"]).check()
     site.lab.isolate("n1")
     site.moved_to("n2", 3)
+    guardian_log = (n1.root / "var/log/opensvc/guardian.log").read_text()
+    assert "reset" not in guardian_log.rpartition("kills the processes")[2], guardian_log
+    n1.run(["umount", "--lazy", "/usr/bin/podman"]).check()
     site.lab.reunite("n1")
     site.lab.wait(lambda: n2.states("web") == {"n1": "STOPPED", "n2": "STARTED"}, "both agree")
     n2.hbmgr("switch", "web").check()
