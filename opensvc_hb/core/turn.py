@@ -3,11 +3,14 @@
 A turn handles one event or a batch of them at one `now`, then closes: at most one `Persist`
 (before everything else), the journal and the actions in the order asked, at most one
 `SendNow`, and the timer. The records are copied on first write, never changed in place.
+
+No heartbeat is sent and no lease is renewed during a turn. So a turn decides on a limited number of services
+(`Turn.admit`). The others form the backlog, which the next turns take up at once.
 """
 
 from __future__ import annotations
 
-from typing import Any, Mapping, Optional
+from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import RECOVERY_GRACE_S, Config, beat_interval_for
@@ -24,7 +27,7 @@ from opensvc_hb.core.model.instance import (
 )
 from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, is_stopping
-from opensvc_hb.core.model.relations import RelationKind
+from opensvc_hb.core.model.relations import DEFAULT_PRIORITY, RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import (
     FROZEN,
@@ -80,6 +83,9 @@ class Turn:
         self.guard_order = state.guard_order
         self.effects: list[fx.Effect] = []
         self.dirty: set[str] = set()
+        self.postponed: set[str] = set()  # the services for which this turn had no room
+        self.free_places: Optional[int] = None  # how many more starts `start_pace` allows; None for no limit
+        self._admitted: set[str] = set()
         self.must_persist = False
         self.must_send = False
         self._instances_copy: Optional[dict[str, Instance]] = None
@@ -101,6 +107,10 @@ class Turn:
     def next_sequence(self) -> int:
         """The sequence of the next beat, which announces the changes of this turn."""
         return self.state.sequence + 1
+
+    def priority_of(self, name: str) -> int:
+        service = self.config.services.get(name)
+        return DEFAULT_PRIORITY if service is None else service.priority
 
     def current(self) -> NodeState:
         """Return the node's state, including the changes made so far in this turn."""
@@ -155,6 +165,22 @@ class Turn:
     def mark_all_dirty(self) -> None:
         """Re-evaluate every instance before the turn ends."""
         self.dirty.update(self.instances)
+
+    def poll(self, names: Iterable[str]) -> None:
+        """Re-evaluate services for a lasting reason, unless there is a backlog: that would never end."""
+        if not self.state.backlog:
+            self.dirty.update(names)
+
+    def has_room_for(self, name: str) -> bool:
+        return name in self._admitted or len(self._admitted) < self.config.policies.services_per_turn
+
+    def admit(self, name: str, is_urgent: bool = False) -> bool:
+        """Tell whether this turn may decide on a service and those tied to it; if not, postpone it."""
+        if not is_urgent and not self.has_room_for(name):
+            self.postponed.add(name)
+            return False
+        self._admitted.update(self.config.relations.tied.get(name, (name,)))
+        return True
 
     def journal(
         self,

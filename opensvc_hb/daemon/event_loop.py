@@ -8,6 +8,7 @@ Runs in: main thread of the daemon.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import Callable, Optional
 
@@ -26,6 +27,9 @@ from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 # While many actions run, results and heartbeats wait this long to be handled together.
 # Storing, announcing and acknowledging each result separately would take more CPU time than the actions do.
 BATCH_WAIT_S = 0.025
+# The links' threads have the same real-time priority as this one. On one processor they can send the last
+# turn's heartbeat only while this thread rests.
+BACKLOG_REST_S = 0.005
 _ROUTINE_EVENTS = (ev.ActionFinished, ev.StartWaits, ev.ResourcesReported, ev.BeatReceived, ev.SlotWritten)
 
 
@@ -61,6 +65,8 @@ class EventLoop:
             deferred = events if inbox_items and drain_is_incomplete(self.state, events) else []
             if not deferred:
                 self._process_events(events or [ev.Ticked()])
+                if self.state.backlog:
+                    time.sleep(BACKLOG_REST_S)
         return self.executor.exit_reason
 
     def _batch_routine_events(self, batch: list[Item]) -> list[Item]:

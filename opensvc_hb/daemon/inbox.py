@@ -51,6 +51,9 @@ _LINK_EVENTS = (
     *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.OpenHaBeatReceived),
     *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten, ev.TableFound),
 )
+# If their permit ends, all queued starts end at once. One turn for all of them would delay the lease.
+_RESULTS = (ev.ActionFinished, ev.ResourcesReported)
+RESULTS_MAX = 100
 
 
 class Inbox:
@@ -71,7 +74,7 @@ class Inbox:
             self._wakeup.notify()
 
     def take(self, timeout_s: float) -> list[Item]:
-        """Wait at most `timeout_s` for an item; return all queued items."""
+        """Wait at most `timeout_s` for an item; return the queued items, as far as they fit into one turn."""
         # The event loop handles the returned items as one batch, with one write to the store and one
         # heartbeat. Link events come first; otherwise the order of arrival is kept.
         deadline = time.monotonic() + timeout_s
@@ -80,21 +83,31 @@ class Inbox:
             if time_left_s <= 0:
                 break
             self._wakeup.wait(time_left_s)
-        return self._take_all()
+        return self._take_batch()
 
     def gather(self, wait_s: float, is_deferrable: Callable[[Item], bool]) -> list[Item]:
         """Collect items for `wait_s` seconds; return at once if `is_deferrable` is false for a new item."""
         self._is_deferrable = is_deferrable
         self._wakeup.wait(wait_s)
         self._is_deferrable = None  # reset before taking the items, so that a later `put` wakes the loop
-        return self._take_all()
+        return self._take_batch()
 
-    def _take_all(self) -> list[Item]:
+    def _take_batch(self) -> list[Item]:
         inbox_items: list[Item] = []
         self._wakeup.wait(0.0)  # clear the wakeup for the items that are taken now
         while self._items:
             inbox_items.append(self._items.popleft())
-        return sorted(inbox_items, key=lambda inbox_item: not _is_from_link(inbox_item))
+        link_items = [inbox_item for inbox_item in inbox_items if _is_from_link(inbox_item)]
+        other_items = [inbox_item for inbox_item in inbox_items if not _is_from_link(inbox_item)]
+        length = _batch_length(other_items)
+        self._items.extendleft(reversed(other_items[length:]))
+        return link_items + other_items[:length]
+
+
+def _batch_length(items: list[Item]) -> int:
+    """Return how many of the items one turn gets, so that it has at most `RESULTS_MAX` results."""
+    positions = [position for position, item in enumerate(items) if isinstance(item, _RESULTS)]
+    return positions[RESULTS_MAX] if len(positions) > RESULTS_MAX else len(items)
 
 
 def _is_from_link(item: Item) -> bool:

@@ -6,7 +6,8 @@ paused guardian acts on the newest order.
 
 On a node with one processor the guardian preempts all other processes, but a killed process needs CPU time to
 exit. So from the first deadline on, the guardian sleeps after each turn for as long as the turn took. Its own
-stop actions need more CPU time, so it scans less often while one of them runs.
+stop actions need more CPU time, so it scans less often while one of them runs. If no deadline is left, it
+leaves most of the time to the daemon, which must probe the services.
 
 Runs in: the guardian process, whose only thread it is.
 """
@@ -45,6 +46,8 @@ from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 _SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs, or a replica waits
+_LATE_REST_FACTOR = 3  # after the last deadline, a rest is this many times as long as the turn before it
+_LATE_REST_MAX_S = 0.4  # a new daemon waits only a second for an answer, and the watchdog must be fed
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
 _WAIT_POLL_S = 0.5  # how often a suspended replica is checked after the timeout
 _WAIT_SCAN_MAX_S = 5.0  # the longest time between two scans of the processes in that wait
@@ -153,11 +156,19 @@ class GuardianLoop:
         self._log.flush()
         order = self._memory.order
         if order is not None and order.services and began_at >= order.at(STOP_SHARE):
-            self._sleep(min(self._clock() - began_at, order.poll_s))
+            self._rest(order, self._clock() - began_at)
         wake_at = _earliest([wake_at, self._log.next_at()])
         wait_s = None if wake_at is None else max(0.0, wake_at - self._clock())
         for selector_key, _mask in self._selector.select(wait_s):
             selector_key.data()
+
+    def _rest(self, order: GuardOrder, turn_s: float) -> None:
+        """Leave the processor to others. Each message of the daemon or a child causes another turn."""
+        is_decided = not self._unstopped or self._has_reset_failed()
+        if is_decided and self._clock() >= order.at(1.0) and not self._freezer.is_frozen:
+            self._sleep(min(_LATE_REST_FACTOR * turn_s, _LATE_REST_MAX_S))
+        else:
+            self._sleep(min(turn_s, order.poll_s))
 
     def _should_exit(self) -> bool:
         order = self._memory.order
@@ -325,7 +336,8 @@ class GuardianLoop:
     def _report_gone(self, services: Sequence[tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
         for service, svcname in services:  # the daemon's own status check may be stale or missing
-            self._record_stopped(svcname, service in self._measures.clean_stops)
+            if service not in self._measures.revoked_starts:  # the record of its last run still holds
+                self._record_stopped(svcname, service in self._measures.clean_stops)
         names = tuple(service for service, _ in services if service not in self._measures.clean_stops)
         if names:
             self._report(names, f"the guardian finds nothing left of {describe(names)}")
@@ -430,6 +442,7 @@ class GuardianLoop:
         self._observer.proven_earlier &= still_due
         if now < order.until:  # the daemon may start what the guardian has stopped ahead of the deadline
             self._measures.clean_stops.clear()
+            self._measures.revoked_starts.clear()
         # A release knows its deadline, and the report of a takeover moves that deadline into the past.
         self._measures.releases.keep_only(
             still_due if previous is not None and previous.until <= order.until else set()

@@ -17,6 +17,7 @@ from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.guardian.wire import Know
 from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.linux.tracking.started_flag import revoke_ticket
 from opensvc_hb.node.ownership import HoldingKind
 
 KILL_RETRY_S = 0.005
@@ -51,7 +52,8 @@ class Measures:
         self.stops = make_stops(self._on_stop_finished)
         self.releases = make_stops(self._on_release_finished)
         self._shutdowns = make_stops(self._on_shutdown_finished)
-        self.clean_stops: set[str] = set()  # services whose stop action has succeeded
+        self.clean_stops: set[str] = set()  # services whose stop has succeeded, or whose start was revoked
+        self.revoked_starts: set[str] = set()
         self.kill_queue: dict[str, schedule.KillInstance] = {}
         self._kill_deadline = 0.0
         self._released: set[str] = set()  # services whose release has succeeded
@@ -78,6 +80,7 @@ class Measures:
     def forget_others(self, services: set[str]) -> None:
         """Forget the clean stops, the kills and the queued stops of all other services."""
         self.clean_stops &= services
+        self.revoked_starts &= services
         self._released &= services
         self._late_releases &= services
         for service in self.kill_queue.keys() - services:
@@ -88,6 +91,8 @@ class Measures:
     def begin(self, order: GuardOrder, actions: Sequence[object], now: float) -> None:
         stop_actions = [action for action in actions if isinstance(action, schedule.StopInstance)]
         to_kill = {action.service: action for action in actions if isinstance(action, schedule.KillInstance)}
+        revoked = self._revoke_starts(order, {action.service for action in stop_actions}.union(to_kill))
+        stop_actions = [action for action in stop_actions if action.service not in revoked]
         age_s = now - order.at(0.0)
         if stop_actions:
             services = tuple(action.service for action in stop_actions)
@@ -105,6 +110,19 @@ class Measures:
             self.stops.drop_queued_stops({name for name, _ in order.services} - to_kill.keys())
             self.kill_queue.update(to_kill)
             self._kill_deadline = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
+
+    def _revoke_starts(self, order: GuardOrder, services: set[str]) -> set[str]:
+        """Revoke the starts that have not begun, and return their services; a scan must still prove them."""
+        revoked = set()
+        for service, svcname in order.among(services.intersection(order.starting)):
+            was_waiting = revoke_ticket(self._scanner.processes.runtime, svcname)
+            if was_waiting and not self._scanner.is_started(svcname):  # a person may have started it
+                revoked.add(service)
+        if revoked:
+            self.clean_stops |= revoked
+            self.revoked_starts |= revoked
+            self._report((), f"the guardian cancels the waiting start of {describe(sorted(revoked))}")
+        return revoked
 
     def _kill_queued(self, order: GuardOrder, now: float) -> None:
         """Kill the services' processes until none is left, then end their other resources."""

@@ -2,7 +2,8 @@
 
 A stop action is the command that the daemon named, run as an ordinary process in its own session. The child
 reads the program from disk, so a hung disk hangs only the child. A release is a function that the child has
-inherited. Many services are stopped a few at a time, in the order of their deadlines.
+inherited. Many services are stopped a few at a time, in the order of their deadlines. A stop action that
+waits for a script delays no other, but only a few may compete for the processors.
 
 Runs in: the guardian process.
 """
@@ -13,16 +14,20 @@ import contextlib
 import os
 import selectors
 import signal
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass
 from pathlib import Path
 from typing import AbstractSet, Callable, Optional, Sequence
 
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, GRACE_VARIABLE, STOP_ACTION, action_tags
 
 PARALLEL_STOPS_MAX = 32  # the most stop actions at a time; most just wait for a script
+# The most stop actions that compute at a time. With more, none ends in time, and the daemon starves.
+COMPUTING_STOPS_MAX = max(4, 2 * len(os.sched_getaffinity(0)))
+_QUEUE_POLL_S = 0.05  # no event reports that a stop action has begun to wait
 OUTPUT_BYTES_MAX = 8192
 _READ_BYTES = 4096
 
@@ -69,27 +74,34 @@ class Stops:
         self._queue: deque[_StopJob] = deque()
         self._running_stops: dict[int, _StopJob] = {}
         self._killed_pids: list[int] = []
+        self._job_counts: Counter[str] = Counter()  # the queued and running jobs, by service
 
     @property
     def busy(self) -> bool:
         return bool(self._queue or self._running_stops)
 
     def is_stopping(self, service: str) -> bool:
-        return any(stop_job.service == service for stop_job in (*self._queue, *self._running_stops.values()))
+        return self._job_counts[service] > 0
 
     def next_at(self) -> Optional[float]:
-        """Return when the first running stop action times out; None if none is running."""
-        return min((stop_job.kill_at for stop_job in self._running_stops.values()), default=None)
+        """Return when `advance` is due; None if no stop action is running."""
+        due_times = [stop_job.kill_at for stop_job in self._running_stops.values()]
+        if self._queue and 0 < len(self._running_stops) < PARALLEL_STOPS_MAX:
+            due_times.append(self.clock() + _QUEUE_POLL_S)
+        return min(due_times, default=None)
 
     def add(self, service: str, svcname: str, timeout_s: float, grace_s: Optional[float] = None) -> None:
         self._queue.append(_StopJob(service, svcname, timeout_s, grace_s))
+        self._job_counts[service] += 1
 
     def add_release(self, service: str, svcname: str, timeout_s: float, release: Callable[[], bool]) -> None:
         self._queue.append(_StopJob(service, svcname, timeout_s, release=release))
+        self._job_counts[service] += 1
 
     def drop_queued_stops(self, kept_services: AbstractSet[str] = frozenset()) -> None:
         if self._queue:
             self._queue = deque(stop_job for stop_job in self._queue if stop_job.service in kept_services)
+            self._job_counts = Counter(job.service for job in (*self._queue, *self._running_stops.values()))
 
     def cancel(self, services: AbstractSet[str]) -> None:
         """Cancel stop actions of services that the daemon has stopped itself."""
@@ -104,7 +116,7 @@ class Stops:
         self.cancel({stop_job.service for stop_job in self._running_stops.values()} - set(services))
 
     def advance(self, config: Know) -> None:
-        """Kill stop actions that have timed out, and start queued ones up to `PARALLEL_STOPS_MAX`."""
+        """Kill stop actions that have timed out, and start queued ones as far as there is room."""
         now = self.clock()
         # Reap the children that were killed after a failed launch. One that hangs in the kernel is tried
         # later.
@@ -113,8 +125,14 @@ class Stops:
             if now >= stop_job.kill_at:
                 stop_job.kill_at = now + 1.0  # repeat the kill in 1 s if the process is still there
                 _kill_process(stop_job.pid)
-        while self._queue and len(self._running_stops) < PARALLEL_STOPS_MAX:
+        while self._queue and self._has_room_for(self._queue[0]):
             self._start_stop_job(self._queue.popleft(), config)
+
+    def _has_room_for(self, job: _StopJob) -> bool:
+        if len(self._running_stops) >= PARALLEL_STOPS_MAX:
+            return False
+        # A release loads no program, and the node is reset if it is late.
+        return job.release is not None or sum(map(_is_computing, self._running_stops)) < COMPUTING_STOPS_MAX
 
     def _start_stop_job(self, job: _StopJob, config: Know) -> None:
         child_output_fd = -1
@@ -129,6 +147,7 @@ class Stops:
             self.selector.register(job.output, selectors.EVENT_READ, lambda: self._on_output(job))
         except OSError as error:
             self._undo_failed_start(job)
+            self._job_counts[job.service] -= 1
             self.on_finished(StopResult(job.service, job.svcname, 1, 0.0, f"no process: {error.strerror}"))
             return
         finally:
@@ -187,12 +206,18 @@ class Stops:
         self.selector.unregister(job.pidfd)
         os.close(job.pidfd)
         del self._running_stops[job.pid]
+        self._job_counts[job.service] -= 1
         if job.is_cancelled:
             return
         status = os.waitstatus_to_exitcode(wait_status)
         output_lines = job.output_tail.decode("utf-8", "replace").split("\n")
         last_line = next((line.strip() for line in reversed(output_lines) if line.strip()), "")
         self.on_finished(StopResult(job.service, job.svcname, status, self.clock() - job.began_at, last_line))
+
+
+def _is_computing(pid: int) -> bool:
+    """Tell whether a process runs, or waits for a processor. Source: proc(5), field 3 of stat."""
+    return bytes_of(f"/proc/{pid}/stat").rpartition(b")")[2].startswith(b" R")
 
 
 def _kill_process(pid: int) -> None:

@@ -17,13 +17,13 @@ from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.events import CommandGiven, Order, PeerConfirmedDead
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, Peer
-from opensvc_hb.core.model.relations import RelationKind
+from opensvc_hb.core.model.relations import DEFAULT_PRIORITY, RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, State, Verb
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.relations import nodes_in
-from opensvc_hb.core.services import checks
+from opensvc_hb.core.services import checks, target_sync
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn, cancel_restart, is_blocked_by_restart
 from opensvc_hb.errors import ExitCode
 
@@ -54,17 +54,22 @@ def enqueue_order(turn: Turn, command: Order) -> None:
 
 
 def run_ready_orders(turn: Turn) -> None:
-    """Carry out the orders, except those that must wait."""
+    """Carry out the orders, except those that must wait, or for which the turn has no room."""
     queued_orders: list[Order] = []
     for order in sorted(turn.state.deferred_orders, key=lambda order: _order_rank(turn, order)):
         is_undecided = turn.state.phase in UNDECIDED_PHASES
         if isinstance(order, CommandGiven) and not is_undecided:
+            if not turn.has_room_for(order.service):
+                turn.postponed.add(order.service)
+                queued_orders.append(order)
+                continue
             _prepare_command(turn, order, queued_orders)
         if is_undecided or _order_must_wait(turn, order, queued_orders):
             queued_orders.append(order)
         elif isinstance(order, PeerConfirmedDead):
             instance_commands.confirm_dead(turn, order)
         else:
+            turn.admit(order.service)
             queued_orders = _drop_superseded(turn, queued_orders, order)
             instance_commands.run_command(turn, order)
     if len(queued_orders) < len(turn.state.deferred_orders):
@@ -74,14 +79,14 @@ def run_ready_orders(turn: Turn) -> None:
 def _order_rank(turn: Turn, order: Order) -> tuple[int, int]:
     """Return a sort key: children stop before their parents; a move begins with those that others join."""
     if isinstance(order, PeerConfirmedDead):
-        return -1, 0
+        return -1, DEFAULT_PRIORITY
     graph = turn.config.relations
     number = graph.stop_order.get(order.service, -1)
     if order.verb in _MOVE_VERBS and order.service in graph.tied:
         node = min(nodes_in(turn.current(), order.service), default=turn.config.node)
         group = running_group(turn.current(), order.service, node, with_leaders=False)
         return len(graph.stop_order), -len(group)
-    return number, 0
+    return number, turn.priority_of(order.service)
 
 
 def _prepare_command(turn: Turn, command: CommandGiven, deferred: list[Order]) -> None:
@@ -89,6 +94,9 @@ def _prepare_command(turn: Turn, command: CommandGiven, deferred: list[Order]) -
     instance = turn.instances.get(command.service)
     if instance is None:
         return
+    if command.service in turn.state.backlog:  # the command must outrank a target that a peer gave earlier
+        target_sync.adopt_target(turn, command.service)
+        instance = turn.instances[command.service]
     cancel_restart(turn, instance, command.verb)
     names = _services_to_check(turn, command)
     if names and not _is_held_back(turn, instance, command, deferred):

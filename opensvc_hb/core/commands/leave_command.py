@@ -36,9 +36,11 @@ def on_stop_requested(turn: Turn, event: DaemonStopping) -> None:
 def advance_leave(turn: Turn) -> None:
     """Take the next step of a queued leave: ask for checks, refuse, switch, or begin the shutdown."""
     if turn.state.leave is not None and turn.state.leave.switched is None:
+        _plan_switches(turn, turn.state.leave)
+    if turn.state.leave is not None and turn.state.leave.remaining:
         _begin_switches(turn, turn.state.leave)
     order = turn.state.leave
-    if order is None or order.switched is None:
+    if order is None or order.switched is None or order.remaining:
         return
     instances = [turn.instances[name] for name in order.switched if name in turn.instances]
     if any(_is_stop_overdue(turn, instance) for instance in instances):
@@ -78,7 +80,7 @@ def _is_restarting(instance: Instance) -> bool:
     return bool(instance.pending_stop.why_stayed) and instance.action is not None
 
 
-def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
+def _plan_switches(turn: Turn, order: LeaveOrder) -> None:
     names = [name for name, instance in turn.instances.items() if instance.state in ACTIVE]
     awaits_peer = any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values())
     if names and (awaits_peer or not checks.refresh_results(turn, names, order.given_at)):
@@ -93,15 +95,26 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
         if reason:
             _stay(turn, order, ExitCode.REFUSED, reason)
             return
-    switched: list[str] = []
-    for name in names:
+    turn.state = replace(turn.state, leave=replace(order, switched=(), remaining=tuple(names)))
+
+
+def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
+    switched = list(order.switched or ())
+    remaining = []
+    for name in order.remaining:
+        if name not in turn.instances:
+            continue
+        if not turn.admit(name):
+            remaining.append(name)
+            continue
         state = turn.current()
         group = widest_group(state, name)
         node = choose_node(state, group).node
         if node and not why_pinned(state, group) and not refusal(state, group[0]):
             related_moves.move_group(turn, group, node, f"{turn.config.node} leaves")
             switched += group
-    turn.state = replace(turn.state, leave=replace(order, switched=tuple(switched)))
+    order = replace(order, switched=tuple(switched), remaining=tuple(remaining))
+    turn.state = replace(turn.state, leave=order)
 
 
 def _why_refused(state: NodeState, name: str) -> str:

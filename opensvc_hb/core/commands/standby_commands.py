@@ -152,7 +152,7 @@ def _evacuate(turn: Turn, order: StandbyOrder) -> None:
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]
-    for name in running:
+    for name in filter(turn.admit, running):
         instance, end_state = pending_stop.prepare_stop(turn.instances[name], Purpose.OPERATOR)
         begin_stop(turn, instance, Purpose.OPERATOR, end_state, order.text, "Y7", "operator")
     if not running and None not in move_problems.values():

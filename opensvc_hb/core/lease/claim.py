@@ -171,7 +171,7 @@ def advance_claims(turn: Turn) -> None:
     for peer in list(turn.peers.values()):
         claim = peer.claim
         if peer.liveness in OVERDUE and lease_proof(turn.state, peer, turn.now) is ProofState.WANTED:
-            turn.dirty.update(turn.summary().idle)
+            turn.poll(turn.summary().idle)
         if claim is None or claim.refusal or claim.succeeded:
             continue
         if turn.now >= claim.deadline:

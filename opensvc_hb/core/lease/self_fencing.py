@@ -100,9 +100,16 @@ def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
     if lease_until is None:
         lease_until = now + END_SHARE * state.config.longest_timeout_s
     can_recheck = bool(guarded_pairs) and stall.can_recheck(state)
-    ending = summary_of(state).ending
-    may_wait = replica_wait.waiting_services(state)
-    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, ending, can_recheck, may_wait)
+    summary = summary_of(state)
+    return GuardOrder(
+        lease_until,
+        guardian_timeout_s(state),
+        guarded_pairs,
+        summary.ending,
+        can_recheck,
+        may_wait=replica_wait.waiting_services(state),
+        starting=summary.starting_from_down,
+    )
 
 
 def deadline_before_beat(state: NodeState, guard_order: GuardOrder) -> float:

@@ -210,7 +210,7 @@ def _stop_instances(turn: Turn) -> None:
     running_names = [
         instance.service for instance in turn.instances.values() if instance.state in RUNS_OR_CHANGES
     ]
-    if running_names and not is_phase_over:
+    if (running_names or turn.postponed) and not is_phase_over:
         return
     if running_names:
         turn.journal("", "alarm", "leaving with instances not ended", ", ".join(running_names))
@@ -226,6 +226,8 @@ def _stop_instance(turn: Turn, instance: Instance) -> None:
         turn.put(pending_stop.note_cancel_purpose(instance, Purpose.LEAVE))
         return
     if instance.state not in UP and not _has_active_resources(instance):
+        return
+    if not turn.admit(instance.service):
         return
     instance = turn.cancel_probe(instance, stops=True)
     if instance.action is None:

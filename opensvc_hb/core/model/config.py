@@ -235,6 +235,9 @@ class Policies:
     # reset this node if a peer has acquired its lease unnoticed (poison pill)
     resets_at_once: bool = False
     monitor_interval_s: float = 10.0
+    # The most services that one turn decides on. Each takes up to a millisecond, in which the lease is not
+    # renewed. This is no keyword: the simulator lowers it, so that a few services need several turns.
+    services_per_turn: int = 100
 
 
 @dataclass(frozen=True)

@@ -132,6 +132,7 @@ class ArmGuardian:
         False  # whether this daemon may still renew the order after a stall (`lease/stall.py`)
     )
     may_wait: tuple[str, ...] = ()  # the services that need no reset for a suspended replica
+    starting: tuple[str, ...] = ()  # the services that need no stop if their start has not begun
 
 
 @dataclass(frozen=True)

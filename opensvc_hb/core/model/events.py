@@ -105,6 +105,7 @@ class ActionFinished(Event):
     avail: Avail  # the service's status after the action, as the agent reports it
     exit_status: int = 0  # exit status of the action; 0 when it has none
     detail: str = ""  # a one-line message for the operator; "" if there is none
+    was_withdrawn: bool = False  # whether the action was cancelled before it had changed anything
 
 
 @dataclass(frozen=True)

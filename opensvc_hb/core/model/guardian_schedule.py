@@ -87,6 +87,7 @@ class GuardOrder:
     ending: tuple[str, ...] = ()
     can_recheck: bool = False
     may_wait: tuple[str, ...] = ()
+    starting: tuple[str, ...] = ()
 
     @property
     def poll_s(self) -> float:
@@ -226,6 +227,7 @@ def next_actions(
     levels = dict(memory.levels)
     killed_at = dict(memory.killed_at)
     poll_s = order.poll_s
+    ending = frozenset(order.ending)
     stopped_names = proven_stopped(memory, seen)
     waiting = _waiting_services(memory, order, seen, now)
     harmless_names = stopped_names.union(waiting)
@@ -246,7 +248,7 @@ def next_actions(
             levels[service] = Level.KILLED
             killed_at[service] = now
             actions.append(KillInstance(service, svcname, then_stops=True))
-        elif level < Level.STOPPED and service not in order.ending:
+        elif level < Level.STOPPED and service not in ending:
             levels[service] = Level.STOPPED
             actions.append(StopInstance(service, svcname))
     # If the node was suspended past all deadlines, the guardian kills first, and waits one poll interval

@@ -204,6 +204,7 @@ class NextStart:
     paused_until: Optional[float] = (
         None  # no start before this time, after a start or an offer came to nothing
     )
+    awaits_place: bool = False  # whether only the limit after a lost lease delays the start
     failure: Optional[StartFailure] = None  # the consecutive failed starts, which decide the next retry
     last_error: Optional[str] = None  # the message of the last failed start; stored until a start succeeds
     retry_requested: bool = False  # an operator's order to retry a failure, or to probe a running service

@@ -180,6 +180,14 @@ class Lease:
 
 
 @dataclass(frozen=True)
+class StartLimit:
+    """The most starts at a time, after a lost lease. Only `start_pace` fills it."""
+
+    count: int
+    until: float  # when the limit ends, unless a start still waits
+
+
+@dataclass(frozen=True)
 class OpenHaPeer:
     """A peer that runs the C program, or did."""
 
@@ -403,6 +411,7 @@ class LeaveOrder:
     command_id: Optional[int]
     given_at: float
     switched: Optional[tuple[str, ...]] = None  # the services that are switched first; None until decided
+    remaining: tuple[str, ...] = ()  # the services whose switch a later turn begins
 
 
 @dataclass(frozen=True)
@@ -435,6 +444,8 @@ class NodeState:
     stalled_s: float = 0.0  # the length of this daemon's last stall
     stalled_at: Optional[float] = None  # the end of that stall; None if there was none
     deferred_orders: tuple[Order, ...] = ()  # the operators' orders that are deferred, oldest first
+    backlog: tuple[str, ...] = ()  # the services for which the last turn had no room, oldest first
+    start_limit: Optional[StartLimit] = None  # None unless the lease was lost recently
     frozen_in_agent: Optional[frozenset[str]] = None  # the services frozen in the agent; None if unknown
     config_is_complete: bool = True  # whether every service's file could be read
     # The stored records of services that are not configured; empty if `config_is_complete`.

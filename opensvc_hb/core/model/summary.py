@@ -44,9 +44,12 @@ class Summary:
     # (heartbeat name, OpenSVC name) of each instance that needs this node's lease, sorted
     guarded: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()  # instances that need the lease and are stopping
+    starting: tuple[str, ...] = ()  # STARTING instances
+    starting_from_down: tuple[str, ...] = ()  # of these, those that need the lease only for that start
+    awaiting_place: tuple[str, ...] = ()  # instances whose start waits for others, after a lost lease
     being_probed: tuple[str, ...] = ()  # instances with a running probe or gratuitous ARP action
     queued_stops: tuple[str, ...] = ()  # instances whose stop waits for their children
-    offering: tuple[str, ...] = ()  # instances that have asked the peers for permission to start
+    offering: tuple[str, ...] = ()  # instances that wait for the peers' permission to start
     handing: tuple[str, ...] = ()  # instances that are being switched to another node
     moving: tuple[str, ...] = ()  # instances for which an automatic move is planned
     moved: tuple[str, ...] = ()  # instances that this node has recently moved automatically

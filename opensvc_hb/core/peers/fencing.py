@@ -154,14 +154,14 @@ def advance_fencing(turn: Turn) -> None:
         fence = peer.fence
         if fence is None:
             if peer.liveness in OVERDUE and fence_proof(turn.state, peer, turn.now) is ProofState.FENCE:
-                turn.dirty.update(turn.summary().idle)
+                turn.poll(turn.summary().idle)
         elif peer.liveness not in OVERDUE:
             is_peer_heard = any(link.up for link in peer.links.values())
             _cancel(turn, peer, "it is heard again" if is_peer_heard else "its silence is counted from zero")
             turn.put_peer(replace(peer, fence=None))
         elif fence.refusal:
             if turn.now >= fence.retry_at and not _may_fall_back(turn.state, peer):
-                turn.dirty.update(turn.summary().idle)
+                turn.poll(turn.summary().idle)
         elif turn.config.has_lease_level and not fence.token:
             _send_after_waiver(turn, peer, fence)
         elif (not fence.token or fence.is_early_query) and turn.now >= fence.due_at:

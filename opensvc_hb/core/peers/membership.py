@@ -219,12 +219,15 @@ def _note_table_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: B
         previous = peer.table.get(name)
         if entry.followers:  # a follower that has no file here may have changed
             turn.dirty.add(name)
-        if previous == entry:
+        if previous is entry or previous == entry:
             continue
         turn.dirty.add(name)
         instance = turn.instances.get(name)
         if instance is None:
             continue
+        if entry.state is State.START_READY:
+            # If this node goes first, its own offer must be in the beat that acknowledges the peer's.
+            turn.admit(name, is_urgent=True)
         if entry.failed_check and entry.state is State.STARTED and not entry.check_answer:
             # An older release makes no request, and expects this node to check at once.
             turn.effects.append(fx.ProbeService(name, turn.config.services[name].svcname))

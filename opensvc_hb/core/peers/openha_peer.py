@@ -195,7 +195,7 @@ def _is_disk(link_id: str) -> bool:
 def reevaluate_offers(turn: Turn) -> None:
     """Re-evaluate open offers if a peer runs the C program: such offers succeed by waiting."""
     if any(peer.is_openha for peer in turn.peers.values()):
-        turn.dirty.update(turn.summary().offering)
+        turn.poll(turn.summary().offering)
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:

@@ -180,9 +180,12 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
     is_in = {
         "guarded": requires_lease,
         "ending": requires_lease and instance.state is State.STOPPING,
+        "starting": instance.state is State.STARTING,
+        "starting_from_down": requires_lease and _starts_from_down(instance),
+        "awaiting_place": next_start.awaits_place,
         "being_probed": instance.action is not None and instance.action.verb in PROBING_ACTIONS,
         "queued_stops": instance.action is not None and instance.action.awaited_child is not None,
-        "offering": instance.next_start.offer is not None,
+        "offering": next_start.offer is not None and not next_start.awaits_place,
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,
         "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
@@ -200,6 +203,12 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "with_uninformed_peers": instance.uninformed,
     }
     return {group: both_names if group in ("guarded", "watched") else name for group in is_in if is_in[group]}
+
+
+def _starts_from_down(instance: Instance) -> bool:
+    """Tell whether this daemon has ordered a start, and nothing of the service was active before."""
+    has_start = instance.action is not None and instance.action.verb is ActionVerb.START
+    return has_start and instance.state is State.STARTING and instance.resources is Avail.DOWN
 
 
 def _is_target_on(instance: Instance) -> bool:

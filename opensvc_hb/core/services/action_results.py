@@ -227,6 +227,10 @@ def _stop_on_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
 
 
 def _on_start_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+    if _needs_no_stop(turn, instance, event):
+        instance = pending_stop.note_cancel_purpose(instance, None)
+        change_state(turn, instance, State.STOPPED, "the lease expired before its start had begun")
+        return
     if _stop_on_cancel(turn, instance, "the start was cancelled; what it began is stopped"):
         return
     requested_state = instance.pending_stop.requested_state
@@ -258,6 +262,17 @@ def _on_start_finished(turn: Turn, instance: Instance, action: RunningAction, ev
         change_state(turn, instance, State.STARTED, "the start action succeeded")
         return
     change_state(turn, replace(instance, freeze=freeze), State.FROZEN_START, freeze.reason)
+
+
+def _needs_no_stop(turn: Turn, instance: Instance, event: ActionFinished) -> bool:
+    """Tell whether only the lease's end has cancelled a start, and nothing of the service is active."""
+    # Hundreds of needless stops would take the little time that the running services have for theirs.
+    stop = instance.pending_stop
+    if stop.cancelled_for is not Purpose.LEASE or not turn.state.lease.is_expired:
+        return False
+    if stop.requested_state is not None or instance.disk_loss.freeze is not None:
+        return False
+    return (event.was_withdrawn or event.outcome is ActionResult.NOT_RUN) and instance.resources is Avail.DOWN
 
 
 def _was_killed(event: ActionFinished) -> bool:

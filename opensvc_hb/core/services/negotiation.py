@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.core.lease import claim, renewal, self_fencing
+from opensvc_hb.core.lease import claim, renewal, self_fencing, start_pace
 from opensvc_hb.core.model.config import Config, Service, TakeoverPolicy
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
@@ -264,6 +264,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
     instance = turn.instances[name]
     if not instance.verified:
         return
+    if instance.next_start.awaits_place:  # if the rules still permit the start, it waits again
+        instance = turn.put_quiet(next_start.await_place(instance, is_waiting=False))
     rule = matching_rule(turn.current(), instance, turn.now)
     if turn.state.phase is Phase.VERIFYING and rule.verdict not in (Verdict.END, Verdict.YIELD):
         return  # other verdicts wait until all services are probed
@@ -400,6 +402,8 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     starts_from = turn.state.duplicates.starts_from
     if starts_from is not None and turn.now < starts_from:  # a duplicate node may yet appear in our slot
         turn.put_quiet(next_start.pause(instance, starts_from))
+        return
+    if not start_pace.take_place(turn, instance):
         return
     service = turn.config.services[instance.service]
     possible_owners = rivals(turn.current(), instance)

@@ -73,6 +73,10 @@ def pause(instance: Instance, deadline: Optional[float]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, paused_until=deadline))
 
 
+def await_place(instance: Instance, is_waiting: bool) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, awaits_place=is_waiting))
+
+
 def wait_for(instance: Instance, node: str, until: float) -> Instance:
     next_start = instance.next_start
     return replace(instance, next_start=replace(next_start, waits_for=(*next_start.waits_for, (node, until))))
@@ -92,6 +96,7 @@ def carry_over(instance: Instance, state: State) -> NextStart:
         takeover_requested=start.takeover_requested and state in _KEEPS_CONSENT,
         ignores_relations=start.ignores_relations and state is State.START_READY,
         waits_for=(),
+        awaits_place=False,
         retry_requested=start.retry_requested and {instance.state, state} <= UP,
         failure=start.failure if state in _STATES_KEEPING_FAILURE else None,
         last_error=None if has_started else start.last_error,

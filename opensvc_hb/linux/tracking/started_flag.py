@@ -3,6 +3,10 @@
 Some services cannot tell whether they are up: their launchers have no check. For those, and only for those,
 the last complete start or stop decides. The flag is a file in `run/opensvc` that names the boot in which it
 was made. The guardian replaces the flag with one that says that it has killed the service.
+
+A start that waits in the runner has a ticket, which is an empty file. The worker removes the ticket before it
+begins, and the guardian renames it to revoke the start. Only one of them can succeed. Without a ticket, the
+guardian must assume that the start has begun.
 """
 
 from __future__ import annotations
@@ -10,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import math
+import os
 from pathlib import Path
 
 from opensvc_hb.linux import run_file
@@ -86,6 +91,38 @@ def is_started(root: Root, svcname: str) -> bool:
 
 def started_services(root: Root) -> list[str]:
     return sorted(path.stem for path in root.run.glob("*.started") if is_started(root, path.stem))
+
+
+def issue_ticket(runtime_dir: str, svcname: str) -> None:
+    """Record that a start waits; a failure to write is ignored."""
+    with contextlib.suppress(OSError):
+        run_file.remove(_revoked_file(runtime_dir, svcname))
+        run_file.add(_ticket_file(runtime_dir, svcname), b"")
+
+
+def use_ticket(runtime_dir: str, svcname: str) -> bool:
+    """Tell whether a start may begin. If so, the guardian can no longer revoke it."""
+    ticket_file = _ticket_file(runtime_dir, svcname)
+    with contextlib.suppress(OSError):
+        run_file.remove(ticket_file)
+    return not os.path.lexists(ticket_file) and not os.path.lexists(_revoked_file(runtime_dir, svcname))
+
+
+def revoke_ticket(runtime_dir: str, svcname: str) -> bool:
+    """Tell whether a start was still waiting. If so, it never begins."""
+    try:
+        Path(_ticket_file(runtime_dir, svcname)).rename(_revoked_file(runtime_dir, svcname))
+    except OSError:
+        return False
+    return True
+
+
+def _ticket_file(runtime_dir: str, svcname: str) -> str:
+    return f"{runtime_dir}/{svcname}.start-waits"
+
+
+def _revoked_file(runtime_dir: str, svcname: str) -> str:
+    return f"{runtime_dir}/{svcname}.start-revoked"
 
 
 def _has_flag(root: Root, svcname: str, state_prefix: str) -> bool:

@@ -131,7 +131,11 @@ class Runner:
 
     def _on_done(self, action: RunAction, run_result: Finished) -> None:
         result_fields = (run_result.outcome, run_result.avail, run_result.exit_status, run_result.detail)
-        self._inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result_fields))
+        self._inbox.put(
+            ActionFinished(
+                action.service, action.action_id, action.verb, *result_fields, run_result.was_withdrawn
+            )
+        )
 
     def _on_start_waiting(self, action: RunAction, wait_notice: Awaits) -> None:
         event = StartWaits(

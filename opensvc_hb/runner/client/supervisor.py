@@ -288,7 +288,9 @@ class Supervisor:
             pending_request = self._requests.pop(message.request_id, None)
             if pending_request is not None:
                 if pending_request.cancelled and message.outcome is ActionResult.NOT_RUN:  # prevent a retry
-                    message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT)
+                    message = replace(
+                        message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT, was_withdrawn=True
+                    )
                 if message.document is not None and pending_request.request.is_action:
                     self._status_cache[pending_request.request.svcname] = (message.document, self.clock())
                 pending_request.command.on_finished(message)

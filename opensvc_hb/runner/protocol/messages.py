@@ -150,6 +150,7 @@ class Finished:
     detail: str = ""
     # the list of services for a DECLARE request; after a start, the service's status document
     document: Optional[Mapping[str, Any]] = None
+    was_withdrawn: bool = False  # set in the daemon; a daemon of an earlier release would refuse the field
 
 
 Message = Union[

@@ -32,6 +32,7 @@ from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb
 from opensvc_hb.linux.managers.slow_start import last_wait_at
 from opensvc_hb.linux.process.table import list_processes, ticks_now
+from opensvc_hb.linux.tracking.started_flag import issue_ticket
 from opensvc_hb.runner.protocol.messages import Channel, Evaluated, Request, encode
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport, read_report
@@ -142,6 +143,8 @@ class Dispatcher:
                 self._action_ids.add(request.request_id)
             if request.verb in CHANGING_VERBS:
                 self._changing_services.add(request.svcname)
+            if request.verb is ActionVerb.START:
+                issue_ticket(self._runtime_dir, request.svcname)
             self._queue.add(request)
 
     def _refusal_text(self, request: Request) -> str:
@@ -299,7 +302,8 @@ class Dispatcher:
     def cancel(self, request_id: int) -> None:
         request = self._queue.remove(request_id)
         if request is not None:
-            self._reject_request(request, ActionResult.TIMED_OUT, "cancelled before it began")
+            outcome = ActionResult.NOT_RUN if request.verb is ActionVerb.START else ActionResult.TIMED_OUT
+            self._reject_request(request, outcome, "cancelled before it began")
             return
         job = self._jobs.get(request_id)
         if job is not None and job.terminator is None:

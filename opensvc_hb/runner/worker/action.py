@@ -23,6 +23,7 @@ from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import NOT_COPIED, HbError, plain_text
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
+from opensvc_hb.linux.tracking.started_flag import use_ticket
 from opensvc_hb.node.finding.encoding import encode_reported
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.runner.protocol.messages import Request
@@ -138,7 +139,14 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
         return _run_gated(request, settings, lambda may_begin: adapter.prepare(svcname) if may_begin() else 1)
     if verb is ActionVerb.EXAMINE:
         return _result_from_probe(WorkerReport(), adapter.examine(svcname, request.was_started))
+    if verb is ActionVerb.START and not _begin_start(request, settings):
+        return RunResult(WorkerReport(late=True), is_kept=True)
     return _change_and_probe(request, adapter, send, settings)
+
+
+def _begin_start(request: Request, settings: WorkerSettings) -> bool:
+    """Tell whether a start begins. One without a permit keeps its ticket, as a proof for the guardian."""
+    return may_still_begin(settings.permit, request) and use_ticket(settings.runtime_dir, request.svcname)
 
 
 def _change_and_probe(

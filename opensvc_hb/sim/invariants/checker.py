@@ -36,6 +36,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.clones import has_clone_heard, is_undetectable_clone
 from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.backlog import BacklogChecker
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
 from opensvc_hb.sim.invariants.moves import MoveChecker
@@ -115,6 +116,7 @@ class Checker:
         self.needs = NeedChecker(self.witness, self.must)  # checks the reasons for stops and resets
         self.writes = WriteChecker(world, self.must)  # checks the writes to shared disks
         self._disk_checker = ReservationChecker(world, self.must)
+        self._backlog_checker = BacklogChecker(self.must)
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
@@ -229,6 +231,8 @@ class Checker:
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is None or host.is_busy or host.asleep or host.guardian.is_unreachable:
             return
+        if host.core is not None and host.core.lease.taken_over_by and service in host.core.backlog:
+            return  # after a takeover the guardian kills at once, before the daemon's next turn
         awake_s = self.world.now - host.woke_at
         is_running = instance.state in (State.STARTED, State.FROZEN_START) and instance.action is None
         if is_running and instance.verified and awake_s > AWAKE_S:
@@ -270,6 +274,7 @@ class Checker:
                     and name not in commanded
                 ):
                     self._check_freeze_kept(name, old_instance, instance)
+        self._backlog_checker.check(node, core_state)
         self._check_standby(node, core_state)
         if last_state is not None and core_state.config.relations.neighbours:
             check_relations(last_state, core_state, effects, self.must)
@@ -324,6 +329,7 @@ class Checker:
                     core_state.phase is Phase.RUNNING
                     and instance.state is State.STARTED
                     and instance.action is None
+                    and name not in core_state.backlog
                 )
                 goes = instance.move is not None and (
                     instance.move.to != "" or not instance.move.rule_id.startswith("Y")

@@ -56,6 +56,7 @@ class FailbackChecker:
             may_start = (
                 core_state.phase is Phase.RUNNING
                 and instance.state is State.STOPPED
+                and service not in core_state.backlog
                 and instance.next_start.paused_until is None
                 and not core_state.lease.is_expired
                 and core_state.dup_check is None

@@ -22,6 +22,8 @@ RUNNING_STATES = frozenset({State.STARTING, State.STARTED, State.FROZEN_START})
 def check_targets(node: str, core_state: NodeState, require: Callable[[bool, str, str], None]) -> None:
     """Check that a node knows and obeys the newest target in its peers' tables."""
     for name, instance in core_state.instances.items():
+        if name in core_state.backlog:
+            continue
         target = known_target(core_state, name)
         if target is None or instance.target is None:
             require(target is None, f"{node} has not taken in: {name} {target}", "wish not known")

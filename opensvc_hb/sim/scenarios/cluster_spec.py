@@ -75,6 +75,7 @@ class Spec:
     watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
     # which node stays away for long after the faults, and how, such as `kill@deb1`; "" for none
     gone: str = ""
+    services_per_turn: int = Policies.services_per_turn
     relations: str = ""  # such as `svc2/parents/svc1,...`; a suffix `/deb1` limits one to that node's file
 
     @property
@@ -173,6 +174,7 @@ class Spec:
             fence_fallback=model.FenceFallback("lease" if node in self.fallback.split("+") else "none"),
             resets_at_once=self.watchdog,
             monitor_interval_s=self.evaluate_every_s,
+            services_per_turn=self.services_per_turn,
         )
         conf_digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
         fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()

@@ -15,7 +15,7 @@ from opensvc_hb.core.model.events import (
     Ticked,
 )
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.daemon.inbox import Inbox, Reconfigured
+from opensvc_hb.daemon.inbox import RESULTS_MAX, Inbox, Reconfigured
 from tests.core_builders import make_config
 from tests.waiting import LIMIT_S
 
@@ -23,6 +23,15 @@ from tests.waiting import LIMIT_S
 def reported(name):
     """An event that costs a decision on a service."""
     return ResourcesReported(name, Avail.UP)
+
+
+def test_many_results_are_spread_over_turns_and_delay_no_link_event():
+    inbox = Inbox()
+    results = [reported(f"svc{number}") for number in range(RESULTS_MAX + 1)]
+    link_event = LinkFailed("net", "down")
+    inbox.put(*results, Ticked(), link_event)
+    assert inbox.take(0) == [link_event, *results[:-1]]
+    assert inbox.take(LIMIT_S) == [results[-1], Ticked()]
 
 
 def test_link_events_have_priority_over_commands():

@@ -16,6 +16,7 @@ from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking.started_flag import revoke_ticket
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.messages import Finished, Printed, Ready
 from opensvc_hb.runner.protocol.status_codec import decode_status, encode_status
@@ -419,8 +420,24 @@ def test_concurrency_limit_queues_actions_but_not_queries(world):
     cancelled = world.finished()
     assert (cancelled.service, cancelled.outcome) == ("hb-svc3", ActionResult.TIMED_OUT)
     assert cancelled.detail == "cancelled before it began"
+    assert cancelled.was_withdrawn
     world.let_go("svc1")
     assert [world.finished().service for _ in range(2)] == ["hb-svc1", "hb-svc2"]
+
+
+def test_only_a_start_that_waits_can_be_revoked_and_then_never_begins(world):
+    runtime_dir = str(world.top / "run/opensvc")
+    world.holding("svc1")
+    runner = world.runner(max_parallel=1)
+    world.ask(runner, "svc1")
+    world.held_pid("svc1")
+    world.ask(runner, "svc2")
+    assert not revoke_ticket(runtime_dir, "svc1")
+    wait_for(lambda: revoke_ticket(runtime_dir, "svc2"), "the ticket of the waiting start")
+    world.let_go("svc1")
+    assert [world.finished().outcome for _ in range(2)] == [ActionResult.DONE, ActionResult.NOT_RUN]
+    world.ask(runner, "svc2")
+    assert world.finished().outcome is ActionResult.DONE
 
 
 def test_two_hundred_concurrent_actions_are_all_answered(world):
