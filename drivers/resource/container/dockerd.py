@@ -76,6 +76,7 @@ class DockerHost(ExternallyManagedResource):
 
     socket: ClassVar[str] = SYSTEM_SOCKET
     system_runtime: ClassVar[str] = "/run/opensvc"  # any other node shares its machine, and so its docker
+    _is_silent = False  # True if dockerd has not answered the last status
 
     @functools.cached_property
     def managed(self) -> NodeEngine:
@@ -109,6 +110,7 @@ class DockerHost(ExternallyManagedResource):
         if not self._owns_machine:
             return self.report(Status.DOWN, _SHARED_MACHINE)
         engine = self.managed
+        self._is_silent = False
         status = super().status()
         self.manager_restarts = engine.docker.restart_count
         if status is Status.DOWN and engine.was_stopped and self._is_permitted:
@@ -117,6 +119,7 @@ class DockerHost(ExternallyManagedResource):
             try:
                 engine.api.ping()
             except ActionError as error:
+                self._is_silent = True
                 return self.report(Status.WARN, f"{error}; if that lasts: systemctl restart docker")
         return status
 
@@ -197,6 +200,8 @@ class DockerHost(ExternallyManagedResource):
                     yield Finding(cause, "", Severity.WARNING, unit, is_advisory=True)
 
     def _troubles(self, occasion: Occasion) -> list[str]:
+        if self._is_silent:  # a second wait would delay the recovery
+            return ["its containers were not checked, because docker does not answer"]
         engine = self.managed
         try:
             troubles = container_troubles(engine.api, engine.folders.data)

@@ -47,10 +47,7 @@ class FullDiskNote:
     def findings(self, mount_point: str) -> Iterator[Finding]:
         resource = text_of(self._path)
         if resource:
-            cause = (
-                f"{mount_point} had no {resource} left when it was unmounted, so a start may fail. "
-                "Grow it (docs/disks.md), or mount it and delete files"
-            )
+            cause = f"{mount_point} had no {resource} left at its unmount. Mount it, and delete files"
             fix = f"hbmgr off {self._svcname} && hbmgr mount {self._svcname}"
             yield Finding(cause, fix, Severity.WARNING, "space", is_advisory=True)
 

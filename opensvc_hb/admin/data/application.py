@@ -205,7 +205,7 @@ def _dangers(service: NewService) -> list[DriverFinding]:
 
 
 def _stop_resources(service: Service) -> None:
-    members = list(reversed(service.of_group("app", "container")))
+    members = [*reversed(service.of_group("app")), *reversed(service.of_group("container"))]
     for set_name in dict.fromkeys(member.set_name for member in members):
         resources = [member.resource for member in members if member.set_name == set_name]
         if set_name in service.parallel_sets:

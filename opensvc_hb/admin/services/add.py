@@ -334,7 +334,8 @@ class AddCommand:
             suffix=new_suffix(self._name),
             replica=draft.replica,
         )
-        if not draft.stacks:
+        has_stacks = bool(draft.stacks) or draft.kind.brings_directories
+        if not has_stacks:
             self._judge(change, is_final_check=False)
         seen = self._survey_disk(change)
         for folder in seen.ignored:
@@ -348,7 +349,7 @@ class AddCommand:
             draft.give_disk_its_directory()
         change = replace(change, text=draft.render(), directories=tuple(draft.directories))
         change = replace(change, synced=tuple(draft.synced))
-        if draft.stacks:  # only now is it known which of their files the disk brings along
+        if has_stacks:  # only now is it known which of their files the disk brings along
             self._judge(change, is_final_check=False)
         return self._protected(change), seen
 

@@ -125,9 +125,10 @@ class _Lister:
         for path in self._walk(self._top / "etc", skipped):
             if path.is_symlink():
                 target = os.path.normpath(path.parent / path.readlink())
-                # Most other links are a package's, and systemd's lead to units that are listed themselves.
-                if "-enabled/" in str(path) or self._names.in_settings(target):
-                    yield Entry(FILE, str(path), self._digest(target), self._names.in_settings(target))
+                uses = self._names._replace(units=()).in_settings(target)
+                # Most other links are a package's. A service's unit starts whether it is enabled or not.
+                if "-enabled/" in str(path) or uses is not None:
+                    yield Entry(FILE, str(path), self._digest(target), uses)
             elif path.is_file():
                 text = small_text(path)
                 if text is None:

@@ -31,7 +31,8 @@ from opensvc_hb.linux.tracking.used_files import UsedFiles, is_system_file
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 _JOBS_CACHE_S = 2.0  # how long one reading is reused for further services
-_OUR_GUARD = re.compile(r"hbmgr status (?:(\S+) --here|--here ([\w.,-]+))")
+# `hbmgr health` has to print || as //. A line that was copied from there guards nothing.
+_OUR_GUARD = re.compile(r"hbmgr status (?:(\S+) --here(?! //)|--here ([\w.,-]+))")
 _OTHER_GUARD = re.compile(r"\b(mountpoint|findmnt|is-active|ConditionPathIsMountPoint)\b")
 _DOCKER_CALL = re.compile(r"(?:(?<![\w./-])|bin/)docker(-compose)?\s")
 

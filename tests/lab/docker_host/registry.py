@@ -23,6 +23,11 @@ _APPLETS = ("sh", "cat", "httpd", "wget", "sync", "timeout", "test", "touch", "r
 _SERVER = f"""\
 import hashlib, http.server, os, time
 class Handler(http.server.SimpleHTTPRequestHandler):
+    def handle(self):
+        if self.rfile.peek(1).startswith(bytes([22])):  # containerd tries TLS until it gets a status line
+            self.wfile.write(b"HTTP/1.0 400 Bad Request")
+        else:
+            super().handle()
     def guess_type(self, path):
         return "{_MANIFEST}" if "/manifests/" in path else "application/octet-stream"
     def do_GET(self):

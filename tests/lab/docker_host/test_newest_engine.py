@@ -70,7 +70,6 @@ class Story(WholeHost):
     def add(self) -> None:
         """Enter takes both units. The line that `add` prints for the job ends its warning."""
         output = self.n1.run(recipe_line(f"hbmgr add {SERVICE}"), LIMIT_S, presses_enter=True)
-        assert re.findall(r"(?m)^  files: (.*\w)", output) == ["/etc/unrelated.conf"]
         self.expect_data()
         self.n2.run(f"test ! -e {STACKS_DIR}; test $(stat --format %U /srv/owned) = daemon")
         self.expect_finding("/etc/cron.d/backup")
@@ -84,6 +83,9 @@ class Story(WholeHost):
             f"hbmgr sync {SERVICE}; {RUN_JOB}; runuser -u nobody -- hbmgr status {SERVICE} --here", LIMIT_S
         )
         self.expect_green()
+        assert "create /etc/docker/volumes" not in output, "data are no settings"
+        self.n1.run(f"grep -m1 'stopped in' /var/log/opensvc/{SERVICE}.log | grep APP")  # before docker
+        assert re.findall(r"(?m)^  files: (.*\w)", output) == ["/etc/hardware, /etc/unrelated.conf"]
 
     def cut_power(self) -> None:
         self.n1.run("docker kill --signal WINCH blog-blog-1")  # docker notes any signal as a person's stop

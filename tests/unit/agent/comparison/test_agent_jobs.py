@@ -63,6 +63,8 @@ def test_line_that_the_warning_prints_ends_it(nodes, file, schedule):
     (warning,) = warnings(nodes)
     line = warning.split("  ")[1]
     assert line == f"{schedule} {GUARD} || exit 0; {BACKUP}"
+    nodes.write(f"node/{file}", line.replace("|", "/"))
+    assert len(warnings(nodes)) == 1
     nodes.write(f"node/{file}", line)
     assert warnings(nodes) == []
 

@@ -72,6 +72,18 @@ def test_difference_is_a_short_note_unless_it_names_the_service(lacking):
     ]
 
 
+@pytest.mark.usefixtures("lacking")
+def test_link_that_enables_a_site_counts_and_one_that_enables_the_services_unit_does_not(nodes, monkeypatch):
+    monkeypatch.setattr(surroundings, "listening_units", lambda _: {})
+    nodes.configure("[app#1]\nunit = shop")
+    links = [nodes.root.top / f"etc/{folder}/shop" for folder in ("sites-enabled", "default.target.wants")]
+    for link in links:
+        link.parent.mkdir()
+        link.symlink_to("../shop.service")
+    reply = surroundings.ListSurroundings("db").answer(nodes.root, "n1")
+    assert [entry.name for entry in reply.entries] == [str(links[0])]
+
+
 def test_accepted_difference_is_left_out(nodes, lacking):
     nodes.configure(f"accept_differences = proxy.service {nodes.root.top}/etc/own\n{DISK}")
     assert lacking({"own/a": ""}, {}, {"proxy.service": [Listener("tcp", 443, "::")]}) == []
@@ -102,7 +114,7 @@ def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nod
     def interrupt(_session):
         raise KeyboardInterrupt
 
-    session = Session(nodes.root, SimpleNamespace(names=["n1"]), SimpleNamespace(report=print))
+    session = Session(nodes.root, SimpleNamespace(names=["n1"]), SimpleNamespace(report=print, result={}))
     assert docker_back.unfinished_way_back(session, "db") is None
     start = docker_back.StartDocker(("nginx",))
     with pytest.raises(StepsFailed):
