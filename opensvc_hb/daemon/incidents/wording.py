@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Iterable, Sequence
 
+from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.daemon.incidents.course import Memory, Notice
 from opensvc_hb.daemon.incidents.situation import Interruption, Situation
 from opensvc_hb.linux.apprise import Message, Tone
@@ -17,6 +18,10 @@ TITLE_CHARS_MAX = 120
 LINE_CHARS_MAX = 300
 NAMES_MAX = 4
 ITEMS_MAX = 3  # of outages, and of alarms; Telegram and ntfy take 4 kB
+# By rule, for the causes whose sentence in the journal is for an expert.
+_PLAIN_CAUSES = {
+    "L1": "{node} reached neither the other nodes nor the witness or heartbeat disk, and had to stop",
+}
 
 
 def compose(
@@ -105,12 +110,17 @@ def _client_lines(situation: Situation, interruptions: Sequence[Interruption], l
         lines.append(f"Whether clients can use {names_text(sorted(unseen), NAMES_MAX)} is unknown.")
     by_cause: dict[str, list[Interruption]] = {}
     for each in sorted(interruptions, key=lambda each: each.ended_at_s):
-        by_cause.setdefault(each.outage.cause.why, []).append(each)
+        by_cause.setdefault(_cause_text(each.outage), []).append(each)
     for why, group in list(by_cause.items())[-ITEMS_MAX:]:
         lines.append(_outage_line(group, why))
     if not lines and last.affected:
         return [f"The alarm about the clients of {names_text(last.affected, NAMES_MAX)} has ended."]
     return lines or ["The nodes have seen no interruption of a service."]
+
+
+def _cause_text(outage: Outage) -> str:
+    template = _PLAIN_CAUSES.get(outage.cause.rule)
+    return outage.cause.why if template is None else template.format(node=outage.source)
 
 
 def _outage_line(group: Sequence[Interruption], why: str) -> str:

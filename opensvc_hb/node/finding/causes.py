@@ -173,6 +173,9 @@ class Causes:
                 return finding
             if finding.id in peer_ids and finding.subject == spare_node:
                 return finding
+        for finding in self._by_service[""]:
+            if conclusion.id == "not-protected" and is_of_guard(finding) and finding.node == spare_node:
+                return finding
         return None
 
     def _file_errors(self, node: str) -> list[Finding]:

@@ -5,7 +5,7 @@ from opensvc_hb.node.finding.briefs.form import Brief
 # By the rule's ID; a variant or a case in this table comes first.
 RULE_BRIEFS = {
     "isolated": Brief(
-        "{service} [is|are] stopped on {node}, which reaches neither {peer} nor {guard}.",
+        "{service} [is|are] stopped: {node} reaches neither {peer} nor {guard}.",
         "Unless {peer} runs [it|them], [it starts|they start] when one of the two answers.",
     ),
     "never-written": Brief(

@@ -62,7 +62,7 @@ SERVICE_BRIEFS = {
         "To let it continue:",
     ),
     "frozen-after-split-brain": Brief(
-        "{service} ran on two nodes at once (split brain), and {node} has stopped.",
+        "{service} ran on two nodes at once (split brain), and [was|were] stopped on {node}.",
         "{node} takes nothing over until you allow it.",
         "Check the data, then:",
     ),

@@ -95,11 +95,17 @@ def test_node_without_peer_and_witness_has_one_alarm():
     witness = finding_of("link-unusable", "etcd:a", service="").with_facts(paths=WITNESS)
     down = Finding.of("service-down/unseen", ERROR, FIX, service="web")
     assert lines_of(finding_of("peer-left", "n2", service=""), witness, waits, down) == [
-        "ALARM web is stopped on n1, which reaches neither n2 nor the witness 192.0.2.3.",
+        "ALARM web is stopped: n1 reaches neither n2 nor the witness 192.0.2.3.",
         "      Unless n2 runs it, it starts when one of the two answers.",
         "      If you know that n2 is off:",
         "          hbmgr confirm-dead n2 --reason 'powered off'",
     ]
+
+
+def test_missing_protection_stands_below_the_witness_that_causes_it():
+    witness = finding_of("link-unusable", "etcd:a", service="").with_facts(paths=WITNESS)
+    risk = Finding.of("not-protected", WARNING, service="web", reasons="no lease", spares="n1")
+    assert lines_of(witness, risk)[1].strip() == "web runs, but no node could take over."
 
 
 def test_equal_alarms_of_this_node_and_a_peer_count_once():
