@@ -153,6 +153,6 @@ DATA_BRIEFS = {
     "up-though-stopped/stray": Brief(
         "{service} should be stopped on {node}, but a part of it is up: {parts}.",
         "Two nodes may use that part at once.",
-        "To stop it there:",
+        "Remove or unmount it there by hand.",  # a stop keeps an address that the service has not added
     ),
 }

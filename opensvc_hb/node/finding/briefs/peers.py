@@ -102,7 +102,7 @@ PEER_BRIEFS = {
     "link-unusable/guard": Brief(
         "{node} cannot reach {guard}.",
         "Services run while the nodes hear each other, but no takeover can use it.",
-        "Bring it back, or repair the way to it. To see the error:",
+        "Repair {guard} or its connection. For the error:",
     ),
     "peer-dead": Brief(
         "{subject} is off: it was fenced, or confirmed dead.",
