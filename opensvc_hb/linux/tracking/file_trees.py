@@ -17,11 +17,12 @@ IGNORED_FILE = re.compile(
     rf"|{_SET_ASIDE.pattern}"
 )
 _SETTINGS_BYTES_MAX = 16 << 20
-# A copy of one of these would give a node the name, the accounts, the disks or the network of another one.
+# A copy of one of these would give a node the name, accounts, keys, disks or network of another one.
 _NODE_IDENTITY = re.compile(
     r"/(proc|sys|dev|run|boot|root/\.ssh|etc/(network|netplan|NetworkManager|systemd/network|iscsi|nvme))(/.*)?"
     r"|/etc/(hostname|hostid|hosts|machine-id|resolv\.conf|fstab|crypttab|ld\.so\.cache)"
     r"|/etc/(passwd|group|g?shadow|sub[ug]id)-?"
+    r"|/etc/ssh/opensvc-hb(/.*)?"
     r"|.*/systemd/system/.*opensvc-hb[^/]*"
 )
 # Each host makes these for itself, from its name, its hardware, or the packages that it has.

@@ -19,6 +19,7 @@ from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, link_of
+from opensvc_hb.linux.tracking.file_trees import is_node_identity
 
 FILES_MAX = 2000
 FILE_BYTES_MAX = 1 << 20
@@ -119,6 +120,8 @@ def guess_config_paths(
 
 def _settings_among(words: Sequence[str]) -> Iterator[str]:
     for file in map(Path, re.findall(r"(?<![^ =])/etc/\S+", " ".join(words))):
+        if is_node_identity(str(file)):  # the ssh of a copy is a process of the service, and names our login
+            continue
         if file.is_file():
             yield str(file if len(file.parts) < 5 else file.parent)
         elif file.is_dir() and len(file.parts) > 2:

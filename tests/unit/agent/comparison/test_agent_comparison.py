@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.sync.entries import Scope
 from opensvc_hb.agent.adapters.comparison import differences, facts, probes, sources, stacks
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.preflight import node_findings
@@ -433,6 +434,14 @@ def test_found_settings_count_beside_stated_ones_only_with_the_keyword(nodes, mo
     assert [row[2] for row in nodes.describe() if row[1] == "settings in"] == [
         f"{nodes.top}/{tree}" for tree in trees
     ]
+
+
+def test_login_that_the_ssh_of_a_copy_names_is_no_setting_and_is_never_sent(nodes, monkeypatch):
+    login = "/etc/ssh/opensvc-hb/n2.conf"
+    monkeypatch.setattr(settings, "command_line", lambda _pid: ["rsync", f"--rsh=ssh -F {login}"])
+    monkeypatch.setattr(Path, "is_file", lambda _path: True)
+    assert settings.guess_config_paths([], [1], []) == []
+    assert not Scope(nodes.root, (), ()).has(Path(login).with_name("key"))
 
 
 def test_instance_has_the_settings_that_its_unit_requires(monkeypatch):
