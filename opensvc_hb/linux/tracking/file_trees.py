@@ -13,7 +13,7 @@ from typing import Callable
 FILES_MAX = 300  # the most files that are read in one directory tree
 _SET_ASIDE = re.compile(r"\.before-[^/]*-\d{8}-\d{6}")  # an old directory that `hbmgr add` has renamed
 IGNORED_FILE = re.compile(
-    r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
+    r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+|/docker/key\.json)$"
     rf"|{_SET_ASIDE.pattern}"
 )
 _SETTINGS_BYTES_MAX = 16 << 20
@@ -32,7 +32,7 @@ _MADE_BY_HOST = re.compile(
     r"|ca-certificates\.conf|alternatives|rc.\.d|rc\.d/rc.\.d|console-setup|cloud|apparmor\.d/(cache|local)"
     r"|lvm/(archive|backup|cache|devices)|mdadm(\.conf)?|multipath|zfs/zpool\.cache|udev/hwdb\.bin"
     r"|initramfs-tools/conf\.d/resume|default/grub|kernel/cmdline|selinux/\w+/(policy|contexts)"
-    r"|sysconfig/network-scripts|pki/(ca-trust/extracted|consumer|entitlement)|docker/key\.json"
+    r"|sysconfig/network-scripts|pki/(ca-trust/extracted|consumer|entitlement)"
     r"|ssl/certs/(java|ca-certificates\.crt)|opensvc|.*opensvc-hb[^/]*)"
     r"|/var/lib/dbus|.*/\.ssh)(/.*)?"
 )

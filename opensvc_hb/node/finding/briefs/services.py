@@ -100,6 +100,9 @@ SERVICE_BRIEFS = {
         "Name both nodes in both files. To see the list:",
     ),
     "node-unlike": Brief("For {service}, {subject} differs from {peer}: {causes}."),
+    "node-unlike/after-move": Brief(
+        "The nodes differed when {service} left {subject}.", "", "To compare them again: hbmgr check"
+    ),
     "node-unlike/sync": Brief(
         "For {service}, {subject} differs from {peer}: {causes}.",
         "",

@@ -11,8 +11,10 @@ from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.daemon.alarms.commands import _ADVICE_BY_RULE, confirm_dead
 from opensvc_hb.daemon.alarms.copies import with_possible_fix
+from opensvc_hb.node.comparison_records import UNLIKE
 from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
 from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
+from opensvc_hb.node.finding.checks import sync_fix
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
@@ -136,3 +138,12 @@ def test_command_inside_a_sentence_stays_on_one_line():
     restart = "hbmgr off web && hbmgr on web"
     text = f"web: n2 now has the newer files and images of n1; to restart with them: {restart}"
     assert wrap_sentence(text, 80)[-1] == restart
+
+
+def test_node_that_a_service_has_just_left_is_not_said_to_differ_from_itself():
+    finding = UNLIKE._replace(service="db", node="n1", subject="n1", fix=sync_fix("db"))
+    (entry,) = make_entries(
+        [finding.with_facts(peer="n1", causes="file /a differs", accepted="", section="")], "n1"
+    )
+    brief, remedy = brief_of(entry)
+    assert (brief.wrong, remedy) == ("The nodes differed when db left n1.", None)
