@@ -40,6 +40,7 @@ nav:
       - applications.md
       - stacks.md
       - stock-applications.md
+      - dnsmasq.md
       - jobs.md
       - disks.md
       - docker-engine.md
@@ -53,6 +54,7 @@ nav:
       - patch-day.md
       - sync.md
       - change-service.md
+      - major-upgrade.md
       - change-cluster.md
       - more-nodes.md
       - messages.md
