@@ -140,7 +140,7 @@ def test_command_inside_a_sentence_stays_on_one_line():
     assert wrap_sentence(text, 80)[-1] == restart
 
 
-def test_node_that_a_service_has_just_left_is_not_said_to_differ_from_itself():
+def test_node_that_a_service_has_just_left_does_not_differ_from_itself():
     finding = UNLIKE._replace(service="db", node="n1", subject="n1", fix=sync_fix("db"))
     (entry,) = make_entries(
         [finding.with_facts(peer="n1", causes="file /a differs", accepted="", section="")], "n1"
