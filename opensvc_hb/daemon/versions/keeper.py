@@ -49,6 +49,7 @@ class ProvenFileKeeper(ServiceFollower):
         if has_removed and any(service.uses_proven_file for service in loaded.config.services.values()):
             self._reload()
         wait_s = None
+        unread_before = dict(self._unread)
         for service in services:
             if self._saved.get(service.svcname) == service.file or not _is_proven(state, service):
                 continue
@@ -56,6 +57,8 @@ class ProvenFileKeeper(ServiceFollower):
                 self._save(service, loaded.listing)
             except (OSError, WriteError):  # a disk that cannot be written has its own alarm
                 wait_s = RETRY_S
+        if self._unread != unread_before:  # one reload reads all files
+            self._reload()
         self.pause(PAUSE_PER_SERVICE_S * len(services))
         return wait_s
 
@@ -79,9 +82,8 @@ class ProvenFileKeeper(ServiceFollower):
         if stamp in listing:
             proven_files.save(self._root, file, content, status.st_mtime)
             self._saved[service.svcname] = service.file
-        elif self._unread.get(service.svcname) != stamp:  # a chmod, for example, causes no reload
+        else:  # a chmod, for example, causes no reload
             self._unread[service.svcname] = stamp
-            self._reload()
 
 
 def _is_proven(state: NodeState, service: Service) -> bool:

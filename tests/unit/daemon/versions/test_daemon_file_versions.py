@@ -104,6 +104,20 @@ def test_file_that_has_changed_since_its_validation_is_not_kept(root):
     assert kept_after_round(root, board) == ([], True)
 
 
+def test_many_changed_files_cause_one_reload(root):
+    config = make_config(services=("svc1", "svc2", "svc3"))
+    services = {name: replace(service, file="new") for name, service in config.services.items()}
+    instances = [make_instance(State.STARTED, name) for name in services]
+    board = published(root, make_node(replace(config, services=services), instances))
+    for name in services:
+        (root.etc / f"{name}.env").write_text("changed")
+    reloads = []
+    keeper = ProvenFileKeeper(root, board, lambda: reloads.append(True))
+    keeper.work()
+    keeper.work()
+    assert len(reloads) == 1
+
+
 def test_copy_outlasts_an_error_and_an_outage_but_not_a_stop_on_all_nodes(root):
     kept_after_round(root, published(root, node()))
     (root.etc / "svc1.env").write_text("with a typing error")
