@@ -32,6 +32,7 @@ from tests.bench.pacemaker import Pacemaker
 from tests.bench.plan import SAMPLES, Plan, column_of
 from tests.bench.references.earlier_release import EarlierRelease
 from tests.bench.references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
+from tests.bench.service_limit import bench_limit, bench_small
 from tests.bench.takeover import PowerCut, cold_start, cut_power, halt, planned_switch
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
@@ -365,6 +366,8 @@ BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "cold": bench_cold,
     "halt": bench_halt,
     "switch": bench_switch,
+    "limit": bench_limit,
+    "small": bench_small,
     "guards": bench_guards,
     "false": bench_false,
     "control": bench_control,

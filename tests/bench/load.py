@@ -4,8 +4,8 @@
 much. `load.py pages FILE MIB`: writes and reads a file larger than what is left, for ever, so that the
 kernel must find pages all the time. `load.py standstill`: harms nothing; it wants the processor before
 everybody else, 200 times a second and with all its memory locked, and says how long it once did not
-get it: so long the machine itself stood still, whoever is measured. Each ends on any signal, or when
-its standard input ends.
+get it: so long the machine itself stood still, whoever is measured. `load.py half`: takes half of its
+processor, also from real-time threads. Each ends on any signal, or when its standard input ends.
 """
 
 import ctypes
@@ -18,6 +18,7 @@ import time
 
 CHUNK_BYTES = 16 << 20
 LOOK_S = 0.005
+HALF_PERIOD_S = 0.01
 MCL_CURRENT, MCL_FUTURE = 1, 2
 
 
@@ -80,10 +81,22 @@ def watch_standstill():
     print(f"{longest_s * 1000:.1f}")
 
 
+def take_half():
+    """Compute and sleep in turns, before all other threads, until standard input ends."""
+    os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(os.sched_get_priority_max(os.SCHED_FIFO)))
+    while not select.select([sys.stdin], [], [], HALF_PERIOD_S)[0]:
+        until = time.monotonic() + HALF_PERIOD_S
+        while time.monotonic() < until:
+            pass
+
+
 def main():
     """Do one kind of harm until standard input ends."""
     if sys.argv[1] == "standstill":
         watch_standstill()
+        return
+    if sys.argv[1] == "half":
+        take_half()
         return
     threading.Thread(target=lambda: (sys.stdin.read(), os._exit(0)), daemon=True).start()
     if sys.argv[1] == "busy":

@@ -11,7 +11,7 @@ from opensvc_hb.core.model.config import Config, FenceFallback, Protocol, Takeov
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.node.finding.record import ADVICE, Finding
 
-SERVICES_PER_TIMEOUT_S = 1000  # how many services are safe per second of heartbeat timeout
+SERVICES_PER_TIMEOUT_S = 200  # how many services are safe per second of heartbeat timeout
 UNGUARDED_TEXT = "no guard: a split brain is possible, see hbmgr status"
 
 
@@ -37,8 +37,7 @@ def boot_wait_notes(config: Config) -> list[Finding]:
 
 def service_count_notes(config: Config) -> list[Finding]:
     """Return advice if the timeout is short for the number of services."""
-    # Measured by `bench.py takeover`: with a timeout of 1 s, 1000 services fail over and back even on slow
-    # machines. With 0.3 s, a slow machine lost its lease while starting them, and kept restarting them.
+    # `bench.py limit` tests the limit; docs/limits.md has its results.
     count = len(config.services)
     timeout_s = config.longest_timeout_s
     min_timeout_s = math.ceil(10 * count / SERVICES_PER_TIMEOUT_S) / 10  # rounded up to 0.1 s

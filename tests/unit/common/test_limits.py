@@ -107,8 +107,8 @@ def test_timeout_has_a_range(root, excess, protocol, timeouts):
     assert_checked(root, excess, "monitor:1: timeout")
 
 
-def test_more_than_1000_services_for_each_second_are_warned_of(excess):
-    config = make_config(timeout_s=1.0, services=[f"s{number}" for number in range(1000 + excess)])
+def test_more_than_200_services_for_each_second_are_warned_of(excess):
+    config = make_config(timeout_s=1.0, services=[f"s{number}" for number in range(200 + excess)])
     assert len(service_count_notes(config)) == excess
 
 

@@ -22,13 +22,13 @@ def many(count, timeout_s, nodes=("deb1", "deb2")):
 def test_check_suggests_longer_timeout_when_it_is_too_short_for_number_of_services():
     [note] = service_count_notes(many(1001, 0.3))
     assert note.line.startswith("1001 services are many for a timeout of 0.3 s: ")
-    assert note.line.endswith("; set 1.1 s or more in /etc/opensvc/hb/monitor")
-    assert service_count_notes(many(1001, 1.1)) == []
+    assert note.line.endswith("; set 5.1 s or more in /etc/opensvc/hb/monitor")
+    assert service_count_notes(many(1001, 5.1)) == []
     assert note in permanent_warnings(many(1001, 0.3))
 
 
 @pytest.mark.parametrize(
-    ("count", "timeout_s"), [(1000, 1.0), (300, 0.3), (1100, 1.1), (2300, 2.3), (5000, 10.0)]
+    ("count", "timeout_s"), [(200, 1.0), (60, 0.3), (220, 1.1), (460, 2.3), (1000, 10.0)]
 )
 def test_no_timeout_advice_is_given_when_timeout_is_long_enough_for_number_of_services(count, timeout_s):
     assert service_count_notes(many(count, timeout_s)) == []
