@@ -544,7 +544,7 @@ def test_check_warns_about_etcd_without_compaction(monkeypatch):
     for value in (b"1", b"2", b"3"):
         etcd_bed.shared().put(link.address, value)
     notes = notes_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
-    assert any("keeps every beat for ever" in note for note in notes)
+    assert any("keeps every heartbeat for ever" in note for note in notes)
 
 
 def test_etcd_modules_are_not_loaded_without_etcd_link():
