@@ -409,11 +409,20 @@ def on_attempt_finished(
     else:
         record = watch_state.resource(action.rid)
         if has_run:
-            record = record_restart_end(record, event.outcome is ActionResult.DONE, turn.now)
+            is_up = event.outcome is ActionResult.DONE
+            record = record_restart_end(record, is_up, turn.now)
+            if is_up and _is_address(turn, instance, action.rid) and not record.series.is_loop:
+                record = replace(record, restarts=())  # the network may restart again before the next probe
         else:
             record = forget_restart(record, action.started_at)
         watch_state = replace(watch_state.with_resource(record), paused_until=turn.now + RESTART_PAUSE_S)
     turn.put(replace(instance, monitored=watch_state))
+
+
+def _is_address(turn: Turn, instance: Instance, rid: str) -> bool:
+    service = turn.config.services.get(instance.service)
+    resources = () if service is None else service.monitoring.resources
+    return any(resource.rid == rid and resource.is_address for resource in resources)
 
 
 def _run_pre_action(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:

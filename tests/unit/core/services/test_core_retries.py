@@ -169,6 +169,16 @@ def test_restored_address_uses_up_no_restart():
     assert node.verbs == [ActionVerb.RESTART] * 5
 
 
+@pytest.mark.parametrize(("losses", "moves"), [(5, False), (9, True)])
+def test_address_that_is_gone_again_before_each_probe_moves_only_after_a_long_series(losses, moves):
+    node = Node(Monitored("ip#1", 2, is_retried=True), peer_state=State.STOPPED)
+    for _ in range(losses):
+        node.report(ResourceReport("ip#1", DOWN), after_s=3.0)
+        if node.verbs[-1] is ActionVerb.RESTART:
+            node.finish()
+    assert (ActionVerb.STOP in node.verbs) is moves
+
+
 def test_lost_disk_moves_its_service_in_spite_of_earlier_moves_and_is_not_counted():
     node = Node(Monitored("fs#1"), peer_state=State.STOPPED, monitored=MonitoredResources(moves=(NOW, NOW)))
     for _ in range(2):
