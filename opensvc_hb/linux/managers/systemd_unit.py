@@ -31,6 +31,7 @@ OUR_UNIT = "opensvc-hb.service"
 HANDOVER_UNIT = "opensvc-handover.service"
 QUERY_LIMIT_S = 3.0
 ORDER_LIMIT_S = 10.0  # the limit for a systemctl call that does not wait for its job; a reload may delay it
+RELOAD_LIMIT_S = 60.0  # systemd answers nothing while it reloads, which takes long on a node that boots
 PATIENT_POLL_S = 60.0  # a start without a limit of ours asks this often whether systemd still works on it
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
 SETTLE_S = 0.1
@@ -203,18 +204,18 @@ class Unit(external_manager.ExternallyManaged):
         is_down = self.query().state is ReportedState.DOWN
         return is_down and not self.is_active and not self._last_properties.get("Job")
 
-    def properties(self) -> Mapping[str, str]:
+    def properties(self, limit_s: float = QUERY_LIMIT_S) -> Mapping[str, str]:
         """Return the properties of this unit; raises HbError after retries."""
         for pause_s in _RETRY_PAUSES_S:
             try:
-                return self._query_properties()
+                return self._query_properties(limit_s)
             except ManagerError:
                 time.sleep(pause_s)
-        return self._query_properties()
+        return self._query_properties(limit_s)
 
-    def _query_properties(self) -> Mapping[str, str]:
+    def _query_properties(self, limit_s: float = QUERY_LIMIT_S) -> Mapping[str, str]:
         self._last_properties = {}
-        reply = self._run_tool(show_argv(self.name), QUERY_LIMIT_S)
+        reply = self._run_tool(show_argv(self.name), limit_s)
         properties = parse_properties(reply.stdout)
         if reply.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(reply) or f'exit status {reply.status}'}")
@@ -225,7 +226,7 @@ class Unit(external_manager.ExternallyManaged):
 
     def require_loadable(self) -> Mapping[str, str]:
         """Return the properties of the last query; raises CannotStartError if the unit is not loadable."""
-        properties = self._last_properties or self.properties()
+        properties = self._last_properties or self.properties(RELOAD_LIMIT_S)
         problem_text = load_error(self.name, properties)
         if problem_text:
             raise external_manager.CannotStartError(problem_text)
@@ -234,7 +235,7 @@ class Unit(external_manager.ExternallyManaged):
     def order_start(self, limit_s: float) -> None:
         """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
         if needs_reset(self._last_properties, time.clock_gettime(time.CLOCK_MONOTONIC)):
-            self._run_tool(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
+            self._run_tool(["systemctl", "reset-failed", "--", self.name], RELOAD_LIMIT_S)
         result = self._await_start(limit_s)
         if result.status != 0:
             raise ManagerError(f"systemctl start {self.name}: {self.failure_reason(result)}")
@@ -249,7 +250,7 @@ class Unit(external_manager.ExternallyManaged):
             try:
                 return self._run_tool(argv, PATIENT_POLL_S)  # a repeated order joins the running job
             except TimedOutError:
-                properties = self.properties()
+                properties = self.properties(RELOAD_LIMIT_S)
                 if not properties.get("Job") and properties["ActiveState"] != "active":
                     raise
                 self.on_slow_start()

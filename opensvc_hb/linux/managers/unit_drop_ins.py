@@ -20,7 +20,7 @@ from typing import Callable, Collection, Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError
-from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, ORDER_LIMIT_S, Run
+from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, RELOAD_LIMIT_S, Run
 from opensvc_hb.linux.managers.unit_quoting import condition_path, quoted_word
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.ownership import Holding, HoldingKind, timer_slack_of
@@ -204,6 +204,6 @@ class DropIns:
         return True
 
     def reload(self) -> None:
-        reload_result = self._run(["systemctl", "daemon-reload"], 6 * ORDER_LIMIT_S)
+        reload_result = self._run(["systemctl", "daemon-reload"], RELOAD_LIMIT_S)
         if reload_result.status != 0:
             raise ManagerError(f"systemctl daemon-reload: {' '.join(reload_result.stderr.split())}")

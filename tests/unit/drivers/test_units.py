@@ -41,6 +41,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import unit_of_group
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.status_codec import resource_reports
@@ -446,6 +447,18 @@ def test_probe_before_start_reads_no_arguments_of_a_unit_without_containers(tmp_
 
 
 RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
+
+
+def test_start_waits_for_a_systemd_that_reloads_for_half_a_minute():
+    def run(argv, limit_s):
+        if limit_s < 30.0:
+            raise TimedOutError("systemctl did not end")
+        return CommandResult(tuple(argv), 0, "ActiveState=failed\nLoadState=loaded\n", "")
+
+    unit = Unit("nowhere.service", run)
+    assert unit.query().state is ReportedState.UNKNOWN
+    assert unit.require_loadable()["LoadState"] == "loaded"
+    unit.order_start(600.0)
 
 
 def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monkeypatch):
