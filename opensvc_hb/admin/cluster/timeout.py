@@ -6,6 +6,7 @@ timeout only if the operator agrees.
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.admin.cluster.files import WantedCluster
@@ -13,13 +14,14 @@ from opensvc_hb.core.model.config import beat_interval_for
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 
 VIRTUAL_TIMEOUT_S = 10.0
-WITNESS_TIMEOUT_S = 15.0
+NETWORK_TIMEOUT_S = 15.0  # if the lease depends on the network
 INSTALLED_AGENT_TIMEOUT_S = 20.0
 
 # When the network fails, the last confirmed heartbeat may be two intervals old. When the network is back, the
 # next heartbeat and its confirmation may take two more.
 _BEATS_AROUND_A_LOSS = 4
 
+DISKS_BY_PATH = Path("/dev/disk/by-path")
 _MANUAL = "docs/change-cluster.md"
 
 
@@ -37,13 +39,13 @@ def propose_timeout(
             f"can end needs --timeout {INSTALLED_AGENT_TIMEOUT_S:g}, or an isolated node is reset: {_MANUAL}"
         )
     if cluster.etcd is not None and not cluster.disk:
-        proposed_s = WITNESS_TIMEOUT_S
+        proposed_s = NETWORK_TIMEOUT_S
         condition = "If these servers are rented, or have one network"
-        finding = (
-            "Without a shared disk, a node stops its services if it loses the network. They survive a loss "
-            f"of {_network_loss_s(cluster.timeout_s):.1f} s with a timeout of {cluster.timeout_s:g} s, "
-            f"and of {_network_loss_s(proposed_s):.1f} s with {proposed_s:g} s."
-        )
+        finding = f"Without a shared disk, {_network_loss_text(cluster.timeout_s)}"
+    elif len(cluster.networks) == 1 and _is_on_iscsi(cluster.disk):
+        proposed_s = NETWORK_TIMEOUT_S
+        condition = "If the disks use the only network"
+        finding = f"With a heartbeat disk on iSCSI, {_network_loss_text(cluster.timeout_s)}"
     elif virtual_nodes:
         proposed_s = VIRTUAL_TIMEOUT_S
         condition = "If these machines are paused while they run"
@@ -60,6 +62,18 @@ def propose_timeout(
     delay_s = proposed_s - cluster.timeout_s
     question = f"{finding}\nUse {proposed_s:g} s, so that a takeover comes {delay_s:g} s later?"
     return cluster._replace(timeout_s=proposed_s) if confirm(question) else cluster
+
+
+def _is_on_iscsi(disk: str) -> bool:
+    return any(link.resolve() == Path(disk).resolve() for link in DISKS_BY_PATH.glob("*-iscsi-*"))
+
+
+def _network_loss_text(timeout_s: float) -> str:
+    return (
+        "a node stops its services if it loses the network. They survive a loss "
+        f"of {_network_loss_s(timeout_s):.1f} s with a timeout of {timeout_s:g} s, "
+        f"and of {_network_loss_s(NETWORK_TIMEOUT_S):.1f} s with {NETWORK_TIMEOUT_S:g} s."
+    )
 
 
 def _network_loss_s(timeout_s: float) -> float:
