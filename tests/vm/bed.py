@@ -22,6 +22,7 @@ import subprocess
 from pathlib import Path
 from typing import ClassVar, Mapping, Optional, Sequence
 
+from opensvc_hb.linux.libc import libc
 from tests.vm.image import Image, copy_disk
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
 
@@ -33,6 +34,7 @@ NETWORKS: Mapping[str, str] = {
     "san": "10.42.8",
     "mgmt": "10.42.9",
 }
+CLONE_NEWNET = 0x40000000
 NODE_MIB = 768
 ARRAY_MIB = 192
 ARRAY_NUMBER = 253
@@ -63,6 +65,11 @@ class Network:
                 self.add_address(name, f"{network}.254")
             # Otherwise a bridge takes the address of a port, and changes it when that port is cut.
             self._ip("link", "set", f"br-{name}", "address", "52:54:00:00:ff:fe", "up")
+
+    def enter(self) -> None:
+        """Move the calling thread into this namespace."""
+        with open(f"/proc/{self._holder.pid}/ns/net") as namespace:
+            assert libc().setns(namespace.fileno(), CLONE_NEWNET) == 0
 
     def add_address(self, link: str, address: str) -> None:
         """Give the tests an address at a link."""
@@ -249,4 +256,10 @@ class Bed:
         return self._make_machine(name, number, self.node_links, NODE_MIB, disks, settings)
 
 
-__all__ = ["BOOT_LIMIT_S", "NODES", "Bed", "Vm", "wait"]
+class LoneBed(Bed):
+    """Its nodes boot without the array."""
+
+    node_settings = ()
+
+
+__all__ = ["BOOT_LIMIT_S", "NODES", "Bed", "LoneBed", "Vm", "wait"]

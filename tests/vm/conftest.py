@@ -13,6 +13,7 @@ The process that distributes the tests keeps what they share, and removes it.
 from __future__ import annotations
 
 import contextlib
+import inspect
 import os
 import shutil
 import tempfile
@@ -23,17 +24,18 @@ import pytest
 
 from tests.built_packages import put_debs
 from tests.evidence import on_failure
-from tests.vm.bed import Bed
+from tests.vm.bed import Bed, LoneBed
 from tests.vm.image import copy_disk, digest_of, ensure_image
 from tests.vm.kept import kept
 from tests.vm.qemu import QemuVm
+from tests.vm.readme_beds import ReadmeBed
 from tests.vm.user_mode import UserModeVm, can_run
 from tests.vm.vm import File
 
 HERE = Path(__file__).resolve().parent
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
-LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_two_commands.py", "test_vm_replicated_disk.py")
+LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install --yes /root/opensvc-hb*.deb"
 INSTALL_LIMIT_S = 300.0
 
@@ -143,10 +145,22 @@ def installed_disk(vm_image, packages, new_bed):
     return kept("installed", digest, install)
 
 
-class LoneBed(Bed):
-    """Its nodes boot without the array."""
+@pytest.fixture(scope="session")
+def restore_cluster(new_bed, installed_disk):
+    """A function that gives a bed the disks of its cluster, which is made once for these packages."""
 
-    node_settings = ()
+    def restore(bed):
+        def make(folder):
+            with new_bed(type(bed)) as first:
+                first.install(installed_disk)
+                first.make_cluster()
+                first.keep(folder)
+
+        sources = dict.fromkeys(map(inspect.getfile, (ReadmeBed, type(bed))))
+        digest = digest_of([bytes(installed_disk), *(Path(source).read_bytes() for source in sources)])
+        bed.restore(kept(type(bed).__name__, digest, make))
+
+    return restore
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ from tests.vm.vm import File, Vm
 
 LAN = "192.0.2"
 SERVICE_ADDRESS = f"{LAN}.10"
+CLIENT_ADDRESS = f"{LAN}.100"
 COMMAND_LIMIT_S = 1200.0
 HOSTS = f"127.0.0.1 localhost\n{LAN}.1 n1\n{LAN}.2 n2\n{LAN}.{ARRAY_NUMBER} n3\n"
 NETWORK = "[Match]\nName=eth0\n[Network]\nAddress={address}/24\nLinkLocalAddressing=no\n"
@@ -73,7 +74,7 @@ class ReadmeBed(Bed):
 
     def __init__(self, image: Image, workdir: Path, machine_kind: type[Vm]) -> None:
         super().__init__(image, workdir, machine_kind)
-        self.network.add_address("eth0", f"{LAN}.100")
+        self.network.add_address("eth0", CLIENT_ADDRESS)
         for machine in self.machines:
             self.network.add_address("mgmt", f"10.43.{machine.number}.254")
 

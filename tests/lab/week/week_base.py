@@ -11,7 +11,7 @@ import subprocess
 import time
 from abc import abstractmethod
 from pathlib import Path
-from typing import Iterable, NamedTuple, Sequence
+from typing import Iterable, NamedTuple, Optional, Sequence
 
 from tests.nodes import ClusterNode, LabError, on_each
 from tests.waiting import poll
@@ -102,6 +102,10 @@ class BaseWeek(contextlib.ExitStack):
         """Return what is wrong with the data disk. Only a site with kernels of its own examines it."""
         return []
 
+    def take_messages(self, is_news_expected: bool) -> Optional[list[str]]:
+        """Return the titles of the cluster's messages since the last call; None if the site has no chat."""
+        return None
+
     # -- the clients ------------------------------------------------------------------------------
 
     @property
@@ -153,6 +157,9 @@ class BaseWeek(contextlib.ExitStack):
     def report(self) -> str:
         command = "hbmgr status; hbmgr events | tail -n 40"
         return "\n".join(f"{node.name}: {node.status(command)}" for node in self.pair)
+
+    def show_status(self, node: ClusterNode) -> None:
+        print(f"SCREEN {node.name}# hbmgr status\n{node.status('hbmgr status')}")
 
     def services_on(self, node: ClusterNode) -> set[str]:
         """Ask the kernel, because the node's daemon may be away."""

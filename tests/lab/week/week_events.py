@@ -1,6 +1,6 @@
 """The one list of the events of an administrator's week. Each site plays those for which it has the traits.
 
-Nobody types a command of the cluster to recover from an event.
+Nobody types a command of the cluster to recover from an event, except from a mistake.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from typing import Iterable
 
 from tests.lab.week import application_events as applications
 from tests.lab.week import machine_events as machines
+from tests.lab.week.advice import mistake
 from tests.lab.week.week_base import Trait
 from tests.lab.week.week_judge import Event, Outcome
 from tests.vm.week import kernel_events as kernels
@@ -91,6 +92,9 @@ ROUTINE_EVENTS = (
         Trait.PLAIN_SERVER,
     ),
     Event("a restart of all units", applications.restart_everything, Outcome.STAYS, Trait.PLAIN_SERVER),
+    Event(
+        "the network loses 3 % of the packets", kernels.lose_some_packets, Outcome.UNTOUCHED, Trait.KERNELS
+    ),
     Event("a firewall drops the heartbeats", machines.drop_heartbeats, Outcome.UNTOUCHED),
     Event("the heartbeat disk fails", machines.fail_heartbeat_disk, Outcome.UNTOUCHED),
     Event("the nodes' own disks are full", machines.fill_own_disks, Outcome.UNTOUCHED),
@@ -106,6 +110,18 @@ ROUTINE_EVENTS = (
         Trait.NAS,
     ),
     Event("the active node reboots", kernels.reboot_active_node, Outcome.MAY_MOVE, Trait.KERNELS),
+)
+ADD_SETTING = """
+mkdir -p /etc/systemd/system/{unit}.service.d
+printf '[Service]\\nLimitNOFILE=4096\\n' >/etc/systemd/system/{unit}.service.d/limit.conf
+systemctl daemon-reload
+"""
+MISTAKES = (
+    Event("a freeze is forgotten", mistake("freeze_spare", on_spare="hbmgr freeze {service}"), Outcome.STAYS),
+    Event(
+        "the spare's unit is masked", mistake("mask_unit", on_spare="systemctl mask {unit}"), Outcome.STAYS
+    ),
+    Event("only one node gets a setting", mistake("add_setting", on_active=ADD_SETTING), Outcome.STAYS),
 )
 FAILURE_EVENTS = (
     Event("the database crashes", machines.crash_application, Outcome.STAYS),
@@ -135,7 +151,7 @@ FAILURE_EVENTS = (
     # This comes last, because a write of the waking node can damage the data on a disk without a reservation.
     Event("the active node pauses beyond the takeover", machines.pause_active_node, Outcome.MAY_RESET),
 )
-EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *FAILURE_EVENTS)
+EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *FAILURE_EVENTS)
 
 
 def playable(traits: Trait, events: Iterable[Event] = EVENTS) -> list[Event]:

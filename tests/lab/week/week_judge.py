@@ -6,7 +6,10 @@ import enum
 import os
 from typing import Callable, NamedTuple
 
-from tests.lab.week.week_base import BaseWeek, Trait, now_s
+from tests.lab.week.advice import follow_advice
+from tests.lab.week.week_base import GAP_MAX_S, BaseWeek, Trait, now_s
+
+MESSAGES_MAX = 2  # one for an incident, and one for its end
 
 
 class Outcome(enum.Enum):
@@ -28,6 +31,8 @@ class Fault(enum.Enum):
     DAMAGE = "the data disk is damaged"
     MOVED = "a service has moved"
     RESTARTED = "an application was restarted"
+    MESSAGES = "too many messages"
+    ADVICE = "a command of the status has failed, or has left its finding"
 
 
 class Event(NamedTuple):
@@ -63,14 +68,22 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
     print(f"==== {event.name}")
     seen = observe(week, event)
     resets = week.take_resets()
-    waits = ", ".join(f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items())
-    print(f"MEASURED {event.name}: {waits}, {len(resets)} resets, at a load of {os.getloadavg()[0]:.1f}")
+    bad_advice = follow_advice(week)
+    messages = week.take_messages(is_news_expected=seen.has_new_processes)
+    is_harmless = event.outcome is Outcome.UNTOUCHED and max(seen.waits_s.values()) <= GAP_MAX_S
+    figures = [f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items()]
+    figures.append(f"{len(resets)} resets")
+    if messages is not None:
+        figures.append(f"{len(messages)} messages")
+    print(f"MEASURED {event.name}: {', '.join(figures)}, at a load of {os.getloadavg()[0]:.1f}")
     evidence = {
         Fault.RESET: event.outcome is not Outcome.MAY_RESET and resets,
         Fault.LOST_ROWS: seen.lost_rows,
         Fault.DAMAGE: seen.has_new_processes and week.damage(),
         Fault.MOVED: seen.has_moved and not event.outcome.may_move,
         Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
+        Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX) and messages,
+        Fault.ADVICE: bad_advice,
     }
     faults = {fault: found for fault, found in evidence.items() if found}
     if faults:

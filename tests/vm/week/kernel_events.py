@@ -9,6 +9,7 @@ from tests.lab.week.week_base import type_on
 from tests.nodes import on_each
 from tests.vm.vm import Vm
 from tests.vm.week.kernel_week import KernelWeek, SharedDiskWeek
+from tests.waiting import poll
 
 NAS_BOOT_S = 20.0  # ours would be back in a few seconds
 
@@ -19,6 +20,18 @@ def lose_network_briefly(week: KernelWeek) -> None:
 
 def lose_network(week: KernelWeek) -> None:
     cut_all_cables(week, 20.0)
+
+
+def lose_some_packets(week: KernelWeek) -> None:
+    """Each node loses 3 % of what it sends, for half a minute. The spare stays fit all the time."""
+    type_on(week.pair, "tc qdisc add dev eth0 root netem loss 3%")
+
+    def obstacle() -> str:
+        return week.active.daemon_status()["services"][week.bed.service]["cannot_start"][week.spare.name]
+
+    found = poll(obstacle, 30.0, pause_s=1.0)
+    type_on(week.pair, "tc qdisc delete dev eth0 root")
+    assert not found
 
 
 def isolate_active_node(week: KernelWeek) -> None:

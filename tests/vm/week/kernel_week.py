@@ -7,11 +7,12 @@ import subprocess
 import time
 from abc import abstractmethod
 from pathlib import Path
-from typing import Iterator
+from typing import Iterator, Optional
 
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
 from tests.vm.readme_beds import SERVICE_ADDRESS, CopiesBed, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
+from tests.vm.week.chat import Chat
 from tests.vm.week.disk_check import block_sums, damage_of
 from tests.waiting import poll
 
@@ -38,6 +39,7 @@ class KernelWeek(BaseWeek):
         self._explained_boots = {machine: machine.boots for machine in bed.machines}
         self._target = f"{self.client_kind}:{SERVICE_ADDRESS}"
         self._log = bed.workdir / "answers"
+        self._chat: Optional[Chat] = None
 
     def begin(self) -> None:
         self.timeout_s = float(self.active.read("/etc/opensvc/hb/monitor").split()[-1])
@@ -47,6 +49,14 @@ class KernelWeek(BaseWeek):
             client = self.enter_context(subprocess.Popen([*self.bed.network.words, *argv], stdout=log))
         self.callback(client.kill)
         self.wait_until_protected()
+
+    def open_chat(self) -> None:
+        self._chat = self.enter_context(Chat(self.bed))
+        type_on([self.active], f"hbmgr notify set {self._chat.url} --yes")
+        assert self._chat.take(is_news_expected=True), "the test message is missing"
+
+    def take_messages(self, is_news_expected: bool) -> Optional[list[str]]:
+        return None if self._chat is None else self._chat.take(is_news_expected)
 
     def address(self, service: str) -> str:
         return SERVICE_ADDRESS

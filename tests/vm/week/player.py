@@ -61,5 +61,6 @@ class Player(contextlib.ExitStack):
         self._bed.boot()
         week = self.enter_context(kind(self._bed))
         week.begin()
+        week.open_chat()
         week.keep_processors_busy(busy_processes)
         return week
