@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.core.reporting.history import histories
+from opensvc_hb.core.reporting.history import History, Moment, Outage, histories
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.incidents.announcer import Announcer, Word
@@ -47,6 +47,7 @@ class Cluster:
         self.muted = set()
         self.in_work = set()
         self.warnings = []
+        self.restarts = []  # each has a resource, and the time at which it was up again
         self.messages = []
         self.play("; ".join(f"boot {node}" for node in self.nodes) + "; 6; on web on deb1; 10")
         assert list(self.world.nodes_running("web")) == ["deb1"]
@@ -64,6 +65,9 @@ class Cluster:
             if line == "calm":
                 self.muted.clear()
 
+    def add_restart(self, resource):
+        self.restarts.append((resource, self.world.now))
+
     @property
     def kinds(self):
         return [message.title.partition("] ")[2].partition(":")[0] for message in self.messages]
@@ -79,6 +83,17 @@ class Cluster:
             if host.core is not None and not host.asleep:
                 self._announce(node, host.core, words)
 
+    def _wall_s(self, node, now):
+        return now + 60 * self.nodes.index(node)
+
+    def _histories(self, node):
+        history = histories(list(self.copies[node].values())).get("web", History("web"))
+        outages = list(history.outages)
+        for resource, ended_at in self.restarts:
+            begin, end = (Moment(*[self._wall_s(node, at)] * 3) for at in (ended_at - 2, ended_at))
+            outages.append(Outage(begin, end, "deb1", "deb1", resource=resource))
+        return {"web": history._replace(outages=tuple(outages))}
+
     def _announce(self, node, state, words):
         now = self.world.now
         incarnation, announcer = self.announcers.get(node, (None, None))
@@ -89,9 +104,9 @@ class Cluster:
         evidence.checked["deb2", "web"] = self.warnings
         status = status_document(state, {}, DaemonProblems(), self.world.local_time(node), evidence)
         self.copies[node].update({name: self.journals.of(name) for name in (node, *evidence.reports)})
-        situation = assess(status, histories(list(self.copies[node].values())), self.in_work)
+        situation = assess(status, self._histories(node), self.in_work)
         heard = {name: word for name, word in words.items() if name in evidence.reports}
-        attempt = announcer.step(situation, heard, now, now + 60 * self.nodes.index(node))
+        attempt = announcer.step(situation, heard, now, self._wall_s(node, now))
         if attempt is not None:
             announcer.finish(attempt, "no route" if node in self.muted else None, now)
             if node not in self.muted:
@@ -110,9 +125,10 @@ HARMLESS = {
     "the spare is isolated": "cut net deb1<>deb2; disk deb2 fails; mute deb2; 16; calm",
     "a reboot without a witness": "disk all fails; 16; leave deb2; 6; kill deb2; 40; boot deb2; calm",
     "the active node reboots": "leave deb1; 10; kill deb1; 60; boot deb1",
+    "the spare boots slowly": "kill deb2; 240; boot deb2",
     "a switch": "switch web on deb1",
     "off and on": "off web on deb1; 60; on web on deb1",
-    "the spare is off in standby": "standby deb2 on deb1 entering; 6; leave deb2; 6; kill deb2; 200",
+    "the spare is off in standby": "standby deb2 on deb1 entering; 6; leave deb2; 6; kill deb2; 320",
 }
 INCIDENTS = {
     "the application crashes": ("resource web down on deb1", ["OVER"]),
@@ -120,14 +136,14 @@ INCIDENTS = {
     "the only switch reboots": (f"{NO_NETWORK}; 80; calm", ["OVER"]),
     "a power cut": ("kill deb1; 80; boot deb1", ["ALARM", "OVER"]),
     "a power cut of all": ("kill deb1; kill deb2; 40; boot deb1; boot deb2", ["OVER"]),
-    "a slow takeover": ("action web start on deb2 takes 60s; kill deb1; 120; boot deb1", ["ALARM", "OVER"]),
+    "a slow takeover": ("action web start on deb2 takes 60s; kill deb1; 300; boot deb1", ["ALARM", "OVER"]),
     "the active node is isolated": (
         "cut net deb1<>deb2; disk deb1 fails; mute deb1; 80; calm",
         ["ALARM", "OVER"],
     ),
     "the active node pauses": ("stall deb1; 60; resume deb1", ["ALARM", "OVER"]),
     "our daemon is stopped": ("daemon-stop deb1; 90; daemon-start deb1", ["ALARM", "OVER"]),
-    "the spare is dead": ("kill deb2; 220; boot deb2", ["ALARM", "OVER"]),
+    "the spare is dead": ("kill deb2; 340; boot deb2", ["ALARM", "OVER"]),
 }
 
 
@@ -152,6 +168,23 @@ def test_incident_sends_two_messages_at_most(event, site):
     assert ("Clients could not use web" in bodies) is (event != "the spare is dead")
 
 
+def test_further_crashes_share_one_message():
+    cluster = Cluster()
+    for _ in range(3):
+        cluster.add_restart("app#1")
+        cluster.play("40")
+    assert cluster.kinds == ["OVER"]
+    cluster.play("230")
+    assert cluster.kinds == ["OVER", "OVER"]
+
+
+def test_address_that_is_put_back_at_once_sends_nothing():
+    cluster = Cluster()
+    cluster.add_restart("ip#1")
+    cluster.play("40")
+    assert cluster.messages == []
+
+
 def test_third_node_sends_if_the_second_cannot():
     cluster = Cluster(nodes=3)
     cluster.play("mute deb2; kill deb1; 80; calm; 80")
@@ -162,17 +195,17 @@ def test_third_node_sends_if_the_second_cannot():
 
 def test_alarm_that_nobody_could_send_survives_its_end_and_a_power_cut():
     cluster = Cluster()
-    cluster.play("off web on deb1; mute deb1; kill deb2; 220; kill deb1; boot deb1; boot deb2; calm; 60")
+    cluster.play("off web on deb1; mute deb1; kill deb2; 340; kill deb1; boot deb1; boot deb2; calm; 60")
     [message] = cluster.messages
     assert "This could not be sent" in message.body
 
 
 def test_outage_during_an_incident_is_reported_at_once_and_so_is_its_end():
     cluster = Cluster()
-    cluster.play("kill deb2; 210; disk all fails; 60")
+    cluster.play("kill deb2; 330; disk all fails; 60")
     assert [message.tone.value for message in cluster.messages] == ["warning", "failure"]
     assert "You must act now." in cluster.messages[1].body
-    cluster.play("disk all works; 130")
+    cluster.play("disk all works; 220")
     assert "web runs again" in cluster.messages[2].title
 
 
@@ -180,7 +213,7 @@ def test_warning_waits_for_a_running_command_and_keeps_no_later_incident_open():
     cluster = Cluster()
     cluster.warnings.append(check_finding("web", "fs#1", WARNING, "is nearly full")._replace(node="deb2"))
     cluster.in_work.add("web")
-    cluster.play("200")
+    cluster.play("320")
     assert cluster.messages == []
     cluster.in_work.clear()
     cluster.play("320; kill deb1; 80; boot deb1; 80")

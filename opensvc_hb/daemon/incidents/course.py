@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from opensvc_hb.daemon.incidents.situation import URGENT_S, Interruption, Situation, unserved_key
+from opensvc_hb.daemon.incidents.situation import RISK_S, Interruption, Situation, unserved_key
 
 SETTLE_S = 15.0  # after an outage, the other services and the nodes' reports get this time
 CALM_S = 30.0  # a cause is over if it stays away for this long
-RECOVERY_S = 90.0  # the calm before "it runs again", if the incident goes on
+RECOVERY_S = 180.0  # the calm before "it runs again", if the incident goes on
 UPDATE_S = 300.0  # the least time between two messages of one incident, unless clients are newly affected
 
 
@@ -85,7 +85,7 @@ class Course:
         self._seen = {key: seen for key, seen in self._seen.items() if key in causes or now < seen.kept_until}
         for key, wait_s in situation.waits_s.items():
             # A link that flaps is one cause. Short outages are not one long outage.
-            gap_s = CALM_S if wait_s > URGENT_S else 0.0
+            gap_s = CALM_S if wait_s >= RISK_S else 0.0
             self._seen[key] = _Seen(self._seen[key].first_at if key in self._seen else now, now + gap_s)
         if causes != self._causes:
             self._causes = causes
@@ -99,18 +99,13 @@ class Course:
         last = self.memory.notice
         unreported = self._causes.difference(last.causes)
         ripe = {key for key in unreported if now >= self._seen[key].first_at + situation.waits_s[key]}
-        if any(situation.waits_s[key] <= URGENT_S for key in ripe):
+        if any(situation.waits_s[key] < RISK_S for key in ripe):
             return True
         if any(unserved_key(service) in unreported for service in situation.unserved):
             return False  # the service soon runs again, or its outage becomes urgent
-        is_settled = now >= self._news_at + SETTLE_S
-        interrupted = self._unreported_services(situation, wall_s)
-        if is_settled and interrupted.difference(last.affected):
+        if ripe and not self._is_incident_young(now):
             return True
-        has_news = bool(interrupted or self._unreported_events(situation) or self.memory.undelivered)
-        if not self._is_incident_young(now) and (ripe or (has_news and is_settled)):
-            return True
-        return self._has_improved(situation, now)
+        return self._is_news_due(situation, now, wall_s) or self._has_improved(situation, now)
 
     def is_pending(self, situation: Situation, wall_s: float) -> bool:
         """Tell whether time alone could make a message due."""
@@ -137,6 +132,33 @@ class Course:
         """Return the outages of this incident that have ended."""
         since_s = self.memory.closed_until_s
         return [each for each in situation.interruptions if since_s < each.ended_at_s <= wall_s]
+
+    def _is_news_due(self, situation: Situation, now: float, wall_s: float) -> bool:
+        """Tell whether outages and events that are over need a message of their own."""
+        last = self.memory.notice
+        if now < self._news_at + SETTLE_S:
+            return False
+        interrupted = self._unreported_services(situation, wall_s)
+        if now < self._sent_at + UPDATE_S:
+            interrupted -= {*last.affected, *self._relapsed_services(situation)}
+        if interrupted:
+            return True
+        # A node that returns reports its reset. The message of the incident's end has room for that.
+        if last.is_open and now < max(self._news_at, self._sent_at) + UPDATE_S:
+            return False
+        return bool(self._unreported_events(situation) or self.memory.undelivered)
+
+    def _relapsed_services(self, situation: Situation) -> set[str]:
+        """Return the services that were only restarted in place, as the last message has reported already."""
+        until_s = self.memory.reported_until_s
+        restarted = set()
+        stopped = set()
+        for each in situation.interruptions:
+            if each.outage.resource and until_s - UPDATE_S < each.ended_at_s <= until_s:
+                restarted.add(each.service)
+            elif not each.outage.resource and each.ended_at_s > until_s:
+                stopped.add(each.service)
+        return restarted - stopped
 
     def _has_improved(self, situation: Situation, now: float) -> bool:
         last = self.memory.notice

@@ -8,11 +8,12 @@ from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
 from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
 from opensvc_hb.node.finding.causes import ABSENCE_IDS, Causes
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.status_types import NodeStatus, runs_on
+from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 
 # How long a cause must last before a person is told.
 URGENT_S = 30.0  # clients or data suffer; most takeovers and restarts are over by then
-RISK_S = 180.0  # all services run; a switch, a witness or a virtual machine reboots in this time
+STARTING_S = 90.0  # clients suffer, but the service is starting, so a person could do nothing yet
+RISK_S = 300.0  # all services run; a switch, a witness or a server reboots in this time
 HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that catches up
 
 _UNSERVED_IDS = ("service-down", "resource-failed", "clients-not-accepted", "replica-writes-wait")
@@ -57,6 +58,10 @@ class Situation(NamedTuple):
         return any(finding.id in _DANGER_IDS for finding in self.findings)
 
     @property
+    def is_healing(self) -> bool:
+        return all(wait_s == HEALING_S for wait_s in self.waits_s.values())
+
+    @property
     def grave_events(self) -> set[str]:
         return {key for key, finding in self.past_events.items() if finding.id in _GRAVE_PAST_IDS}
 
@@ -73,7 +78,8 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
     interruptions = _interruptions(status, histories)
     unserved = {finding.service for finding in lasting if _is_unserved(finding)}
     unserved.update(each.service for each in interruptions if each.outage.end is None)
-    waits_s = {unserved_key(service): URGENT_S for service in unserved}
+    starting = starting_services(status)
+    waits_s = {unserved_key(name): STARTING_S if name in starting else URGENT_S for name in unserved}
     causes = Causes(lasting, "", folds_alarms=True)
     for finding in lasting:
         cause = finding if finding.id in ABSENCE_IDS else causes.root_of(finding)
@@ -84,6 +90,10 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
 
 def unserved_key(service: str) -> str:
     return f"unserved {service}"
+
+
+def starting_services(status: NodeStatus) -> set[str]:
+    return {name for name, service in status["services"].items() if "STARTING" in states_of(service).values()}
 
 
 def _key(finding: Finding) -> str:
@@ -110,7 +120,13 @@ def _interruptions(status: NodeStatus, histories: Mapping[str, History]) -> list
         # The status is newer than the journals, so it decides whether an outage goes on.
         is_missed = not runs_on(service) and service["protection"] not in ("off", "chosen")
         for outage in histories[name].outages if name in histories else ():
-            is_ordered = outage.cause.is_planned or outage.cause.rule == UPGRADE_RULE
-            if not is_ordered and (outage.end is not None or is_missed):
+            if not _is_routine(outage) and (outage.end is not None or is_missed):
                 found.append(Interruption(name, outage))
     return found
+
+
+def _is_routine(outage: Outage) -> bool:
+    if outage.cause.is_planned or outage.cause.rule == UPGRADE_RULE:
+        return True
+    # A restart of the network removes the address. If that is back soon, the connections go on.
+    return outage.resource.startswith("ip#") and outage.away_s(float("inf")) < URGENT_S

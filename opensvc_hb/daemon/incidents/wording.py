@@ -7,7 +7,7 @@ from typing import Iterable, Sequence
 
 from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.daemon.incidents.course import Memory, Notice
-from opensvc_hb.daemon.incidents.situation import Interruption, Situation
+from opensvc_hb.daemon.incidents.situation import Interruption, Situation, starting_services
 from opensvc_hb.linux.apprise import Message, Tone
 from opensvc_hb.node.finding.briefs.choice import brief_of, with_details
 from opensvc_hb.node.finding.entries import Entry, make_entries, names_text
@@ -151,14 +151,14 @@ def _place_lines(status: NodeStatus) -> list[str]:
 
 
 def _duty_line(situation: Situation, notice: Notice, has_grave_event: bool) -> str:
-    services = situation.status["services"]
-    starting = {name for name, service in services.items() if "STARTING" in states_of(service).values()}
-    if situation.unserved - starting or situation.has_danger:
+    if situation.unserved - starting_services(situation.status) or situation.has_danger:
         return "You must act now."
     if situation.unserved:
         return "You must act if no message follows within a few minutes."
     if has_grave_event:
         return "You must look at the event below."
+    if notice.is_open and situation.is_healing:
+        return "The cluster is repairing the rest. A message follows when that is done."
     if notice.is_open:
         return "You must repair the cause below, unless a message says that it is over."
     if notice.standing:

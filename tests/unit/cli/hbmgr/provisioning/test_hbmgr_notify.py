@@ -107,10 +107,10 @@ def test_messenger_tries_again_and_its_successor_repeats_nothing(session, chat, 
     assert variants_after(start({"PATH": "/nowhere"}), 0) == ["no-apprise"]
     worker = start()
     chat.status = 500
-    assert variants_after(worker, 0, 200, 210) == ["url"]
+    assert variants_after(worker, 0, 310, 320) == ["url"]
     chat.status = 200
-    assert variants_after(worker, 230, 240) == []
-    assert variants_after(start(), 300, 900, 910) == []
+    assert variants_after(worker, 340, 350) == []
+    assert variants_after(start(), 400, 900, 910) == []
     [message] = chat.messages
     assert message["title"].startswith("[n1, n2] ALARM: ")
     assert "db, web run on n1." in message["message"]
