@@ -60,7 +60,7 @@ from opensvc_hb.agent.config.late_writes import accepts_late_writes, has_shared_
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
-from opensvc_hb.agent.service.mount_points import tidy_idle_node
+from opensvc_hb.agent.service.mount_points import MountPoints
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
@@ -170,12 +170,23 @@ class AddCommand:
         results = self._run(change, steps, will_start)
         if will_start:
             report_differences(session, name)
-        elif not self._draft.own_facts.dialect:
-            tidy_idle_node(session.root, Loader(session.root, session.node).service(name))
+        if not self._draft.own_facts.dialect:
+            self._review_mount_points()
         report_old_files(session, change, survey, results)
         report_surroundings(session, name, session.node, session.nodes.names[1:])
         self._report_result(change, will_start)
         _require_all_back(change, results)
+
+    def _review_mount_points(self) -> None:
+        session = self._session
+        loader = Loader(session.root, session.node)
+        mount_points = MountPoints(loader, loader.service(self._name))
+        of_others = mount_points.of_other_services()
+        for trouble in mount_points.review(of_others):
+            session.report(f"warning: {trouble.text}")
+        staying = ", ".join(mount_points.staying(of_others))
+        if staying:
+            session.report(f"note: on a spare node, a backup finds {staying} empty; see docs/jobs.md")
 
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name

@@ -159,53 +159,75 @@ class ServiceDraft:
 
     def complete(self, questions: AddQuestions) -> None:
         """Find what the options omit; on a terminal the operator chooses."""
-        wanted = self._wanted
-        is_interactive = self._operator.is_interactive
-        takes_all_stacks = wanted.all_stacks
-        is_open = is_interactive and not self.programs and (takes_all_stacks or not self._has_own_sections)
-        is_open = is_open or (is_interactive and self.kind.brings_directories and not self.disk)
-        if is_open:
+        is_dialogue = self._needs_dialogue()
+        if is_dialogue:
             self.discover(list_programs=True)
         free_disks = [facts.disks for facts in self.node_facts.values()]
-        if is_open and not (takes_all_stacks or self.programs):
+        self._complete_programs(questions, is_dialogue)
+        self._state_price()
+        if self._wanted.replicate:
+            self._require_replica()
+        if is_dialogue:
+            self._choose_disk(questions, common_disks(free_disks))
+        elif self._operator.is_interactive and self.programs and not (self.disk or self.synced):
+            self._offer_replica(self._data_report())
+        self._complete_directories(questions, is_dialogue)
+        if is_dialogue and not self.addresses:
+            self._choose_addresses(questions)
+        self._check_choices()
+        self._find_gateways()
+        self._choose_replica_network()
+
+    def _needs_dialogue(self) -> bool:
+        """Tell whether the operator is asked for all that is open: the application, its disk, its address."""
+        lacks_programs = not self.programs and (self._wanted.all_stacks or not self._has_own_sections)
+        lacks_disk = self.kind.brings_directories and not self.disk
+        return self._operator.is_interactive and (lacks_programs or lacks_disk)
+
+    def _complete_programs(self, questions: AddQuestions, is_dialogue: bool) -> None:
+        takes_all_stacks = self._wanted.all_stacks
+        if is_dialogue and not (takes_all_stacks or self.programs):
             chosen = questions.choose_programs(self._name, self.own_facts.programs)
             takes_all_stacks = chosen.takes_all_stacks
             self._choose(chosen.kind, chosen.names)
         if takes_all_stacks or self.kind.is_stack:
             self._choose_stacks(takes_all_stacks)
-        if is_open or takes_all_stacks:
+        if is_dialogue or takes_all_stacks:
             self.discover()
-        if is_interactive and self.kind.has_companions:
+        if self._operator.is_interactive and self.kind.has_companions:
             self._require_programs()
             self._offer_companions()
-        self._state_price()
-        if wanted.replicate:
-            needs_bytes = sum(measure(folder).needs_bytes for folder in self.directories)
-            needs_bytes = max(needs_bytes, self._data_report().needs_bytes)
-            self.use_replica(self._replica_chooser.require(self.node_facts, needs_bytes))
-        if is_open:
-            self._choose_disk(questions, common_disks(free_disks))
-        elif is_interactive and self.programs and not (self.disk or self.synced):
-            self._offer_replica(self._data_report())
+
+    def _require_replica(self) -> None:
+        named_bytes = sum(measure(folder).needs_bytes for folder in self.directories)
+        needs_bytes = max(named_bytes, self._data_report().needs_bytes)
+        self.use_replica(self._replica_chooser.require(self.node_facts, needs_bytes))
+
+    def _complete_directories(self, questions: AddQuestions, is_dialogue: bool) -> None:
+        is_interactive = self._operator.is_interactive
         if self.kind.brings_directories:
             self._take_required_directories()
-        if self.disk and not self.directories and (is_interactive or wanted.move_data):
-            if not is_open:
+        if self.disk and not self.directories and (is_interactive or self._wanted.move_data):
+            if not is_dialogue:
                 self._show_places(likely_places(self._data_report()))
             proposal = self._proposed_mount()
             self.directories = [questions.choose_mount(proposal) if is_interactive else proposal]
-        if is_open and not self.addresses:
-            self.addresses = questions.choose_addresses(shared_networks(self.node_facts))
-            self._interfaces()
-            if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
-                self._ip_command = questions.choose_ip_command()
+
+    def _choose_addresses(self, questions: AddQuestions) -> None:
+        self.addresses = questions.choose_addresses(shared_networks(self.node_facts))
+        self._interfaces()  # it finds the routed addresses
+        if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
+            self._ip_command = questions.choose_ip_command()
+
+    def _check_choices(self) -> None:
         self._require_complete()
         self.warnings = self._find_warnings()
         for warning in self.warnings:
             self._session.report(warning)
         self._require_programs()
-        self.check_disk(wanted.mkfs)
-        self._find_gateways()
+        self.check_disk(self._wanted.mkfs)
+
+    def _choose_replica_network(self) -> None:
         if self.replica is not None:
             used = [by_node[self._session.node] for by_node in self._interfaces().values()]
             self.replica = self._replica_chooser.away_from_clients(self.replica, self.node_facts, used)
@@ -274,7 +296,7 @@ class ServiceDraft:
         if bool(self.disk) != bool(self.directories):
             raise WrongInvocation(
                 "add: --disk and --mount go together, as do --replicate and --mount; --move-data "
-                " finds the directories itself"
+                "finds the directories itself"
             )
         if not (self.programs or self._keywords or self.disk or self.addresses):
             kind_options = ", ".join(f"--{option}" for option in APPLICATION_KINDS)

@@ -22,7 +22,7 @@ from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
-from opensvc_hb.agent.service.mount_points import tidy_mount_points
+from opensvc_hb.agent.service.mount_points import MountPoints
 from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, WRITING_GROUPS, group_order
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
@@ -117,7 +117,8 @@ class ActionExecutor:
                 with contextlib.suppress(*DRIVER_ERRORS):  # a failed cleanup must not fail the action
                     member.resource.clear_up()
             if not self.options.dry_run:
-                tidy_mount_points(self.loader.root, self.service)
+                for trouble in MountPoints(self.loader, self.service).tidy():
+                    self.log.warning(trouble.text)
 
     def run(self, action: str) -> int:
         if action == "boot":
@@ -196,6 +197,9 @@ class ActionExecutor:
         if is_whole:  # before acting: a start that is killed half way may leave something running
             started_flag.set_started(root, svcname)
             saved_config.save_config(root, svcname, self.service.path)
+        if "fs" in groups and action != "startstandby" and not self.options.dry_run:
+            for trouble in MountPoints(self.loader, self.service).provide():
+                self.log.warning(trouble.text)
         activated: list[ServiceResource] = []
         if self._run_groups(action, START, groups, activated):
             return True

@@ -16,11 +16,12 @@ from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
-from opensvc_hb.agent.resource import Resource
+from opensvc_hb.agent.resource import Resource, Severity
+from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
-from opensvc_hb.agent.service.mount_points import tidy_idle_node
+from opensvc_hb.agent.service.mount_points import MountPoints, rules_file
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.agent.support.daemon_link import STACK_ALLOWANCE_S
@@ -36,6 +37,7 @@ from opensvc_hb.node.comparison_records import (
     not_compared,
     undeclared_use,
 )
+from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import HoldingKind, UsedDisk, names_of
 
@@ -66,9 +68,12 @@ def run_comparisons(
     for svcname in tasks.to_describe:
         observed += [undeclared_use(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
     this_round.run_each(this_round.maintain, this_round.with_engine())
+    troubles = this_round.run_each(this_round.review_mount_points, this_round.with_mount_points())
     descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
     differences = this_round.run_each(this_round.compare, tasks.to_compare)
     checked = this_round.run_each(findings_of, tasks.to_check)
+    for svcname in checked.keys() & troubles.keys():
+        checked[svcname] = [*checked[svcname], *troubles[svcname]]
     observed += this_round.local_data
     observed += this_round.data_left_behind()
     times = os.times()
@@ -85,6 +90,10 @@ class _Round:
         self._tasks = tasks
         self._applications_of = applications_of
         self._observer = Observer(loader.root, tasks.holdings)
+        self._mount_points = {
+            svcname: names_of(holdings, HoldingKind.MOUNT_POINT)
+            for svcname, holdings in tasks.holdings.items()
+        }
         self.local_data: list[Finding] = []  # the data that `describe` has found not to move
 
     def run_each(self, task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
@@ -116,6 +125,26 @@ class _Round:
             for resource in self._moving_resources(svcname):
                 if isinstance(resource, _Maintained):
                     resource.maintain()
+
+    def with_mount_points(self) -> list[str]:
+        svcnames = sorted({*self._tasks.to_check, *self._tasks.to_compare})
+        return [
+            name for name in svcnames if self._mount_points.get(name) or rules_file(self._root, name).exists()
+        ]
+
+    def review_mount_points(self, svcname: str) -> list[Finding]:
+        """If the file is invalid, or the jobs cannot be read, the node's check reports that."""
+        of_others: list[str] = []
+        for other in self._mount_points.keys() - {svcname}:
+            of_others += self._mount_points[other]
+        troubles = MountPoints(self._loader, self._loader.service(svcname)).review(of_others)
+        section = self._loader.settings_section
+        accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
+        return [
+            check_finding(svcname, path, Severity.WARNING, text)._replace(is_advisory=True)
+            for path, text in troubles
+            if not is_accepted(path, accepted)
+        ]
 
     def describe(self, svcname: str) -> Description:
         try:
@@ -162,7 +191,6 @@ class _Round:
                 return []
             self._note_disks(svcname, peer.description.disks)
             comparison = self._comparison(svcname)
-            tidy_idle_node(self._root, comparison.service)
             return comparison.compare(peer.owner, peer.description)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return [not_compared(self._failure_text(error))]

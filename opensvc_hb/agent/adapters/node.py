@@ -158,7 +158,11 @@ class NodeAdapter:
     def keep_units(self, declarations: Declarations) -> tuple[Finding, ...]:
         """Keep systemd and the agent's own commands from using what the services hold; return the errors."""
         errors = self._write_drop_ins(declarations)
-        forget_removed_services(self._root)
+        try:
+            forget_removed_services(self._root)
+        except OSError as error:
+            subject = "a boot would remove the empty mount points of a former service"
+            errors += (Finding.of("configuration-error/service", ERROR, subject=subject, reason=error),)
         try:
             self._agent.guard(declarations)
         except OSError as error:

@@ -1,8 +1,10 @@
 """How is a job kept from taking an empty mount point for a service's data? The directory is removed.
 
 A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So with
-`guard_jobs`, a mount point exists only while it is mounted. After a power cut, systemd-tmpfiles removes it
-before cron starts. No failure here fails an action. Runs in: the process of an action; a runner's worker.
+`guard_jobs`, a mount point exists only while it is mounted. If a start cannot make it again, a stand-in
+covers its parent; where that is impossible, the mount point stays. Each round of the comparison writes this
+choice as rules for systemd-tmpfiles, and a stop follows the same rules.
+No failure here fails an action. Runs in: the process of an action; a runner's worker.
 """
 
 from __future__ import annotations
@@ -10,9 +12,14 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
+from pathlib import Path
+from typing import Collection, Iterator, NamedTuple
 
 from opensvc_hb.agent.config.names import list_services
-from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.jobs import ServiceNames, unguarded_jobs
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
@@ -20,78 +27,203 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
-from opensvc_hb.linux.tracking.data_paths import is_below, is_node_folder, volume_of
+from opensvc_hb.linux.storage.stand_in import StandIns
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
 BOOT_RULES = "etc/tmpfiles.d/opensvc-hb-mounts-{}.conf"  # for each service
-_HEADER = "# Made by opensvc-hb for guard_jobs: a boot removes these mount points if they are empty.\n"
+_HEADER = b"# Made by opensvc-hb for guard_jobs: a boot removes these mount points if they are empty.\n"
+_NEVER_COVERED = ("/", "/etc")  # no process sees a mount on its root, and files of /etc are often replaced
 
 
-def tidy_mount_points(root: Root, service: Service) -> None:
-    """Renew the rules for the boot, and remove the unused mount points; the caller has the service's lock."""
-    _write_boot_rules(root, service)
-    for path in _unused(root, service):
-        with contextlib.suppress(OSError), pinned_entry(path) as entry:
-            entry.rmdir()
+class Trouble(NamedTuple):
+    """Something about a mount point that a person should know."""
+
+    path: str  # its word in `accept_differences`
+    text: str
 
 
-def tidy_idle_node(root: Root, service: Service) -> None:
-    """Do the same between actions: the guardian leaves a mount point, and a package may make it again."""
-    _write_boot_rules(root, service)
-    if _unused(root, service) and not busy_packager():
-        with contextlib.suppress(HbError, OSError), service_lock(root, service.name, 0.0, "rmdir"):
-            tidy_mount_points(root, service)
+class MountPoints:
+    """The guarded mount points of one service on this node."""
+
+    def __init__(self, loader: Loader, service: Service) -> None:
+        self._loader = loader
+        self._root = loader.root
+        self._name = service.name
+        self._is_guarded = bool(service.defaults["guard_jobs"])
+        self._paths = _outermost(service) if self._is_guarded else []
+        self._rules_file = rules_file(self._root, self._name)
+        self._stand_ins = StandIns(self._root.run, self._name)
+
+    def provide(self) -> list[Trouble]:
+        """Make the missing ones before a start mounts anything; the caller has the service's lock."""
+        refused: dict[Path, list[Path]] = {}
+        for path in map(Path, _unmounted(self._paths)):
+            try:
+                _make(path)
+            except OSError:
+                folder = next(parent for parent in path.parents if os.path.lexists(parent))
+                refused.setdefault(folder, []).append(path)
+        return [self._cover(folder, refused[folder]) for folder in sorted(refused)]
+
+    def tidy(self) -> list[Trouble]:
+        """Remove the unused ones after an action; the caller has the service's lock."""
+        if not self._is_guarded or is_started(self._root, self._name):
+            return []
+        troubles = []
+        try:
+            self._stand_ins.remove_unused()
+        except OSError as error:
+            troubles.append(Trouble("guard_jobs", f"a stand-in was not unmounted: {error.strerror}"))
+        for path in self._unused():
+            try:
+                with pinned_entry(path) as entry:
+                    entry.rmdir()
+            except OSError as error:
+                problem = f"the empty {path} cannot be removed ({error.strerror})"
+                troubles.append(Trouble(path, f"{problem}, so a job may take it for the data: remove it"))
+        return troubles
+
+    def review(self, of_others: Collection[str]) -> list[Trouble]:
+        """Renew the rules, and apply them: the guardian leaves a mount point, and a package may make one."""
+        troubles = []
+        if not self._stand_ins.mounts():
+            staying = self.staying(of_others)
+            troubles += self._write_rules([path for path in self._own(of_others) if path not in staying])
+            troubles += _keep(staying)
+            troubles += self._unmakeable(staying, of_others)
+        is_untidy = self._unused() or self._stand_ins.mounts()
+        if is_untidy and not (is_started(self._root, self._name) or busy_packager()):
+            # An action that has the lock tidies at its end.
+            with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
+                troubles += self.tidy()
+        return troubles + [self._covered(mount.mount_point) for mount in self._stand_ins.mounts()]
+
+    def staying(self, of_others: Collection[str]) -> list[str]:
+        """Return those that no stand-in could replace, unless a job without a guard would find them empty."""
+        staying = []
+        for path in self._own(of_others):
+            jobs = unguarded_jobs(self._root.top, self._name, ServiceNames([path], (), has_engine=False))
+            if not _can_cover(Path(path).parent, of_others) and not any(jobs):
+                staying.append(path)
+        return staying
+
+    def of_other_services(self) -> list[str]:
+        """Return their mount points by their files, which is slow."""
+        paths: list[str] = []
+        for svcname in set(list_services(self._root)) - {self._name}:
+            with contextlib.suppress(HbError):  # a service with an invalid file cannot start
+                paths += names_of(file_holdings(self._loader.service(svcname)), HoldingKind.MOUNT_POINT)
+        return paths
+
+    def _own(self, of_others: Collection[str]) -> list[str]:
+        """Leave out those on another service's disk, and a bound file, which a boot would delete."""
+        paths = [path for path in self._paths if not is_below(path, of_others)]
+        return [path for path in paths if _is_directory(path) or not os.path.lexists(path)]
+
+    def _unmakeable(self, staying: list[str], of_others: Collection[str]) -> Iterator[Trouble]:
+        """Name those that were removed for a job, and that a read-only disk does not take back."""
+        for path in self._own(of_others):
+            parent = Path(path).parent
+            needs_disk = not (path in staying or os.path.lexists(path) or _can_cover(parent, of_others))
+            if needs_disk and parent.exists() and not os.access(parent, os.W_OK):
+                yield Trouble(path, f"a start needs {path}, and {parent} is read-only: make it writable")
+
+    def _unused(self) -> list[str]:
+        rules = bytes_of(self._rules_file).splitlines(keepends=True)
+        paths = [path for path in _unmounted(self._paths) if _rule(path) in rules]
+        return [path for path in paths if _is_directory(path) and not names_in(path)]
+
+    def _cover(self, folder: Path, paths: list[Path]) -> Trouble:
+        in_use = {*self._paths, *self.of_other_services()} & _mounted()
+        problem = f"{folder} takes no mount point, and no stand-in"
+        if not _can_cover(folder, in_use):
+            return Trouble(str(folder), f"{problem}: it would hide what is in use")
+        try:
+            self._stand_ins.cover(folder, paths)
+        except OSError as error:
+            return Trouble(str(folder), f"{problem}: {error.strerror}")
+        return self._covered(str(folder))
+
+    def _covered(self, folder: str) -> Trouble:
+        problem = f"{folder} took no mount point, so a stand-in covers it and refuses new entries"
+        return Trouble(folder, f"{problem}: free or repair its disk, then move or restart {self._name}")
+
+    def _write_rules(self, paths: list[str]) -> Iterator[Trouble]:
+        file = self._rules_file
+        content = b"".join([_HEADER, *map(_rule, paths)]) if paths else b""
+        if bytes_of(file) == content:
+            return
+        try:
+            if content:
+                file.parent.mkdir(exist_ok=True)
+                replace_file(file, content, 0o644)
+            else:
+                file.unlink()
+        except (HbError, OSError) as error:
+            problem = f"a job may find an empty mount point, because {file} was not renewed"
+            yield Trouble(str(file), f"{problem}: {error}")
+
+
+def rules_file(root: Root, svcname: str) -> Path:
+    return root.top / BOOT_RULES.format(svcname)
 
 
 def forget_removed_services(root: Root) -> None:
-    kept = {root.top / BOOT_RULES.format(svcname) for svcname in list_services(root)}
+    """Remove their rules; raises OSError."""
+    kept = {rules_file(root, svcname) for svcname in list_services(root)}
     for file in set(root.top.glob(BOOT_RULES.format("*"))) - kept:
-        with contextlib.suppress(OSError):
-            file.unlink()
+        file.unlink(missing_ok=True)
 
 
-def _guarded(service: Service) -> dict[str, bool]:
-    """Return whether each removable mount point is mounted. No mounted file system is accessed."""
-    if not service.defaults["guard_jobs"]:
-        return {}
-    mounted = frozenset(mount.mount_point for mount in read_mounts())
+def _outermost(service: Service) -> list[str]:
+    """Return the mount points that lie on no file system of the service. None of those is accessed."""
     # A boot would delete a link, so the links on the file systems of the node are followed.
-    node_mounts = set(filter(is_node_folder, mounted))
-    paths = []
+    untouched = frozenset(path for path in _mounted() if not is_node_folder(path))
+    moves_by_path = {}
     for member in service.enabled:
-        if _mounts_directory(member):
-            paths.append(
-                real_path(str(member.resource.options["mnt"]), mounted - node_mounts, on_root_only=True)
-            )
-    outermost = [path for path in paths if not is_below(path, set(paths) - {path})]
-    return {path: path in mounted for path in outermost if not volume_of(path)}  # an engine owns its volumes
+        if member.group == "fs" and "mnt" in member.resource.options:
+            path = real_path(str(member.resource.options["mnt"]), untouched, on_root_only=True)
+            moves_by_path[path] = not member.standby
+    # An engine owns its volumes.
+    paths = [path for path, moves in moves_by_path.items() if moves and not volume_of(path)]
+    return [path for path in paths if moves_by_path.keys().isdisjoint(map(str, Path(path).parents))]
 
 
-def _mounts_directory(member: ServiceResource) -> bool:
-    """A bind mount that `hbmgr add` has not written may be that of a file, which a boot would delete."""
-    options = member.resource.options
-    may_be_file = options.get("type") in ("bind", "none") and "/.hbmgr/" not in str(options.get("dev"))
-    return member.group == "fs" and "mnt" in options and not (member.standby or may_be_file)
+def _can_cover(folder: Path, mount_points: Collection[str]) -> bool:
+    """A service could not unmount what a stand-in hides, or what it lies on."""
+    path = str(folder)
+    return not (path in _NEVER_COVERED or contains(path, mount_points) or is_below(path, mount_points))
 
 
-def _unused(root: Root, service: Service) -> list[str]:
-    if is_started(root, service.name):
-        return []
-    unmounted = [path for path, is_mounted in _guarded(service).items() if not is_mounted]
-    return [path for path in unmounted if os.path.isdir(path) and not names_in(path)]  # noqa: PTH112 - no error
+def _keep(paths: list[str]) -> Iterator[Trouble]:
+    for path in _unmounted(paths):
+        try:
+            _make(Path(path))
+        except OSError as error:
+            yield Trouble(path, f"a start needs {path}, which cannot be made ({error.strerror}): create it")
 
 
-def _write_boot_rules(root: Root, service: Service) -> None:
-    file = root.top / BOOT_RULES.format(service.name)
-    rules = [f"r! {quoted_word(glob.escape(path))}\n" for path in _guarded(service)]
-    content = os.fsencode("".join([_HEADER, *rules])) if rules else b""
-    if bytes_of(file) == content:
-        return
-    with contextlib.suppress(HbError, OSError):  # a disk that cannot be written has its own alarm
-        if content:
-            file.parent.mkdir(exist_ok=True)
-            replace_file(file, content, 0o644)
-        else:
-            file.unlink()
+def _make(path: Path) -> None:
+    if not os.path.lexists(path):
+        path.mkdir(parents=True, exist_ok=True)
+
+
+def _is_directory(path: str) -> bool:
+    return os.path.isdir(path) and not os.path.islink(path)  # noqa: PTH112, PTH114 - they raise no error
+
+
+def _mounted() -> set[str]:
+    return {mount.mount_point for mount in read_mounts()}
+
+
+def _unmounted(paths: list[str]) -> list[str]:
+    mounted = _mounted() if paths else set()
+    return [path for path in paths if path not in mounted]
+
+
+def _rule(path: str) -> bytes:
+    return os.fsencode(f"r! {quoted_word(glob.escape(path))}\n")

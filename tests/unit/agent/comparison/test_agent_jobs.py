@@ -15,6 +15,8 @@ from opensvc_hb.cli.hbmgr.status import command
 from opensvc_hb.client import DaemonDown, DaemonForbidden
 from opensvc_hb.linux.managers import packages
 from opensvc_hb.linux.tracking.started_flag import set_started
+from opensvc_hb.node.comparison_records import decode_results
+from opensvc_hb.node.ownership import HoldingKind
 from tests.unit.agent.comparison.test_agent_comparison import nodes
 
 __all__ = ["nodes"]
@@ -150,11 +152,18 @@ def test_guard_answers_any_user_and_reports_what_it_cannot_know(nodes, monkeypat
     assert guard(nodes, monkeypatch, forbidden) == guard(nodes, monkeypatch, down) == 0
 
 
+def configure_mount(nodes, folder, lines="guard_jobs = true"):
+    nodes.configure(f"{lines}\n{DISK}{folder}")
+    nodes.held = [(HoldingKind.MOUNT_POINT.value, str(folder))]
+    loader = Loader(nodes.root, "n2")
+    return mount_points.MountPoints(loader, loader.service("db"))
+
+
 @pytest.mark.parametrize("obstacle", ["none", "no keyword", "files", "started"])
 def test_spare_node_removes_an_empty_mount_point(nodes, obstacle):
     folder = nodes.top / "data"
     folder.mkdir()
-    nodes.configure(f"guard_jobs = {obstacle != 'no keyword'}\n{DISK}{folder}")
+    configure_mount(nodes, folder, f"guard_jobs = {obstacle != 'no keyword'}")
     if obstacle == "files":
         nodes.write("data/rows")
     if obstacle == "started":
@@ -168,7 +177,7 @@ def test_spare_node_removes_an_empty_mount_point(nodes, obstacle):
 
 def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(nodes):
     (nodes.top / "link").symlink_to("my data")
-    nodes.configure(f"guard_jobs = true\n{DISK}{nodes.top}/link")
+    configure_mount(nodes, nodes.top / "link")
     nodes.compare()
     mount_points.forget_removed_services(nodes.root)
     rules = nodes.root.top / mount_points.BOOT_RULES.format("db")
@@ -176,3 +185,32 @@ def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(
     (nodes.root.etc / "db.env").unlink()
     mount_points.forget_removed_services(nodes.root)
     assert not rules.exists()
+
+
+def test_boot_does_not_delete_a_file_that_is_a_mount_point(nodes):
+    assert configure_mount(nodes, nodes.write("settings")).review([]) == []
+    assert not mount_points.rules_file(nodes.root, "db").exists()
+
+
+def test_mount_point_next_to_that_of_another_service_stays_unless_a_job_would_read_it(nodes):
+    folder = nodes.top / "data"
+    points = configure_mount(nodes, folder)
+    of_others = [f"{nodes.top}/other"]
+    assert points.review(of_others) == points.tidy() == []
+    assert folder.is_dir()
+    nodes.write("node/etc/cron.d/backup", f"@daily root rsync -a --delete {folder}/ nas:")
+    assert points.review(of_others) == []
+    assert not folder.exists()
+
+
+def test_mount_point_in_the_root_directory_stays(nodes):
+    assert configure_mount(nodes, "/data-of-db").staying([]) == ["/data-of-db"]
+
+
+def test_rules_that_cannot_be_written_are_a_finding_of_the_round(nodes):
+    configure_mount(nodes, nodes.top / "data")
+    nodes.write("node/etc/tmpfiles.d")
+    results = decode_results(nodes._round("n2", {"checked": ["db"]}, "01"))
+    assert [each.subject for each in results.checked["db"]] == [
+        str(mount_points.rules_file(nodes.root, "db"))
+    ]
