@@ -101,17 +101,17 @@ vm-clean: ## remove the image of the VM tier's machines and the kept clusters (u
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
 	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
-bench: venv setup-slow ## every figure of docs/performance.md, next to Pacemaker (root; two hours; FULL=1: more samples; AGENT=DIR)
+bench: venv setup-slow ## every figure of docs/5-reference/performance.md, next to Pacemaker (root; two hours; FULL=1: more samples; AGENT=DIR)
 	@tests/bench/install-peers
 	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 
 docs: venv ## write what follows from the code: rules, safety, limits, svc.env(5), the version in all packages
 	$(BIN)/python packaging/write-version
-	$(BIN)/python packaging/draw-rules > docs/rules.md
-	$(BIN)/python packaging/write-safety > docs/safety.md
-	$(BIN)/python packaging/write-limits > docs/limits.md
+	$(BIN)/python packaging/draw-rules > docs/5-reference/rules.md
+	$(BIN)/python packaging/write-safety > docs/1-plan/safety.md
+	$(BIN)/python packaging/write-limits > docs/5-reference/limits.md
 	$(BIN)/python packaging/write-keywords-page > docs/man/svc.env.5
-	$(BIN)/python packaging/write-keywords-page --markdown > docs/service-file.md
+	$(BIN)/python packaging/write-keywords-page --markdown > docs/5-reference/service-file.md
 
 site: .venv-site/.tools ## build the guides as a web site into build/site; a broken link fails
 	@command -v mandoc >/dev/null || packaging/install-system-packages packaging/site-packages.txt

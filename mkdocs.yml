@@ -26,102 +26,54 @@ validation:
   anchors: warn
 
 nav:
-  - Find your task: index.md
-  - Tutorial:
-      - tutorial.md
-  - "Recipes: set up":
-      - install.md
-      - rented-servers.md
-      - witness.md
-      - replicated-disk.md
-      - fencing.md
-      - ansible.md
-  - "Recipes: run applications":
-      - applications.md
-      - stacks.md
-      - stock-applications.md
-      - dnsmasq.md
-      - jobs.md
-      - disks.md
-      - docker-engine.md
-      - restarts.md
-      - hangs.md
-      - placement.md
-  - "Recipes: operate":
-      - troubleshooting.md
-      - stop.md
-      - move.md
-      - patch-day.md
-      - sync.md
-      - change-service.md
-      - major-upgrade.md
-      - change-cluster.md
-      - more-nodes.md
-      - messages.md
-      - monitor-cluster.md
-      - history.md
-      - upgrade.md
-      - uninstall.md
-  - "Recipes: migrate":
-      - coming-from.md
-      - migration.md
-      - openha-docker.md
-      - agents.md
-  - Explanations:
-      - how-it-works.md
-      - lease.md
-      - safety.md
-      - findings.md
-  - "Reference: commands":
+  - Contents: index.md
+  - 1. Plan:
+      - 1-plan/choose.md
+      - 1-plan/how-it-works.md
+      - 1-plan/safety.md
+  - 2. Set up:
+      - 2-setup/install.md
+      - 2-setup/tutorial.md
+      - 2-setup/rented-servers.md
+      - 2-setup/witness.md
+      - 2-setup/fencing.md
+      - 2-setup/agents.md
+      - 2-setup/openha.md
+  - 3. Run applications:
+      - 3-run/applications.md
+      - 3-run/recipes.md
+      - 3-run/docker.md
+      - 3-run/disks.md
+      - 3-run/drbd.md
+      - 3-run/copies.md
+      - 3-run/restarts.md
+      - 3-run/placement.md
+  - 4. Operate:
+      - 4-operate/monitoring.md
+      - 4-operate/services.md
+      - 4-operate/sync.md
+      - 4-operate/cluster.md
+      - 4-operate/upgrade.md
+      - 4-operate/troubleshooting.md
+  - 5. Reference:
+      - 5-reference/service-file.md
+      - 5-reference/alarms.md
+      - 5-reference/rules.md
+      - 5-reference/lease.md
+      - 5-reference/security.md
+      - 5-reference/performance.md
+      - 5-reference/limits.md
+      - 5-reference/glossary.md
+      - 5-reference/development.md
+  - Manual pages:
       - hbmgr.1.md
       - svcmgr.1.md
       - svcmon.1.md
       - allservices.1.md
-      - planned-moves.md
-      - exit-codes.md
-  - "Reference: files":
-      - service-file.md
-      - svc.env.5.md
-      - cluster-files.md
-      - etcd.md
-      - drbd.md
-      - routed-networks.md
-      - hb.conf.5.md
-  - "Reference: services":
-      - containers.md
-      - docker-host.md
-      - storage.md
-      - copies.md
-      - data.md
-      - ownership.md
-      - resource-monitor.md
-      - placement-rules.md
-      - relations.md
-  - "Reference: status":
-      - states.md
-      - alarms.md
-      - node-checks.md
-  - "Reference: takeovers":
-      - rules.md
-      - lease-cases.md
-      - fence-devices.md
-      - connections.md
-      - release-proof.md
-  - "Reference: other programs":
-      - agent-commands.md
-      - openha.md
       - openha.1.md
-      - differences.md
-  - "Reference: the product":
-      - limits.md
-      - systems.md
-      - security.md
-      - performance.md
-      - compatibility.md
-      - glossary.md
+      - hb.conf.5.md
+      - svc.env.5.md
+  - The project:
       - CHANGELOG.md
-  - "Reference: development":
       - ARCHITECTURE.md
       - CONTRIBUTING.md
-      - drivers.md
-      - simulator.md

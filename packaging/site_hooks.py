@@ -12,18 +12,13 @@ from markdown_it import MarkdownIt
 from mkdocs.structure.files import File, InclusionLevel
 
 TOP = Path(__file__).resolve().parent.parent
-MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES"]
+MOVED = runpy.run_path(str(TOP / "packaging/moved_pages.py"))
 LIST_INDENT = 4  # the columns that MkDocs demands for each level of a list
-
-
-def anchor(heading, separator):
-    """Return a heading's anchor. Unlike MkDocs, a repository's browser keeps repeated hyphens."""
-    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", separator)
 
 
 def on_config(config):
     """Give the headings the anchors that the links use."""
-    config.mdx_configs.setdefault("toc", {})["slugify"] = anchor
+    config.mdx_configs.setdefault("toc", {})["slugify"] = lambda heading, _separator: MOVED["anchor"](heading)
 
 
 def on_files(files, config):
@@ -35,7 +30,7 @@ def on_files(files, config):
         files.append(File.generated(config, path.name, content=text))
     for path in (TOP / "docs/man").iterdir():
         files.append(File.generated(config, f"{path.name}.md", content=manual_page(path)))
-    for name, text in MOVED_PAGES.items():
+    for name, text in MOVED["MOVED_PAGES"].items():
         files.append(File.generated(config, name, content=text, inclusion=InclusionLevel.NOT_IN_NAV))
     files.append(File.generated(config, "site.css", abs_src_path=str(TOP / "packaging/site.css")))
 
@@ -46,7 +41,7 @@ def manual_page(path):
     html = html.partition('<div class="manual-text">')[2].rpartition("</div>")[0]
     html = re.sub(r"</?section[^>]*>", "", html)
     html = re.sub(r"<h(\d)[^>]*><a[^>]*>(.*?)</a></h\d>", markdown_heading, html, flags=re.DOTALL)
-    html = re.sub(r"docs/([\w-]+)\.md", r'<a href="\1.html">\g<0></a>', html)
+    html = re.sub(r"docs/([\w/-]+)\.md", r'<a href="\1.html">\g<0></a>', html)
     return f"# {path.stem}({path.suffix[1:]})\n{html}"
 
 
@@ -57,9 +52,9 @@ def markdown_heading(match):
 
 
 def on_page_markdown(markdown, **_):
-    """Adapt a page to the site, which has all pages in one folder."""
-    markdown = markdown.replace("](../", "](")
-    markdown = re.sub(r"\]\(man/([\w.]+)\)", r"](\1.md)", markdown)
+    """Adapt a page to the site, whose root also has the top folder's pages and the manual pages."""
+    markdown = re.sub(r"\.\./([A-Z]+\.md)", r"\1", markdown)
+    markdown = re.sub(r"\]\((\.\./)?man/([\w.]+)\)", r"](\1\2.md)", markdown)
     markdown = re.sub(r"\[([^\]]+)\]\(tests/[^)]+\)", r"`\1`", markdown)  # the site has no source files
     return indent_lists(markdown)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Iterator
 
 TOP = Path(__file__).parent.parent
-PAGES = [TOP / "README.md", *sorted((TOP / "docs").glob("*.md"))]
+PAGES = [TOP / "README.md", *sorted((TOP / "docs").rglob("*.md"))]
 _SPAN = re.compile(r"`((?:hbmgr|svcmgr) [^`]+)`")
 _TYPED = re.compile(r"^ +(?:[\w*]+# +)?((?:hbmgr|svcmgr) .+)$", re.M)
 """A line of a block: `    n1# hbmgr switch web    # there, and back`."""
@@ -27,6 +27,14 @@ def commands(page: Path) -> Iterator[str]:
 def anchor(heading: str) -> str:
     """Return the name by which a link leads to a heading."""
     return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
+def excerpt(address: str) -> str:
+    """Return the text below a heading, with its subsections. The address is relative to docs/."""
+    name, _, wanted = address.partition("#")
+    text = (TOP / "docs" / name).read_text(encoding="utf-8")
+    (heading,) = [found for found in re.finditer(r"(?m)^(#+) (.+)$", text) if anchor(found[2]) == wanted]
+    return re.split(rf"(?m)^#{{1,{len(heading[1])}}} ", text[heading.end() :])[0]
 
 
 def sections(page: Path) -> dict[str, str]:

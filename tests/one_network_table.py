@@ -1,6 +1,6 @@
 """What do ordinary events do to a pair whose lease and data use its one network? Measured in the simulator.
 
-docs/safety.md has the table (`packaging/write-safety`). deb1 runs the service.
+docs/1-plan/safety.md has the table (`packaging/write-safety`). deb1 runs the service.
 """
 
 from __future__ import annotations

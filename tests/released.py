@@ -1,6 +1,6 @@
 """The release that today's tree must get on with, taken from git's history and laid out as if installed.
 
-docs/compatibility.md promises what was written against it: programs, files, a node that still runs it.
+docs/4-operate/upgrade.md promises what was written against it: programs, files, a node that still runs it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What happens to the services of a pair of nodes after each failure? Measured in a simulated pair.
 
 Each node runs a service; then the failure is played, and where anything of the services is up is looked at.
-docs/safety.md is made of it (`packaging/write-safety`).
+docs/1-plan/safety.md is made of it (`packaging/write-safety`).
 """
 
 from __future__ import annotations

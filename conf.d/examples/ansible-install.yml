@@ -1,4 +1,4 @@
-# Installs a cluster and its services: docs/ansible.md. The nodes need no ssh to each other.
+# Installs a cluster and its services: docs/2-setup/install.md. The nodes need no ssh to each other.
 #     ansible-playbook -i n1,n2 ansible-install.yml -e cluster_dir=$PWD/shop
 # The folder cluster_dir has:
 #     packages/   opensvc-hb and opensvc-hb-agent, as .deb or .rpm

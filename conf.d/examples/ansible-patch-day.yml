@@ -1,4 +1,4 @@
-# Upgrades and reboots one node after the other, while the other nodes run the services: docs/ansible.md.
+# Upgrades and reboots one node after the other, while the other nodes run the services: docs/2-setup/install.md.
 #     ansible-playbook -i n1,n2 ansible-patch-day.yml
 # A node without upgrades is left alone. After a failure the node stays in standby, and the next run continues there.
 - name: Patch one node after the other

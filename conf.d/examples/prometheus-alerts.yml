@@ -1,4 +1,4 @@
-# Alerts for Prometheus, on the file for node_exporter or on /metrics of hbmgr web: docs/monitor-cluster.md.
+# Alerts for Prometheus, on the file for node_exporter or on /metrics of hbmgr web: docs/4-operate/monitoring.md.
 # Name this file below rule_files in prometheus.yml.
 groups:
   - name: opensvc-hb

@@ -45,7 +45,8 @@ def parse_check_command(text: str) -> tuple[str, ...]:
 CHECK = scoped(
     "check",
     "Command that exits with 0 within 10 s if the application answers. Otherwise it is down, "
-    "and a start ends it first; docs/hangs.md has the exceptions. Without check it is up while it runs.",
+    "and a start ends it first; docs/3-run/restarts.md has the exceptions. "
+    "Without check it is up while it runs.",
     convert=parse_check_command,
     kind=Kind.COMMAND,
     names=Names.PROGRAM,

@@ -36,14 +36,19 @@ def all_tables(driver_finder: DriverFinder) -> tuple[list[Table], list[str]]:
     # Drivers share a table if they serve the same sections and their keywords differ only in `type`.
     reservation_help = "Keywords of resources on disks that can be reserved."
     subset_help = "Settings of the resources with subset = NAME."
-    stonith_help = "How to power the other node off if it is silent: docs/fencing.md."
+    stonith_help = "How to power the other node off if it is silent: docs/2-setup/fencing.md."
     keyword_tables = [
         Table("[DEFAULT]", ("DEFAULT",), "Settings of the whole service.", sections.DEFAULT_KEYWORDS),
         Table("every resource", ("resource",), "Keywords of every resource.", sections.RESOURCE_KEYWORDS),
         Table("every resource on disks", ("reservation",), reservation_help, sections.RESERVATION_KEYWORDS),
         Table("[subset#TYPE:NAME]", ("subset",), subset_help, sections.SUBSET_KEYWORDS),
         Table("[stonith#N]", (sections.STONITH,), stonith_help, sections.STONITH_KEYWORDS),
-        Table("[check#N]", ("check",), "What every node checks: docs/placement.md.", sections.CHECK_KEYWORDS),
+        Table(
+            "[check#N]",
+            ("check",),
+            "What every node checks: docs/3-run/placement.md.",
+            sections.CHECK_KEYWORDS,
+        ),
     ]
     problems: list[str] = []
     drivers_by_keywords: dict[tuple[object, ...], list[type[Resource]]] = {}

@@ -41,7 +41,8 @@ def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str
             return int(ExitCode.DONE)
         if silent_peers[1:]:
             log.error(
-                f"{' and '.join(silent_peers)} are silent, and [stonith#N] is for one peer: see fencing.md"
+                f"{' and '.join(silent_peers)} are silent, and [stonith#N] is for one peer: "
+                "see docs/2-setup/fencing.md"
             )
             return int(ExitCode.FAILED)
         for fence_args in service.fences:

@@ -138,7 +138,7 @@ def option_errors(device: Device, description: Description) -> list[str]:
     if description.leaves_running:
         errors.append(
             f"{device.agent} cuts a node off and leaves it running, with its addresses and programs: use an "
-            "agent that switches the power off (reservations of disks: docs/disks.md)"
+            "agent that switches the power off (reservations of disks: docs/3-run/disks.md)"
         )
     missing = sorted(_NEEDED_ACTIONS - set(description.actions))
     if missing:

@@ -10,7 +10,7 @@ from opensvc_hb.errors import ConfigurationError
 
 _FIPS_PROBLEM = (
     "this Python refuses the hash BLAKE2b, which the heartbeats and the store contain: "
-    "opensvc-hb cannot run in FIPS mode (docs/systems.md)"
+    "opensvc-hb cannot run in FIPS mode (docs/2-setup/install.md)"
 )
 _PIDFD_PROBLEM = "this Python was built without pidfd_open: install opensvc-hb with the system's python3"
 

@@ -22,7 +22,7 @@ _UNSAFE_FENCE_AGENTS = {
     "fence_dummy": "switches nothing off: it is there for tests",
     "fence_evacuate": "has OpenStack start machines elsewhere, and switches no node off",
     "fence_sbd": "reports a node as off even if that node has not read its message: with a shared disk, "
-    "use the lease instead (docs/lease.md)",
+    "use the lease instead (docs/1-plan/how-it-works.md)",
 }
 _UNSAFE_OPTIONS = {
     "missing_as_off": "a machine that its hypervisor does not know, since it was moved, would count as off",
@@ -48,5 +48,5 @@ def tie_breaker_refusal(method: str) -> str:
         return ""
     return (
         f"'{name}' is no guard: it answers both nodes, so both would run the services; a lease on a disk or "
-        "in etcd (docs/witness.md), or [fence#N], lets one of them win"
+        "in etcd (docs/2-setup/witness.md), or [fence#N], lets one of them win"
     )

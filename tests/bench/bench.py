@@ -1,10 +1,10 @@
-"""`make bench`: every figure of docs/performance.md, next to Pacemaker and keepalived.
+"""`make bench`: every figure of docs/5-reference/performance.md, next to Pacemaker and keepalived.
 
     bench.py                      the benchmarks of that page; with --full, three times as many samples
     bench.py takeover --services 1 --timeout 0.3 --repeat 5 --software opensvc_hb,keepalived
     bench.py faults --application unit --fault crash,cable --software opensvc_hb,manager
     bench.py --table FILE...      print the table of earlier runs
-    bench.py --document FILE...   put their tables into docs/performance.md
+    bench.py --document FILE...   put their tables into docs/5-reference/performance.md
 
 Prints a table, and writes all samples as JSON (build/bench/). Ours and the others run in
 turn, in the same kind of nodes (`tests/lab`), by the same code. Needs root. Exits 0 when all was
@@ -106,7 +106,7 @@ def main(argv: Sequence[str]) -> int:
         return 0
     if options.document:
         results = read_runs(options.document)
-        page = TREE / "docs/performance.md"
+        page = TREE / "docs/5-reference/performance.md"
         page.write_text(figures.documented(page.read_text(), results))
         return 0
     if os.geteuid() != 0:

@@ -1,6 +1,6 @@
 """The benchmarks: what each one measures, how often, and against which limit.
 
-`figures.TABLES` names those that docs/performance.md shows.
+`figures.TABLES` names those that docs/5-reference/performance.md shows.
 Limits that come from other figures of the run are in `goals`.
 """
 

@@ -1,6 +1,7 @@
 """Does a node keep its lease while it starts, reloads, takes over and stops all of its services?
 
-docs/limits.md states the result. In each round one node starts all services and reloads its files. Then that
+docs/5-reference/limits.md states the result.
+In each round one node starts all services and reloads its files. Then that
 node loses its power, the other node takes over, and an operator stops all services there.
 """
 

@@ -102,7 +102,7 @@ def test_table_of_the_week_has_one_row_for_each_event():
 def test_documentation_has_a_table_for_each_usual_benchmark_and_names_the_others():
     benchmarks = re.findall(r"(?m)^def bench_(\w+)", Path(__file__).with_name("benchmarks.py").read_text())
     assert set(figures.DOCUMENTED) <= set(benchmarks)
-    page = (Path(__file__).parents[2] / "docs/performance.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/5-reference/performance.md").read_text()
     assert re.findall(r"<!-- (\w+) begin -->", page) == ["machine", *figures.TABLES]
     assert [name for name in benchmarks if name not in figures.DOCUMENTED and f"`{name}`" not in page] == []
 

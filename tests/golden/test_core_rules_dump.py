@@ -53,7 +53,7 @@ def test_resource_monitor_rules_match_golden_file(golden):
 
 
 def test_documentation_lists_every_rule():
-    text = (Path(__file__).parents[2] / "docs" / "rules.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[2] / "docs/5-reference/rules.md").read_text(encoding="utf-8")
     rows = [(rule.id, rule.sentence) for rule in (*RULES, *MONITOR_RULES)]
     missing = [name for name, sentence in rows if f"| {name} |" not in text or sentence not in text]
     assert missing == [], "run: make docs"

@@ -324,7 +324,7 @@ def test_guard_test_command_prints_each_split_brain_protection_check_with_its_re
         ),
         (
             GuardStep("watchdog", "watchdog", lambda: None),
-            GuardResult(GuardVerdict.ABSENT, "see watchdog in docs/lease.md"),
+            GuardResult(GuardVerdict.ABSENT, "see watchdog in docs/1-plan/how-it-works.md"),
             0.0,
         ),
     ]

@@ -27,7 +27,7 @@ CLUSTER = "usr/local/cluster"
 OUR_TREE = "srv/openha"
 """Below a node's root; the compatible tree would be refused where OpenHA is installed."""
 SLOT_BLOCKS = 40
-GUIDE = (TREE / "docs/migration.md").read_text()
+GUIDE = (TREE / "docs/2-setup/openha.md").read_text()
 LOOK_S = 0.01
 
 LAUNCHER = """#!/bin/sh

@@ -128,8 +128,8 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/share/man/man5/hb.conf.5.gz",
         "usr/share/man/man5/svc.env.5.gz",
         "usr/share/doc/opensvc-hb/README.md",
-        "usr/share/doc/opensvc-hb/docs/troubleshooting.md",
-        "usr/share/doc/opensvc-hb/docs/performance.md",
+        "usr/share/doc/opensvc-hb/docs/4-operate/troubleshooting.md",
+        "usr/share/doc/opensvc-hb/docs/5-reference/performance.md",
         "usr/share/doc/opensvc-hb/docs/vote.md",  # generated: an earlier release names it
         "usr/share/doc/opensvc-hb/examples/monitor",
         "usr/share/doc/opensvc-hb/examples/web.example.com.env",

@@ -36,7 +36,7 @@ def files_of(top):
 
 
 def copy_units_by_hand(top, source):
-    """Follow docs/install.md of the releases."""
+    """Follow the manual of the releases."""
     for unit in (source / "conf.d/systemd").iterdir():
         write(top, f"{UNITS}/{unit.name}", unit.read_text().replace("/usr/bin/", "/usr/local/bin/"))
 

@@ -238,7 +238,7 @@ def paused_while_ending(share):
 def test_machine_pause_within_documented_limit_keeps_lease_safe():
     assert paused_while_ending(MACHINE_PAUSE_SHARE) == {None}
     assert ONE_INSTANCE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)
-    promise = (Path(__file__).parents[2] / "docs/lease.md").read_text()
+    promise = (Path(__file__).parents[2] / "docs/1-plan/how-it-works.md").read_text()
     assert f"for more than {MACHINE_PAUSE_SHARE:g} of the timeout" in promise
 
 

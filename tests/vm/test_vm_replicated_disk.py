@@ -64,7 +64,7 @@ ALL_LINKS = ("eth0", "eth1", "eth2", "san")
 
 
 class Replicated(ReplicatedService):
-    """A cluster with a service on a replicated disk, which was made by hand, as in docs/drbd.md."""
+    """A cluster with a service on a replicated disk, which was made by hand, as in docs/3-run/drbd.md."""
 
     def __init__(self, bed):
         super().__init__(bed, WEB)

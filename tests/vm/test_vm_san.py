@@ -1,4 +1,4 @@
-"""The usual server, set up by the recipe of docs/disks.md, loses paths, cables and its power.
+"""The usual server, set up by the recipe of docs/3-run/disks.md, loses paths, cables and its power.
 
 A client uploads all the time. It judges where the service runs, and that no confirmed upload is lost.
 """
@@ -20,7 +20,7 @@ from tests.vm.services import WEB
 from tests.vm.uploads import FOLDER, SERVER_FILES, Uploader
 from tests.vm.vm import File, wait
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/disks.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/3-run/disks.md"
 ADDRESS = HOSTS[WEB]
 # What a reader of the recipe replaces. These machines need a longer timeout than real ones.
 OWN_WORDS = {

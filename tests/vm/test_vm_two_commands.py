@@ -1,4 +1,4 @@
-"""Two servers without a shared disk protect PostgreSQL by the two commands of docs/replicated-disk.md."""
+"""Two servers without a shared disk protect PostgreSQL by the two commands of docs/3-run/drbd.md."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class WitnessBed(Bed):
 
 
 class Replicated(ReplicatedService):
-    """A cluster that a user with sudo makes by docs/replicated-disk.md, with Enter at each question."""
+    """A cluster that a user with sudo makes by docs/3-run/drbd.md, with Enter at each question."""
 
     def __init__(self, bed):
         super().__init__(bed, DATABASE)

@@ -28,13 +28,13 @@ def activation_findings(resource: Resource, disk: Optional[Disk]) -> Iterator[Fi
     if layer.kind is DiskKind.ARRAY and not any(held.kind is HoldingKind.ARRAY for held in holdings):
         cause = (
             f"the RAID array {layer.path} is assembled here, also while another node writes to it, which "
-            "destroys its data: give the service a [disk#N] with type = md, as in docs/disks.md"
+            "destroys its data: give the service a [disk#N] with type = md, as in docs/3-run/disks.md"
         )
         yield Finding(cause, severity=Severity.WARNING, keyword="dev")
     if layer.kind is DiskKind.VOLUME and Holding(HoldingKind.VOLUME_GROUP, layer.group) not in holdings:
         cause = (
             f"the logical volume {layer.path} is active here, also while another node uses it. After a "
             f"pvmove or an lvextend there, a takeover loses data: give the service a [vg#N] with vgname = "
-            f"{layer.group}, as in docs/disks.md"
+            f"{layer.group}, as in docs/3-run/disks.md"
         )
         yield Finding(cause, severity=Severity.WARNING, keyword="dev")

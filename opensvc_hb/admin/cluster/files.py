@@ -218,7 +218,7 @@ WATCHDOG_FILE = File("conf.d/watchdog.conf", _WATCHDOG_TEXT)
 
 _FENCE_HEADER = """# What switches a silent node off, before its services start on the other one.
 # Without a lease, a takeover may wait as long as a device may take: 60 s, unless its section has `within`.
-# `hbmgr fence test NODE --off` measures the device and prints that line (docs/fencing.md).
+# `hbmgr fence test NODE --off` measures the device and prints that line (docs/2-setup/fencing.md).
 """
 
 _FALLBACK_TEXT = """

@@ -125,7 +125,7 @@ class SendTest(Request[None]):
         body = f"{node} can send the cluster's alarms to you. You need not act."
         failure = apprise.send(self.url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
         if failure is not None:
-            raise StepFailed(f"the test was not sent: {failure}. Check the URL: docs/messages.md")
+            raise StepFailed(f"the test was not sent: {failure}. Check the URL: docs/4-operate/monitoring.md")
 
 
 @dataclass(frozen=True)

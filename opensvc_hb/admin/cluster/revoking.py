@@ -120,7 +120,7 @@ def revoke_logins(session: Session, leaver: str) -> None:
 def _logins_of(session: Session, node: str, leaver: str) -> KnownLogins:
     known = session.nodes.send(node, ListLogins())
     if leaver in known.needed:
-        remedy = "remove the node first, as docs/more-nodes.md describes"
+        remedy = "remove the node first, as docs/4-operate/cluster.md describes"
         raise Refused(f"{leaver} is still a member in the files of {node}, and needs its logins: {remedy}")
     return known
 

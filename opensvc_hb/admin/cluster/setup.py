@@ -362,7 +362,9 @@ class Setup:
         for node, changed in admitted.items():
             text = f"add {new} to the files of {node}, and reload them there"
             steps.append(Step(text, On(node, AdmitNode(changed)), is_final=True))
-            self._next_hint = f"To let {new} run a service, add it to nodes in its file: docs/more-nodes.md"
+            self._next_hint = (
+                f"To let {new} run a service, add it to nodes in its file: docs/4-operate/cluster.md"
+            )
         self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"), warnings)
         return steps
 
@@ -378,7 +380,7 @@ class Setup:
         if flag is not None:
             raise Refused(
                 f"{source} is set up already, and its settings differ from {flag}: nothing was changed; "
-                "leave the option out, or see docs/change-cluster.md"
+                "leave the option out, or see docs/4-operate/cluster.md"
             )
 
     def _files_with_new_node(self, source: str, new: str) -> list[File]:

@@ -1,4 +1,4 @@
-"""Which timeout does a new cluster get? The cases of docs/change-cluster.md that setup can see.
+"""Which timeout does a new cluster get? The cases of docs/4-operate/cluster.md that setup can see.
 
 A longer timeout prolongs every outage, and setup cannot see how the machines will be used. So it raises the
 timeout only if the operator agrees.
@@ -22,7 +22,7 @@ INSTALLED_AGENT_TIMEOUT_S = 20.0
 _BEATS_AROUND_A_LOSS = 4
 
 DISKS_BY_PATH = Path("/dev/disk/by-path")
-_MANUAL = "docs/change-cluster.md"
+_MANUAL = "docs/4-operate/cluster.md"
 
 
 def propose_timeout(

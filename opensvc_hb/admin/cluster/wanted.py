@@ -29,7 +29,7 @@ _NO_GUARD_ERROR = (
     "are cut"
 )
 _BMC_PASSWORD_FILE = "card.password"  # noqa: S105 - a file
-# The names that docs/etcd.md uses.
+# The names that docs/2-setup/witness.md uses.
 _CA_FILE = "vote.pem"
 _ETCD_USER = "opensvc"
 _ETCD_PASSWORD_FILE = "opensvc.password"  # noqa: S105 - a file
@@ -209,7 +209,7 @@ def _choose_networks(
 
 
 def _etcd(options: SetupOptions, urls: str, own: SetupFacts, extra_files: dict[str, File]) -> Etcd:
-    """Return the etcd settings; without options, use the CA and password files of docs/etcd.md."""
+    """Return the etcd settings; without options, use the CA and password files of docs/2-setup/witness.md."""
     ca_file = _add_file(options.etcd_ca, extra_files) or (_CA_FILE if _CA_FILE in own.files else "")
     password_file = _add_file(options.etcd_password_file, extra_files, SECRET_MODE)
     password_file = password_file or (_ETCD_PASSWORD_FILE if _ETCD_PASSWORD_FILE in own.files else "")

@@ -102,6 +102,6 @@ def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
     if lacking:
         return (
             f"{WATCHDOG_DEVICE} on {' and '.join(lacking)} is missing, in use, or has nowayout set, and "
-            "softdog cannot replace it: see wdctl there, and docs/change-cluster.md"
+            "softdog cannot replace it: see wdctl there, and docs/4-operate/cluster.md"
         )
     return None

@@ -100,12 +100,14 @@ def plan_witness(login: Login, nodes: Sequence[SetupFacts]) -> Witness:
     address = login.address()
     _require_third_machine(login.host, address, nodes)
     if "systemd" not in facts.parts:
-        raise Refused(f"{login.host} runs no systemd: set its etcd up by hand, as docs/etcd.md describes")
+        raise Refused(
+            f"{login.host} runs no systemd: set its etcd up by hand, as docs/2-setup/witness.md describes"
+        )
     known_url = next(filter(None, (etcd_urls(node.files) for node in nodes)), None)
     port = facts.port or _free_port(login.host, facts, known_url)
     url = f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
     if known_url is not None and (known_url != url or not any(PASSWORD_FILE in node.files for node in nodes)):
-        remedy = "leave --witness out, or see docs/etcd.md"
+        remedy = "leave --witness out, or see docs/2-setup/witness.md"
         raise Refused(f"this cluster has another etcd, {known_url}: nothing was changed; {remedy}")
 
     steps = _install_steps(login, facts)

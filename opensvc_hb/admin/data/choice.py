@@ -71,9 +71,7 @@ class DataChooser:
         paths = [place.path for place in places if not place.obstacle and is_copyable(place.path)]
         database = database_file(paths)
         if database is not None:
-            self.operator.report(
-                f"No copies are proposed: {database_text(database)}. See docs/replicated-disk.md"
-            )
+            self.operator.report(f"No copies are proposed: {database_text(database)}. See docs/3-run/drbd.md")
             return []
         return paths
 

@@ -63,7 +63,7 @@ def _unsupported_lines(agent: InstalledAgent, config: ResolvedConfig) -> Iterato
             yield f"{agent.name} cannot run a {container_type} container: {remedy}"
         for keyword in _EMBEDDED_KEYWORDS:
             if config.file.own(section, keyword) is not None:
-                yield f"{agent.name} does not know {section}.{keyword}: see docs/applications.md"
+                yield f"{agent.name} does not know {section}.{keyword}: see docs/3-run/applications.md"
 
 
 def _missing_programs(config: ResolvedConfig) -> Iterator[str]:

@@ -240,7 +240,7 @@ def _claimed_devices(root: Root, node: str, dump: str, own_resource: str) -> set
 def _require_blank(path: str, claimed: set[str]) -> None:
     problem = blank_devices.why_not_blank(path, claimed)
     if problem is not None:
-        raise StepFailed(f"{path} {problem}: a replica needs a blank device; see docs/replicated-disk.md")
+        raise StepFailed(f"{path} {problem}: a replica needs a blank device; see docs/3-run/drbd.md")
 
 
 def _needs_bytes(resource: str, status: Optional[DrbdStatus]) -> int:

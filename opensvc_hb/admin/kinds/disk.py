@@ -126,7 +126,7 @@ def device_errors(disk: WantedDisk) -> list[str]:
     if errors:
         errors.append(f"on a terminal, hbmgr add {disk.service} --dry-run lists the free shared disks")
     if all(facts.is_erasable for facts in seen):
-        errors.append("to erase a disk whose data nobody needs, see docs/disks.md")
+        errors.append("to erase a disk whose data nobody needs, see docs/3-run/disks.md")
     return errors
 
 

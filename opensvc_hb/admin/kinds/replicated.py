@@ -110,7 +110,7 @@ def resource_text(replica: Replica, secret: str) -> str:
     fencing = "        fencing resource-and-stonith;"
     is_version_9 = replica.has_auto_promote
     lines = [
-        "# Written by hbmgr add, the same on both nodes: docs/replicated-disk.md",
+        "# Written by hbmgr add, the same on both nodes: docs/3-run/drbd.md",
         f'resource "{replica.resource}" {{',
         f"    device {replica.device};",
         "    meta-disk internal;",

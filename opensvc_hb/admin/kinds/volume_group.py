@@ -30,7 +30,7 @@ from opensvc_hb.linux.storage.disks import (
 )
 from opensvc_hb.node.paths import Root
 
-_BY_HAND = "write the service's file as docs/disks.md says"
+_BY_HAND = "write the service's file as docs/3-run/disks.md says"
 _VOLUME_PATH = re.compile(r"/dev/mapper/(?:[^-/]|--)+-(?:[^-/]|--)+")
 
 

@@ -186,7 +186,9 @@ class AddCommand:
             session.report(f"warning: {trouble.text}")
         staying = ", ".join(mount_points.staying(of_others))
         if staying:
-            session.report(f"note: on a spare node, a backup finds {staying} empty; see docs/jobs.md")
+            session.report(
+                f"note: on a spare node, a backup finds {staying} empty; see docs/4-operate/sync.md"
+            )
 
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name
@@ -245,7 +247,7 @@ class AddCommand:
             if "\nmnt_opt" not in change.text:
                 report(
                     "A power cut loses what the application has not written through, such as a new upload; "
-                    "see mnt_opt = sync in docs/applications.md"
+                    "see mnt_opt = sync in docs/3-run/applications.md"
                 )
         if change.synced:
             report(f"Only these directories are copied: {' '.join(change.synced)}\n{LOSS_TEXT}")

@@ -247,7 +247,7 @@ class ServiceDraft:
 
     def _state_price(self) -> None:
         if self.kind.brings_directories and self.own_facts.dialect:
-            raise Refused(f"add --{self.kind.option} needs the embedded agent: see docs/agents.md")
+            raise Refused(f"add --{self.kind.option} needs the embedded agent: see docs/2-setup/agents.md")
         if self.kind.price is not None:
             self._session.report(self.kind.price)
 
@@ -302,7 +302,9 @@ class ServiceDraft:
             kind_options = ", ".join(f"--{option}" for option in APPLICATION_KINDS)
             raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
         if self._app_check and self.own_facts.dialect:
-            raise Refused("add: an installed agent runs no --app-check: leave it out; see docs/hangs.md")
+            raise Refused(
+                "add: an installed agent runs no --app-check: leave it out; see docs/3-run/restarts.md"
+            )
         if (self._ip_command or self.synced) and self.own_facts.dialect:
             raise Refused(
                 "add: --ip-command and --copy need the embedded agent: use --kw for your agent's keywords"
@@ -447,7 +449,7 @@ class ServiceDraft:
         self._session.report(
             f"warning: these data are named after {self._session.node}: {', '.join(paths)}\n"
             "On another node the application may look for that node's name, and start empty.\n"
-            "Give it a fixed name in its settings; see docs/data.md"
+            "Give it a fixed name in its settings; see docs/3-run/applications.md"
         )
         if self._operator.is_interactive and not self._operator.confirm(
             "Go on with these names?", default=False

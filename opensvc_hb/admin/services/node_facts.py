@@ -73,7 +73,7 @@ class SurveyNode(Request[NodeFacts]):
             require_unused_name(loader, self.service)
         agent = choose_agent(root)
         if agent.driver is Driver.NONE:
-            raise StepFailed(f"no agent would run the service: {agent.reason}; see docs/agents.md")
+            raise StepFailed(f"no agent would run the service: {agent.reason}; see docs/2-setup/agents.md")
         kind = APPLICATION_KINDS.get(self.kind, NO_APPLICATION)
         names = (self.program, *self.units)
         for name in names:

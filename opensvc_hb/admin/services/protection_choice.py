@@ -34,13 +34,13 @@ _NO_ABORT_TEXT = """\
 The disk refuses to abort a node's commands. After a takeover it refuses the old
 node's new writes, but still completes those that it had already accepted.
 If the target is tgt, a lost connection can also fail the owner's file system:
-see docs/storage.md."""
+see docs/3-run/disks.md."""
 _RISK_TEXT = """\
 If a node is paused until another one has taken over, it writes to the disk when
 it wakes. That can destroy the data, so that the application starts on no node."""
 _CHOICES = {
-    "drbd": "give each node a disk of its own: docs/replicated-disk.md",
-    "fence": "let the hypervisor or a BMC power a silent node off: docs/fencing.md",
+    "drbd": "give each node a disk of its own: docs/3-run/drbd.md",
+    "fence": "let the hypervisor or a BMC power a silent node off: docs/2-setup/fencing.md",
     "ask": "takeover = ask: each takeover in this cluster waits for a person",
     "accept": f"accept the risk; virtual machines then take over after {RISK_TIMEOUT_S:g} s",
 }
@@ -91,8 +91,10 @@ def _ask_operator(session: Session) -> Protection:
     if choice == "ask":
         return Protection(is_takeover_manual=True)
     if choice == "drbd":
-        raise Refused("nothing was written: use hbmgr add --replicate, as docs/replicated-disk.md says")
-    raise Refused("nothing was written: add the devices as docs/fencing.md says, and repeat this command")
+        raise Refused("nothing was written: use hbmgr add --replicate, as docs/3-run/drbd.md says")
+    raise Refused(
+        "nothing was written: add the devices as docs/2-setup/fencing.md says, and repeat this command"
+    )
 
 
 def accepted_risk(session: Session) -> Protection:

@@ -151,7 +151,7 @@ class ReplicaChooser:
         if len(node_facts) != 2:
             raise Refused("a replicated disk has two nodes: name them with --kw 'DEFAULT.nodes=NODE NODE'")
         if any(facts.dialect for facts in node_facts.values()):
-            raise Refused("beside an installed agent, make a replicated disk by hand: docs/drbd.md")
+            raise Refused("beside an installed agent, make a replicated disk by hand: docs/3-run/drbd.md")
         cluster = self._cluster()
         if not cluster.settings.fences and not any(link.type.is_slot for link in cluster.links):
             remedy = f"hbmgr setup {self._session.nodes.names[1]} --witness USER@HOST"
@@ -167,7 +167,7 @@ class ReplicaChooser:
         errors = [f"{node}: {found.obstacle}" for node, found in facts.items() if found.obstacle]
         for node, found in facts.items():
             if found.has_resource and not found.has_claim:
-                remedy = "choose another name for the service, or see docs/drbd.md"
+                remedy = "choose another name for the service, or see docs/3-run/drbd.md"
                 errors.append(f"{node}: DRBD has a resource {self._resource}, which may hold data: {remedy}")
         handlers = {found.handler for found in facts.values()}
         if not errors and (len(handlers) > 1 or not all(handlers)):
@@ -198,7 +198,9 @@ class ReplicaChooser:
             wanted_bytes = room.size_bytes
         own, other = facts.values()
         if own.has_auto_promote:
-            self._session.report("warning: opensvc_hb has never run with DRBD 9, only with 8.4: docs/drbd.md")
+            self._session.report(
+                "warning: opensvc_hb has never run with DRBD 9, only with 8.4: docs/3-run/drbd.md"
+            )
         return Replica(
             self._resource,
             minor=_first_free(0, {*own.used_minors, *other.used_minors}),

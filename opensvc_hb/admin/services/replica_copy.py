@@ -71,7 +71,7 @@ def _replacement_steps(session: Session, wanted: WantedService, resource: str) -
     room = choose_room(session, node, offers, named, source.needs_bytes, source.needs_bytes)
     text = with_device(source.text, facts[node].host_name, room.path)
     if text is None:
-        raise Refused(f"/etc/drbd.d/{resource}.res has no simple section for {node}: see docs/drbd.md")
+        raise Refused(f"/etc/drbd.d/{resource}.res has no simple section for {node}: see docs/3-run/drbd.md")
     write = On(sources[0], WriteResource(service, resource, text))
     make = On(node, MakeReplica(service, Claim(resource, room, text), is_replacement=True))
     return [

@@ -63,7 +63,10 @@ class AgentCalls:
     def require_agent(self) -> None:
         current_agent = find_agent(self._root.top)
         if current_agent is None or not self._agent.command.exists():
-            problem = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
+            problem = (
+                "is gone, and nobody else acts on its services: "
+                "install it again, or see docs/2-setup/agents.md"
+            )
         elif current_agent.library != self._agent.library:  # the agent was replaced by another version
             problem = f"was replaced by {current_agent.name}: hbmgr agent install"
         else:

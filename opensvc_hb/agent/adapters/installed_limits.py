@@ -1,6 +1,6 @@
 """What does a service's file ask for that its installed agent lacks, or gets wrong? `hbmgr check` says so.
 
-docs/agents.md has the table of abilities. `preflight` reports these findings, each with its section.
+docs/2-setup/agents.md has the table of abilities. `preflight` reports these findings, each with its section.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from opensvc_hb.parsing.ini import DEFAULT
 
 _SHORT_IMAGE_ID = re.compile(r"[0-9a-f]{12}")
 _TAG_LIMITS = {
-    PATIENT_TAG: "judges a check by its own rules, so this tag has no effect: see docs/hangs.md",
+    PATIENT_TAG: "judges a check by its own rules, so this tag has no effect: see docs/3-run/restarts.md",
     INDEPENDENT_TAG: "fails the whole start if this resource fails: write optional = true",
 }
-_AS_COMMENT = "write this line as a comment into the script or unit: see docs/ownership.md"
+_AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
 _KEYWORD_LIMITS = {
-    "unit": "make the unit a script: see docs/agent-commands.md",
+    "unit": "make the unit a script: see docs/2-setup/agents.md",
     **dict.fromkeys(("containers", "node_units", "untracked"), _AS_COMMENT),
 }
 
@@ -77,7 +77,7 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
         )
     if family == "share" and service.of_group("ip"):
         problem = "has the address up without this export, so clients' writes fail in a move"
-        yield "", f"{agent.name} {problem}: see docs/storage.md"
+        yield "", f"{agent.name} {problem}: see docs/3-run/disks.md"
 
 
 def _outdated_container(agent: InstalledAgent, resource: AgentContainer) -> Iterator[DriverFinding]:

@@ -81,7 +81,9 @@ def failover_notices(root: Root, reason: str) -> Iterator[ConfigurationError]:
     """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`reason`)."""
     for svcname, config_file, hb_section in _service_files(root):
         if hb_section and find_script_service(root, svcname) is None:
-            problem_text = f"{svcname} has no failover: {reason}; what to do: docs/agents.md, Version 3"
+            problem_text = (
+                f"{svcname} has no failover: {reason}; what to do: docs/2-setup/agents.md, Version 3"
+            )
             yield ConfigurationError(
                 config_file.path, config_file.section_lines[hb_section], hb_section, problem_text
             )

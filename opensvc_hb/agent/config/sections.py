@@ -228,13 +228,13 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     _seconds_keyword(
         "disk_timeout",
         "Seconds that this node may have no path to a monitored disk. The service then moves if another node "
-        "can read the disk: docs/storage.md.",
+        "can read the disk: docs/3-run/disks.md.",
         default=30.0,
     ),
     scoped(
         "monitor_action",
         "What happens to the service if a monitored resource is down and no restart helped: "
-        "docs/restarts.md.",
+        "docs/3-run/restarts.md.",
         default="freezestop",
         candidates=MONITOR_ACTIONS,
     ),
@@ -310,7 +310,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     _bool_keyword("optional", "An error of this resource is logged, and the action continues."),
     _nodes_key("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional."),
     _bool_keyword(
-        "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/restarts.md."
+        "monitor",
+        "The daemon checks the resource, and restarts it or moves the service: docs/3-run/restarts.md.",
     ),
     _nodes_key("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
     scoped(
@@ -323,7 +324,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "ready_timeout",
         "Seconds after the end of a start in which the resource must be up; otherwise the start has failed. "
-        "If a check command fails while its program is still starting, it gets longer: docs/hangs.md.",
+        "If a check command fails while its program is still starting, it gets longer: "
+        "docs/3-run/restarts.md.",
         seconds_or_zero,
         default=READY_LIMIT_S,
         kind=Kind.NUMBER,
@@ -334,10 +336,10 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "tags",
         "Words for the option --tags. With the word noaction, no action starts or stops the resource. "
-        "With restart_on_hang, a monitored application that hangs is down: docs/hangs.md. "
+        "With restart_on_hang, a monitored application that hangs is down: docs/3-run/restarts.md. "
         "With patient_check, a program that runs is not down at the first failure of its check. "
         "With independent, a failed start of an application without monitor leaves the others running: "
-        "docs/containers.md.",
+        "docs/3-run/docker.md.",
         words,
         default=(),
         kind=Kind.WORDS,
@@ -354,7 +356,7 @@ RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
     _bool_keyword(
         "scsireserv",
         "Reserve the disks of the resource (SCSI-3 persistent reservations), so that no other "
-        "node can write to them: docs/disks.md.",
+        "node can write to them: docs/3-run/disks.md.",
         aliases=("scsi_reserve",),
     ),
     _bool_keyword(

@@ -104,7 +104,7 @@ def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[st
             fix = shlex.join(["hbmgr", "add", service.name, "--compose", footprints[project].file])
             yield rids[own_project], _warning(f"{fact}, which would stay behind", fix)
         elif owner is not None and owner < service.name and owner not in group:
-            remedy = f"write  hard_affinity = {owner}  into [DEFAULT], or see docs/containers.md"
+            remedy = f"write  hard_affinity = {owner}  into [DEFAULT], or see docs/3-run/docker.md"
             cause = f"{fact} of the service {owner}, and a move of one would part them: {remedy}"
             of_services[owner] = (rids[own_project], _warning(cause))
     if of_services:  # if many services share a network, each has to follow only the first one

@@ -202,7 +202,7 @@ def local_data_warnings(
         return []
     where = config.node if runs_here else f"{config.node}, where {svcname} does not run now"
     movable = [place.path for place in places if not place.obstacle]
-    advice = "Put them on its disk (docs/applications.md)."
+    advice = "Put them on its disk (docs/3-run/applications.md)."
     if movable and section == DEFAULT and names_of(holdings, HoldingKind.MOUNT_POINT):
         command = move_command(svcname, movable, config.node, needs_off=not runs_here)
         advice = f"To use them in place of the other nodes' files, run  {command}  on {config.node}."

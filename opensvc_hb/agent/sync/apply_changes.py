@@ -122,7 +122,7 @@ def _replacement_error(
     rids = ", ".join(member.rid for member in stopped if member.group in DATA_GROUPS)
     return (
         f"{rids}: storage cannot be replaced under a running application: nothing was done; "
-        f"run hbmgr off {service.name}, and move it to the other disk (docs/change-service.md)"
+        f"run hbmgr off {service.name}, and move it to the other disk (docs/4-operate/services.md)"
     )
 
 

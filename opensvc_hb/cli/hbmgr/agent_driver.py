@@ -62,9 +62,9 @@ if "hb" not in core.objects.svc.DEFAULT_STATUS_GROUPS:
     sys.exit("it does not know [hb#N]: run hbmgr agent install")
 import core.resource, drivers.resource.hb.openha
 if not hasattr(core.resource.Resource, "do_action_unasked"):
-    sys.exit("its resources do not ask the heartbeat before they start: see docs/agents.md")
+    sys.exit("its resources do not ask the heartbeat before they start: see docs/2-setup/agents.md")
 if core.objects.svcdict.KEYS["hb"].getkey("name", "openha") is None:
-    sys.exit("it does not pass on what [hb#N] says: see docs/agents.md")
+    sys.exit("it does not pass on what [hb#N] says: see docs/2-setup/agents.md")
 """
 
 
@@ -101,7 +101,9 @@ def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"
     if agent.family is Family.OTHER:
-        raise AgentRefused(f"{agent.name} is not known here, and was left as it is: see docs/agents.md")
+        raise AgentRefused(
+            f"{agent.name} is not known here, and was left as it is: see docs/2-setup/agents.md"
+        )
     changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
     if old_changes is not None and old_changes.path != changes.path:  # the previous agent used another path
         _undo_changes(old_changes, agent)

@@ -102,7 +102,7 @@ def device_lines(node_entries: Sequence[NodeDevices]) -> list[str]:
         node = node_entry["node"]
         device_names = ", ".join(node_entry["devices"])
         if not device_names:
-            state_text = "no device powers it off: docs/fencing.md"
+            state_text = "no device powers it off: docs/2-setup/fencing.md"
         elif node_entry["is_own"]:
             state_text = f"{device_names}: asked by the other node"
         elif node_entry["asked_s_ago"] is None:

@@ -11,7 +11,7 @@ overlap, and the node that is off gives no order. The two nodes must agree on th
   loss of one direction ends the acknowledgements in both directions, so both nodes find the same moment.
 
 A node that is late waits for its next turn. This covers a stall, a device that failed, and a service that is
-wanted only later. docs/fence-devices.md has the assumptions.
+wanted only later. docs/2-setup/fencing.md has the assumptions.
 
 Pure. Called by `peers.fencing`, and for the texts that say how long a node waits.
 """

@@ -1,4 +1,4 @@
-"""What breaks, and what becomes of the services then: the words of `hbmgr check` and of docs/safety.md.
+"""What breaks, and what becomes of the services then: the words of `hbmgr check` and docs/1-plan/safety.md.
 
 `daemon/advice/failure_forecast.py` tells it of a pair as it is configured, and `make docs` measures it in a
 simulated one. The tests compare the two.

@@ -1,6 +1,6 @@
 """What would become of the services if something broke now? Told by `hbmgr check`, in plain words.
 
-The failures, and the words for what follows, are those of docs/safety.md
+The failures, and the words for what follows, are those of docs/1-plan/safety.md
 (`core/reporting/failure_outcomes.py`); the tests compare what is told here with what a simulated pair does.
 
 Pure.
@@ -17,7 +17,7 @@ from opensvc_hb.core.peers.duplicate_node import start_pause_s
 from opensvc_hb.core.queries.fence_turns import configured_turn
 from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
 
-SAFETY_DOC_PATH = "docs/safety.md"
+SAFETY_DOC_PATH = "docs/1-plan/safety.md"
 _OPERATOR_DECIDES = "a person decides: hbmgr start SVC"
 
 
@@ -222,7 +222,7 @@ class _Model:
             or self._has_replicas
         ):
             return case
-        explanation = "they run twice for a moment when it wakes, which can destroy data: docs/disks.md"
+        explanation = "they run twice for a moment when it wakes, which can destroy data: docs/3-run/disks.md"
         if self._has_watchdog:
             explanation = "they run twice for a moment if a virtual machine's watchdog pauses with it"
         return Case(Failure.HANG, replace(case.fate, overlaps_on_resume=True), explanation)
@@ -231,7 +231,7 @@ class _Model:
         if self._manual:
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
         if self._has_replicas:
-            remark = "its copy may be old, so it waits, unless it provably ran them last (docs/drbd.md)"
+            remark = "its copy may be old, so it waits, unless it provably ran them last (docs/3-run/drbd.md)"
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
         if self._can_fence and not self._uses_lease and not self._can_query_power:
             remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"

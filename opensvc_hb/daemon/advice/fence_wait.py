@@ -74,5 +74,5 @@ def _wait_note(config: Config, order: list[str], length_s: float, announced_by: 
         note = note.with_facts(unused_delay_s=f"{delay_s:g}")
     is_long = limit_s >= DEFAULT_OFF_TIMEOUT_S
     if is_long:
-        note = note.with_facts(manual="docs/fencing.md")
+        note = note.with_facts(manual="docs/2-setup/fencing.md")
     return as_advice(note, is_hint=is_too_short or is_long)

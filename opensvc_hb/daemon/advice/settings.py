@@ -37,7 +37,7 @@ def boot_wait_notes(config: Config) -> list[Finding]:
 
 def service_count_notes(config: Config) -> list[Finding]:
     """Return advice if the timeout is short for the number of services."""
-    # `bench.py limit` tests the limit; docs/limits.md has its results.
+    # `bench.py limit` tests the limit; docs/5-reference/limits.md has its results.
     count = len(config.services)
     timeout_s = config.longest_timeout_s
     min_timeout_s = math.ceil(10 * count / SERVICES_PER_TIMEOUT_S) / 10  # rounded up to 0.1 s

@@ -2,7 +2,7 @@
 
 Each alarm names a cause and says what to do. To add one, yield a `Finding` in the file of its subject, name a
 new function in `ALARM_SOURCES`, write its words into `node/finding/texts.py` and `node/finding/briefs`, and
-list it in docs/alarms.md.
+list it in docs/5-reference/alarms.md.
 
 Pure. Called by the control thread, on the state that the event loop published last.
 """

@@ -26,7 +26,7 @@ from opensvc_hb.links.etcd.credentials import Access
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.node.finding.record import ADVICE, ERROR, WARNING, Finding
 
-DOCS = "docs/witness.md"
+DOCS = "docs/2-setup/witness.md"
 REPLY_TIMEOUT_S = 3.0
 HISTORY_MAX_S = 6 * 3600.0  # a history longer than this shows that etcd does not compact
 EXPIRY_WARNING_S = 30 * 86400.0

@@ -65,7 +65,7 @@ class EtcdRefusedError(OSError):
     # `server_message`: etcd's own error text.
     def __init__(self, explanation: str, server_message: str = "") -> None:
         self.cites_manual = any(text in server_message for text in _ERRORS_IN_MANUAL)
-        see_also = ": see docs/witness.md" if self.cites_manual else ""
+        see_also = ": see docs/2-setup/witness.md" if self.cites_manual else ""
         super().__init__(errno.EACCES, explanation + see_also)
         self.server_message = server_message
 

@@ -50,7 +50,7 @@ def filled(template: str, values: Mapping[str, str]) -> str:
 class Finding(NamedTuple):
     """One thing that is wrong, unknown or chosen."""
 
-    id: str  # the code of its kind: a literal that docs/alarms.md or docs/findings.md lists
+    id: str  # the code of its kind: a literal that docs/5-reference/alarms.md lists
     severity: Severity
     service: str = ""  # the service concerned; "" for a finding of the node
     subject: str = ""  # the node, link, resource, file or rule concerned; never a count or a time

@@ -50,7 +50,7 @@ _STALL_REASONS = {
     "clients-not-accepted/busy": "the service is busy, or hangs in a loop; look:",
     "clients-not-accepted/starting": "it may still be starting; look:",
     "clients-not-accepted/full": "it hangs, or idle connections fill its limit; look:",
-    "clients-not-accepted/idle": "it does no work, and seems to hang (docs/hangs.md); to end it:",
+    "clients-not-accepted/idle": "it does no work, and seems to hang (docs/3-run/restarts.md); to end it:",
 }
 _HANGS = {kind: _STALL + text for kind, text in _STALL_REASONS.items()}
 
@@ -361,11 +361,11 @@ _SERVICES = {
     ),
     "copy-incomplete/sqlite": (
         "{subject}: the SQLite file {path} is not copied ({reason}), so a takeover would find an old one or "
-        "none: see docs/copies.md"
+        "none: see docs/3-run/copies.md"
     ),
     "copy-of-database": (
         "{subject}: {path} belongs to a database, whose copy may be unusable after a takeover. Give it a "
-        "replicated disk: see docs/copies.md"
+        "replicated disk: see docs/3-run/copies.md"
     ),
     "standby-down": (
         "{subject}: down, but must be up even where the service does not run (always_on); to start it:"
@@ -494,7 +494,7 @@ _WITNESS_DIES = (
 _ETCD = {
     "cannot-start/etcd-fails": "etcd: {reason}<; what to do: {manual}>",
     "cannot-start/etcd-full": (
-        "etcd: {subject}: its database is full, and takes no more writes: see docs/witness.md"
+        "etcd: {subject}: its database is full, and takes no more writes: see docs/2-setup/witness.md"
     ),
     "cannot-start/etcd-independent": (
         "etcd: {urls} are independent, so each node could get the lease from a different one: name members "
@@ -506,15 +506,15 @@ _ETCD = {
     ),
     "certificate-ends": (
         "etcd: a certificate of {subject} ends on {date}, and then neither node can use etcd: renew it "
-        "(docs/witness.md)"
+        "(docs/2-setup/witness.md)"
     ),
     "advice/etcd-authority": (
         "etcd: one of the certificates in {subject} ends on {date}: if it has signed that of etcd, renew "
-        "both (docs/witness.md)"
+        "both (docs/2-setup/witness.md)"
     ),
     "advice/etcd-history": (
         "etcd: {subject} keeps every heartbeat for ever, until its database is full: start it with "
-        "--auto-compaction-retention=1h (docs/witness.md)"
+        "--auto-compaction-retention=1h (docs/2-setup/witness.md)"
     ),
     "advice/etcd-lacks-node": (
         "etcd: {subject} has no heartbeat of this node yet: hbmgr reload here, or start the daemon"
@@ -558,7 +558,7 @@ _FENCES = {
     "advice/fence-untried": _DEVICE
     + (
         "never tried with --off: it is not known whether it really powers {peer} off, or how long that "
-        "takes (docs/fencing.md)"
+        "takes (docs/2-setup/fencing.md)"
     ),
     "needs-repair/fence-slow": _TOOK + ", so within = {within_s} is too short: {advice}",
     "hint/fence-fast": _TOOK + ". For a shorter wait before a takeover, {advice}",
@@ -567,7 +567,7 @@ _FENCES = {
 _VERDICT = {
     "undeclared-use/node-name": (
         "its data are named after {subject}, so it may start empty on another node: {paths}. "
-        "Give the application a fixed name (docs/data.md). "
+        "Give the application a fixed name (docs/3-run/applications.md). "
         "If the name does no harm, write  accept_differences = {accepted}  into [{section}]"
     ),
     "service-twice": "it runs twice, on {nodes}",
@@ -737,7 +737,8 @@ _SELF_CHECK = {
     "needs-repair/unfinished-change": "{name}: hbmgr {verb} has not finished; to continue it:",
     "needs-repair/unguarded-replicas": (
         "{subject}: with networks alone nothing proves that a silent node is off, and its replicated disks "
-        "stay there: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"
+        "stay there: let an etcd decide (docs/2-setup/witness.md), "
+        "or have it powered off (docs/2-setup/fencing.md)"
     ),
     "needs-repair/unit-lacks-settings": (
         "{path} lacks {settings}. Move your lines to a drop-in, remove the file, then: {command}"

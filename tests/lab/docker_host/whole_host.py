@@ -8,7 +8,7 @@ import time
 from datetime import datetime
 from typing import Mapping, NamedTuple
 
-from tests import released
+from tests.documented import excerpt
 from tests.lab.docker_host.registry import HOST, Registry
 from tests.lab.server_site import Server, Site
 from tests.lab.stacks.stack_files import EDGE, server, write_files
@@ -24,8 +24,8 @@ STACK_COUNT = 30
 
 
 def recipe_line(beginning: str) -> str:
-    """Return the first command of the manual's page that begins in this way."""
-    page = (released.TOP / "docs/stacks.md").read_text()
+    """Return the first command of the manual's recipe that begins in this way."""
+    page = excerpt("3-run/docker.md#make-a-docker-host-highly-available")
     return re.search(rf"(?m)^    n1# ({re.escape(beginning)}.*)", page)[1]
 
 

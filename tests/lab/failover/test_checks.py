@@ -1,4 +1,4 @@
-"""The examples of docs/coming-from.md, with a real HAProxy."""
+"""The examples of docs/3-run/placement.md, with a real HAProxy."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import textwrap
 
 import pytest
 
-from tests.documented import TOP
+from tests.documented import excerpt
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -20,7 +20,7 @@ FRONTEND = """frontend web
     bind :80
     http-request return status 200 content-type text/plain string {}
 """
-PAGE = (TOP / "docs/coming-from.md").read_text(encoding="utf-8")
+PAGE = excerpt("3-run/placement.md#come-from-keepalived-or-pacemaker")
 
 
 def block(first_line):

@@ -298,7 +298,7 @@ def test_cluster_installed_with_pip_performs_takeover(workdir, lab, source):
     installed = workdir / "installed"
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"]
     subprocess.run([released.TOP / "packaging/copy-tree", workdir / "source"], check=True)
-    assert "/pip install '.[fencing]'\n" in (released.TOP / "docs/install.md").read_text()
+    assert "/pip install '.[fencing]'\n" in (released.TOP / "docs/2-setup/install.md").read_text()
     url = f"{workdir / 'source'}[fencing]"
     if source == "wheel":
         subprocess.run([*pip, "wheel", "--no-deps", "--wheel-dir", workdir, workdir / "source"], check=True)

@@ -1,4 +1,4 @@
-"""The commands of docs/openha-docker.md, with the embedded agent, or with the real one that AGENT names.
+"""The docker services of docs/2-setup/openha.md, with the embedded agent, or the real one that AGENT names.
 
 The lab has no registry, so an import stands for each `docker pull`.
 """
@@ -14,16 +14,16 @@ import pytest
 from conftest import LABS
 
 from opensvc_hb.node.installed_agent import Family
+from tests.documented import excerpt
 from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL
 from tests.lab.docker_node import FOREVER, DockerNodes, write_image
-from tests.lab.lab import TREE
 from tests.lab.programs import node_devices
 from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 
-PAGE = TREE / "docs/openha-docker.md"
+PAGE = excerpt("2-setup/openha.md#two-docker-services-with-openhas-commands")
 LIMIT_S = 180.0
 LOOKS = ("ez_svc_status", "print status", "hbmgr check")
 STEP = re.compile(r"(?m)^(\S.*)\n\n((?: {4}.*\n\n?)+)")  # the last line of a paragraph, and its block
@@ -153,7 +153,7 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut(workdir, needs_root
         request.node.stash[LABS] = lab
         n1, n2 = lab.nodes
         reader = Reader(lab)
-        for sentence, block in STEP.findall(PAGE.read_text()):
+        for sentence, block in STEP.findall(PAGE):
             if sentence.startswith("Pull the cable"):
                 healthy = reader.run(n1, "svcmon").out
                 lab.cut("n2", "eth2")

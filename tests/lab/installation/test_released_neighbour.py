@@ -1,6 +1,6 @@
 """A cluster of a release and the current code; then an upgrade in place.
 
-What docs/compatibility.md promises of nodes: they hear each other, take over from each other, and an upgrade
+What the manual promises of nodes: they hear each other, take over from each other, and an upgrade
 keeps the services running, the store, the key, the journal, and the commands that people have.
 """
 
@@ -13,6 +13,7 @@ import pytest
 
 from opensvc_hb import __version__
 from tests import released
+from tests.documented import excerpt
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import assert_handed_over, guardian_log, guardian_pid, now, wait_for_takeover
 
@@ -52,8 +53,8 @@ def hears_all(node):
 
 
 def ask_as_the_page_says(lab):
-    """Run the program in docs/compatibility.md on each node with the package of the other."""
-    lines = (released.TOP / "docs/compatibility.md").read_text().splitlines()
+    """Run the program in docs/4-operate/upgrade.md on each node with the package of the other."""
+    lines = excerpt("4-operate/upgrade.md#what-stays").splitlines()
     program = "\n".join(line[4:] for line in lines if line.startswith("    "))
     assert "opensvc_hb.client" in program
     places = [node.machine.environment["PYTHONPATH"] for node in lab.nodes]

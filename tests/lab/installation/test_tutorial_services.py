@@ -3,7 +3,7 @@
 From the services as its readers have them, through OpenHA's configuration and the failover, to the
 failback: its command lines in their own words, and what each prints, byte for byte but for ids, dates,
 durations, pids and the width at which docker cuts a command. Real engines, real mounts, real addresses,
-real rsync over ssh. Each command line of docs/docker-engine.md is run, too, but for `docker pull`: no
+real rsync over ssh. Each command line of the manual's recipe is run, too, but for `docker pull`: no
 registry can be had here. What differs from the text of the tutorial:
 
 - `run_image`: an image's id cannot be chosen, so the words de9a91835513 and b073e328878e stand for ours.
@@ -21,6 +21,7 @@ import time
 import pytest
 from conftest import LABS
 
+from tests.documented import excerpt
 from tests.lab.docker_node import write_image
 from tests.lab.lab import TREE
 from tests.lab.programs import attach_and_detach
@@ -31,7 +32,7 @@ from tests.openha_transcript import read_transcript
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-GUIDE = TREE / "docs/docker-engine.md"
+GUIDE = excerpt("3-run/docker.md#give-a-service-its-own-docker-engine")
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"
 TIMEOUT_S = 4
 
@@ -55,7 +56,7 @@ class LabServices(Services):
 
     def guided(self) -> list[tuple[str, str]]:
         """Return the command lines of the guide, node and words, with the names and files of this run."""
-        lines = re.findall(r"(?m)^ {4,}n([12])# (.+)$", GUIDE.read_text())
+        lines = re.findall(r"(?m)^ {4,}n([12])# (.+)$", GUIDE)
         words = {
             "/root/registry.env": f"{self.texts}/registry.opensvc.com.env",
             "registry.example.com": "registry.opensvc.com",

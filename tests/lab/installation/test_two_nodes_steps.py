@@ -1,4 +1,4 @@
-"""docs/tutorial.md, done word for word: it ends in a healthy service, by `hbmgr setup` and by hand.
+"""docs/2-setup/tutorial.md, done word for word: it ends in a healthy service, by `hbmgr setup` and by hand.
 
 Files and command lines are taken from the text, in its order. What stands in for what it asks for:
 
@@ -160,7 +160,7 @@ def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
 @pytest.mark.nightly
 def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
     n1, n2 = readers.nodes
-    *before_the_cut, explain, switch, remove = steps("tutorial.md")
+    *before_the_cut, explain, switch, remove = steps("2-setup/tutorial.md")
     assert explain.command == EXPLAIN
     followed = {"hbmgr status", "svcmgr -s web print status", "hbmgr drill web --yes"}
     assert followed <= {step.command for step in before_the_cut}
@@ -190,9 +190,9 @@ def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
 
 @pytest.mark.nightly
 def test_manual_configuration_equals_that_of_setup_command(readers):
-    read(readers, steps("cluster-files.md", "nodes"))
-    read(readers, steps("cluster-files.md", "monitor"))
-    read(readers, steps("change-cluster.md", "form-a-cluster-without-hbmgr-setup"))
+    read(readers, steps("4-operate/cluster.md", "nodes"))
+    read(readers, steps("4-operate/cluster.md", "monitor"))
+    read(readers, steps("4-operate/cluster.md", "form-a-cluster-without-hbmgr-setup"))
     shown = readers.type(readers.node("n1"), f"{SET_UP} --disk {BEATS}")
     assert "are set up already: nothing was changed" in shown
 

@@ -1,7 +1,7 @@
 """A running cluster of the C program becomes one of ours, node by node, and back: no service notices.
 
 The C program is a stand-in (`openha_program`). The steps, and the command lines, are those of
-docs/migration.md; a service's process is the one that it was before, and there are never two.
+docs/2-setup/openha.md; a service's process is the one that it was before, and there are never two.
 """
 
 from __future__ import annotations

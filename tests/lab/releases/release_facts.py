@@ -15,7 +15,7 @@ _WORD = re.compile(r"[A-Za-z_./-]+(#?\d)?|[A-Z]\d+|not ready")
 _SAMPLE = re.compile(r"^(opensvc_\w+)(\{.*\})? (\S+)$", re.MULTILINE)
 _METRIC_TYPE = re.compile(r"^# TYPE (\S+) (\S+)$", re.MULTILINE)
 _MEASURED_SUFFIXES = ("_seconds", "_total", "_bytes")
-_FOR_PEOPLE = "inputs"  # the key of a decision whose content docs/compatibility.md does not promise
+_FOR_PEOPLE = "inputs"  # the key of a decision whose content docs/4-operate/upgrade.md does not promise
 # In each release, a link has a number here only if it has happened to be silent for long.
 _NUMBER_OR_NULL = "json.silences[].silent_s"
 

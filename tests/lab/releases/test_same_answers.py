@@ -20,7 +20,7 @@ NODES = ("n1", "n2")
 JSON = "--format json"
 TIMEOUT_S = 8
 SETTINGS = f"[hb]\nnotify = {ROOT}/bin/notify\nmonitor_interval = 3\nstatus_interval = 10\n"
-# What docs/upgrade.md tells a site to write if its scripts must keep their meaning.
+# What docs/4-operate/upgrade.md tells a site to write if its scripts must keep their meaning.
 SETTINGS_AFTER_UPGRADE = {"916c2b40": "health_warns_of = faults\n"}
 APPLICATION = """#!/bin/sh
 name=${0##*/}

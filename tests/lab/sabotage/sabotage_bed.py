@@ -17,7 +17,7 @@ from tests.waiting import poll
 
 TIMEOUT_S = 4.0
 INTERVAL_S = 1
-DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/findings.md
+DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/4-operate/monitoring.md
 ADDRESS = "10.103.0.100"
 SYNC = "hbmgr sync web"
 CRASH = re.compile(r"\w(Error|Exception)\b|Traceback")

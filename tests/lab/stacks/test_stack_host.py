@@ -1,4 +1,4 @@
-"""A host's compose stacks are added by the recipe of docs/containers.md, and lose nothing that they store.
+"""A host's compose stacks are added by the recipe of docs/3-run/docker.md, and lose nothing that they store.
 
 They share each switch and each fault, so this is one test.
 """
@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests import released
+from tests.documented import excerpt
 from tests.lab.server_site import Server
 from tests.lab.stacks.stack_files import FOLDERS, FURTHER_FILES, STACKS, plain_stack, write_files
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, StackHost, docker_site, wait_until_none
@@ -22,8 +22,8 @@ WIKI = {"wiki": ["wiki:/files", "wiki-db:/var/lib/db"]}
 
 
 def recipe_line(beginning: str) -> str:
-    """Return the first command of the manual's page that begins in this way."""
-    page = (released.TOP / "docs/containers.md").read_text()
+    """Return the first command of the manual's recipe that begins in this way."""
+    page = excerpt("3-run/docker.md#several-stacks-in-one-service")
     return re.search(rf"(?m)^    n1# ({re.escape(beginning)}.*)", page)[1]
 
 

@@ -1,11 +1,14 @@
-"""The commands of docs/stock-applications.md, as the tests type them."""
+"""The commands of docs/3-run/recipes.md, as the tests type them."""
 
 from __future__ import annotations
 
 import re
 from typing import NamedTuple
 
-from tests import released
+from tests.documented import TOP, sections
+
+# test_further_recipes.py types these.
+FURTHER_RECIPES = ("upgrade-postgresql-to-a-new-major-version", "dns-and-dhcp-with-dnsmasq")
 
 
 class Recipe(NamedTuple):
@@ -20,7 +23,10 @@ class Recipe(NamedTuple):
 def read_recipes() -> dict[str, Recipe]:
     """Return the recipes by the names of their services."""
     recipes = {}
-    for section in (released.TOP / "docs/stock-applications.md").read_text().split("\n## ")[1:]:
+    _introduction, *headed = sections(TOP / "docs/3-run/recipes.md").items()
+    for heading, section in headed:
+        if heading in FURTHER_RECIPES:
+            continue
         first, *later = (block.splitlines() for block in re.findall(r"(?m)(?:^    .*\n)+", section))
         name, address = re.search(r"hbmgr add (\S+) .*--ip (\S+)", first[-1]).groups()
         recipes[name] = Recipe(first[:-1], first[-1], address, later)

@@ -53,11 +53,11 @@ class Story:
         assert lacking == ["/etc/hardware"], "only the lab's own script differs"
 
     def upgrade(self) -> None:
-        self.type(lines_of("major-upgrade.md", "Upgrade PostgreSQL"))
+        self.type(lines_of("3-run/recipes.md", "Upgrade PostgreSQL"))
         assert self.sql("table words; show server_version").startswith("old\n17")
 
     def fill_and_grow(self) -> None:
-        mount, *start = lines_of("disks.md", "If a data disk is full")
+        mount, *start = lines_of("3-run/disks.md", "If a data disk is full")
         self.n1.status("cat /dev/zero >/var/lib/postgresql/filler; sync /var/lib/postgresql/filler", LIMIT_S)
         self.n1.status("hbmgr switch pg", LIMIT_S)
         assert poll(lambda: mount[1] in self.n1.status("hbmgr status --all"), LIMIT_S, pause_s=3.0)
@@ -68,12 +68,12 @@ class Story:
         assert self.sql("table words") == "old"
         os.truncate(self.image, 2 * DISK_BYTES)
         self.type([("both", "losetup --set-capacity /dev/disk/by-id/scsi-pg")])
-        self.type(lines_of("disks.md", "Grow a shared disk"))
+        self.type(lines_of("3-run/disks.md", "Grow a shared disk"))
         assert int(self.n1.run("findmnt -nbo SIZE /var/lib/postgresql")) > DISK_BYTES
 
     def serve_names(self) -> None:
         self.n1.run("echo host-record=printer.lan,192.0.2.150 >/etc/dnsmasq.d/names.conf")
-        self.type(lines_of("dnsmasq.md", "DNS and DHCP"))
+        self.type(lines_of("3-run/recipes.md", "DNS and DHCP"))
         self.client.run("echo nameserver 192.0.2.53 >/etc/resolv.conf; getent hosts printer.lan")
 
     def cut_power(self) -> None:

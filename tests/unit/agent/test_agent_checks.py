@@ -17,11 +17,11 @@ from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.runner.protocol.status_codec import service_report
-from tests.documented import TOP
+from tests.documented import excerpt
 from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
-PAGE = (TOP / "docs/coming-from.md").read_text(encoding="utf-8")
+PAGE = excerpt("3-run/placement.md#come-from-keepalived-or-pacemaker")
 EXAMPLES = dict(re.findall(r"^    # /etc/opensvc/(\w+)\.env\n((?:    .*\n|\n)+)", PAGE, re.M))
 
 

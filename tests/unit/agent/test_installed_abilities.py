@@ -1,4 +1,4 @@
-"""The table of abilities in docs/agents.md: a test stands behind each of its cells.
+"""The table of abilities in docs/2-setup/agents.md: a test stands behind each of its cells.
 
 The agent is a function here. It asks our drivers as `drivers/legacy/opensvc_hb_steps.py` does.
 """
@@ -82,7 +82,7 @@ TESTS = {
 
 
 def test_each_cell_of_the_table_says_yes_or_refused_and_has_a_test():
-    table = (TOP / "docs/agents.md").read_text().partition("\n## Abilities")[2].partition("\n## ")[0]
+    table = (TOP / "docs/2-setup/agents.md").read_text().partition("\n## Abilities")[2].partition("\n## ")[0]
     rows = [line.strip("| ").split(" | ") for line in table.splitlines() if line.startswith("| ")][1:]
     beginnings = [next(key for key in TESTS if row[0].startswith(key)) for row in rows]
     assert sorted(beginnings) == sorted(TESTS)

@@ -94,7 +94,7 @@ def test_default_value_is_shown_in_config_file_syntax():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("page", "options"), [("docs/man/svc.env.5", []), ("docs/service-file.md", ["--markdown"])]
+    ("page", "options"), [("docs/man/svc.env.5", []), ("docs/5-reference/service-file.md", ["--markdown"])]
 )
 def test_service_file_manual_pages_match_keyword_definitions(page, options):
     argv = [sys.executable, str(TOP / "packaging/write-keywords-page"), *options]

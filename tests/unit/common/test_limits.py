@@ -1,4 +1,4 @@
-"""Each limit of docs/limits.md holds exactly: the limit itself is accepted, and one more is not.
+"""Each limit of docs/5-reference/limits.md holds exactly: the limit itself is accepted, and one more is not.
 
 The answers of etcd and docker are in test_linux_bounded_io.py, a peer's journal in test_journal_exchange.py,
 and the size of a heartbeat in test_unreadable_messages.py.

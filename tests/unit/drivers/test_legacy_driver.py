@@ -479,7 +479,7 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
 def test_manual_names_each_action_that_is_not_left_to_the_agent():
     """A person must be able to look up why a command did something else."""
     table = runpy.run_path(str(ACTIONS))
-    manual = (DRIVER.parents[2] / "docs/agent-commands.md").read_text()
+    manual = (DRIVER.parents[2] / "docs/2-setup/agents.md").read_text()
     actions = " ".join([*table["MEANINGS"].values(), *table["INSTEAD"].values()]).split()
     assert [action for action in actions if f"`{action}" not in manual] == []
 

@@ -102,7 +102,7 @@ def test_replicated_disk_requires_lease_or_fencing():
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
     (finding,) = unguarded_replicas(config)
-    assert "docs/witness.md" in finding.line
+    assert "docs/2-setup/witness.md" in finding.line
     assert list(unguarded_replicas(replace(config, fenced=frozenset({"deb2"})))) == []
     assert list(unguarded_replicas(make_config())) == []
 

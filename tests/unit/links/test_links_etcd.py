@@ -452,7 +452,7 @@ def test_full_etcd_database_is_reported(ends, etcd_of):
 
 
 def guarded(etcd, password="secret"):
-    """Give an etcd a user that may touch /hb/ only, as docs/witness.md does."""
+    """Give an etcd a user that may touch /hb/ only, as docs/2-setup/witness.md does."""
     for words in (
         ("user", "add", f"root:{password}-of-root"),
         ("user", "grant-role", "root", "root"),
@@ -517,7 +517,7 @@ def test_check_reports_etcd_servers_that_are_unreachable_or_of_another_etcd_clus
     link = line(",".join(urls))
     obstacles = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
     what = "an etcd of 1 member, while 2 URLs are named: all must be members of one, or both nodes may win"
-    page = "; what to do: docs/witness.md"
+    page = "; what to do: docs/2-setup/witness.md"
     assert obstacles == [f"etcd: {url}: {what}{page}" for url in urls]
     away = line(nobody, timeout_s=1.0)
     [silent] = obstacles_in(check_etcd([away], NODES[0], NO_ACCESS, ()))

@@ -16,8 +16,9 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, RESET
 from tests import released
 from tests.documented import PAGES, TOP, sections
 
-ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/*.md")]
-MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES"]
+ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/**/*.md")]
+MOVED = runpy.run_path(str(TOP / "packaging/moved_pages.py"))
+MOVED_PAGES = MOVED["MOVED_PAGES"]
 
 
 def test_every_link_to_a_heading_points_to_existing_heading():
@@ -37,14 +38,15 @@ def guides_named_in(source):
     for pattern in ("docs/man/*", "opensvc_hb/**/*.py", "drivers/**/*.py", "conf.d/**/*"):
         for path in filter(Path.is_file, source.glob(pattern)):
             text = path.read_text(encoding="utf-8", errors="replace").replace("\\-", "-")
-            guides.update(re.findall(r"docs/[\w-]+\.md", text))
+            guides.update(re.findall(r"docs/[\w/-]+\.md", text))
     assert guides
     return guides
 
 
 def test_every_guide_mentioned_in_message_or_manual_page_exists():
     """These references are plain text, so no check of links sees them."""
-    assert [guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()] == []
+    gone = {guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()}
+    assert gone <= {f"docs/{name}" for name in MOVED_PAGES}
 
 
 @pytest.mark.parametrize("commit", released.RELEASES)
@@ -54,11 +56,27 @@ def test_every_guide_that_a_release_names_still_exists(source_of, commit):
     assert gone <= MOVED_PAGES.keys()
 
 
-def test_every_page_of_the_last_release_keeps_its_address(source_of):
+def test_every_page_and_heading_of_the_last_release_keeps_its_address(source_of, tmp_path):
     """People keep links to the site."""
-    pages = {page.name for page in source_of(released.LAST).glob("docs/*.md")}
-    assert pages
-    assert pages - {page.name for page in PAGES} <= MOVED_PAGES.keys()
+    MOVED["write_pages"](tmp_path)
+    manual = source_of(released.LAST) / "docs"
+    names = {page.relative_to(manual) for page in manual.rglob("*.md")} - {Path("index.md")}
+    assert names
+    for name in names:
+        _title, *headings = sections(manual / name)
+        folder = tmp_path if str(name) in MOVED_PAGES else TOP / "docs"
+        assert set(headings) <= sections(folder / name).keys(), name
+
+
+def test_no_two_headings_of_a_chapter_have_one_address():
+    for page in PAGES:
+        assert len(re.findall(r"(?m)^#+ ", page.read_text(encoding="utf-8"))) == len(sections(page)), page
+
+
+def test_wheel_gets_each_folder_of_the_manual():
+    """setup.cfg has no pattern for a whole tree."""
+    listed = re.findall(r"(?m)/docs/(\S+) = docs/\1/\*$", (TOP / "setup.cfg").read_text(encoding="utf-8"))
+    assert {*listed, "man"} == {path.name for path in (TOP / "docs").iterdir() if path.is_dir()}
 
 
 def test_the_navigation_of_the_site_lists_each_page_once():
@@ -76,32 +94,33 @@ def linked_names(page):
 
 def test_first_page_links_to_each_page():
     """A reader on a node has no navigation bar."""
-    pages = {page.name for page in TOP.glob("docs/*.md")}
+    pages = {page.name for page in TOP.glob("docs/**/*.md")}
     assert pages - linked_names(TOP / "docs/index.md") == {"index.md"}
 
 
 def test_moved_pages_replace_no_page_and_their_links_work():
+    anchors = {page: {"", *sections(page)} for page in PAGES}
     for name, text in MOVED_PAGES.items():
         assert not (TOP / "docs" / name).exists()
         for target, anchor in re.findall(r"\]\(([^)#]+)#?([^)]*)\)", text):
-            assert anchor in {"", *sections(TOP / "docs" / target)}
+            assert anchor in anchors[TOP / "docs" / target], f"correct {name} in moved-pages.txt"
 
 
 def test_page_of_limits_follows_the_code():
     """A changed limit changes the manual."""
     page = runpy.run_path(str(TOP / "packaging/write-limits"))["PAGE"]
-    assert (TOP / "docs/limits.md").read_text(encoding="utf-8") == page, "run: make docs"
+    assert (TOP / "docs/5-reference/limits.md").read_text(encoding="utf-8") == page, "run: make docs"
 
 
 def test_time_line_shows_the_deadlines_of_the_default_timeout():
-    shown = re.findall(r">([\d.]+) s<", (TOP / "docs/takeover.svg").read_text(encoding="utf-8"))
+    shown = re.findall(r">([\d.]+) s<", (TOP / "docs/images/takeover.svg").read_text(encoding="utf-8"))
     assert shown == [f"{share * TIMEOUT_S:g}" for share in (0, END_SHARE, KILL_SHARE, RESET_SHARE, 1)]
 
 
 def test_only_pages_about_upgrades_and_measurements_name_a_release():
     release = re.compile(r"(?<![\d.])0\.\d\.0(?!\.\d)")
     naming = {page.name for page in PAGES if release.search(page.read_text(encoding="utf-8"))}
-    assert naming <= {"upgrade.md", "compatibility.md", "performance.md"}
+    assert naming <= {"upgrade.md", "performance.md"}
 
 
 def parser_defaults():

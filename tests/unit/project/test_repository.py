@@ -308,7 +308,7 @@ def test_files_mentioned_in_architecture_document_exist():
 def test_documented_exit_codes_match_code():
     from opensvc_hb.errors import ExitCode
 
-    text = (TOP / "docs/exit-codes.md").read_text(encoding="utf-8")
+    text = (TOP / "docs/5-reference/alarms.md").read_text(encoding="utf-8").partition("\n## Exit codes")[2]
     listed = re.findall(r"^\| (\d+) \| (\w+) \|", text, re.MULTILINE)
     assert listed == [(str(int(code)), code.name) for code in ExitCode]
 
@@ -325,7 +325,7 @@ def test_rules_documentation_matches_decision_table():
     drawn = subprocess.run(
         [sys.executable, str(DRAW_RULES)], capture_output=True, text=True, check=True
     ).stdout
-    assert (TOP / "docs/rules.md").read_text(encoding="utf-8") == drawn, "run: make docs"
+    assert (TOP / "docs/5-reference/rules.md").read_text(encoding="utf-8") == drawn, "run: make docs"
 
 
 def test_version_number_is_the_same_in_all_packaging_files():
@@ -398,7 +398,7 @@ HOMELY = re.compile(
 
 
 def test_user_facing_text_uses_standard_terms():
-    pages = [*TOP.glob("*.md"), *TOP.glob("docs/*.md"), *TOP.glob("docs/man/*")]
+    pages = [*TOP.glob("*.md"), *TOP.glob("docs/**/*.md"), *TOP.glob("docs/man/*")]
     wrong = [
         f"{page.name}:{number}: {found[0]}"
         for page in pages
@@ -446,7 +446,7 @@ RETIRED_WORDS = re.compile(
     "wish(e[sd])?|look(s|ed|ing)?|(un)?told|says?|said|ask(s|ed|ing)?|had|heeded|ails|ailing|life|reborn"
     "|twins?|namesake|hearings?|deeds?|plots?|scenes?|brought|begun|ground"
 )
-"""docs/glossary.md has the word to use for each of them."""
+"""docs/5-reference/glossary.md has the word to use for each of them."""
 
 
 def _public_names(body, owner=""):

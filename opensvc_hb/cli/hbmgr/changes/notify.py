@@ -45,7 +45,7 @@ def _run(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _ask_for_url() -> str:
     if sys.stdin.isatty():
-        return questions.prompt_secret("URL for the messages (docs/messages.md; it is not shown)")
+        return questions.prompt_secret("URL for the messages (docs/4-operate/monitoring.md; it is not shown)")
     return sys.stdin.buffer.read(2 * URL_CHARS_MAX).decode("utf-8-sig", "surrogateescape")
 
 

@@ -40,7 +40,7 @@ from opensvc_hb.parsing.printable import size_text
 GUARD_CHOICES = (
     "a disk that both see; 1 MiB of it is enough",
     "a witness: an etcd on a third machine, which this command can set up",
-    "a BMC (IPMI) in each node, which powers it off: docs/fencing.md",
+    "a BMC (IPMI) in each node, which powers it off: docs/2-setup/fencing.md",
     "nothing: when all networks are cut, both nodes run the services",
 )
 GUARD_DISK, GUARD_ETCD, GUARD_BMCS, GUARD_NONE = range(1, 5)

@@ -121,7 +121,7 @@ def _io_advice(link: Link, late_links: Sequence[str]) -> tuple[str, ...]:
     """Return the advice for a slot that cannot be reached."""
     if link.type.is_disk:
         return (f"lsblk {link.device}", "hbmgr links")
-    return tuple(late_links) or ("see docs/witness.md, When it complains",)
+    return tuple(late_links) or ("see docs/2-setup/witness.md, When it complains",)
 
 
 def _slot_advice(node: str, problem: str) -> str:

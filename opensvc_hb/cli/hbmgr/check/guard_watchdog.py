@@ -33,7 +33,7 @@ def check_watchdog(
         return LeaseCheck(False, problem, (hint,))
     [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
     if not resets_in_time(device, timeout_s, device_facts):
-        return LeaseCheck(False, watchdog_note, ("see docs/lease.md",))
+        return LeaseCheck(False, watchdog_note, ("see docs/1-plan/how-it-works.md",))
     if holder_process is None and runs_here:
         problem = f"services run here, and the guardian does not have {device} open"
         return LeaseCheck(False, problem, (f"tail {root.log}/guardian.log",))

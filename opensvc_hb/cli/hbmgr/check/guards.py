@@ -100,7 +100,7 @@ class GuardContext:
         if len(self.config.nodes) < 2:
             return f"{self.node} is the only node: nobody takes anything over, so there is nothing to guard"
         if not self.is_guarded:
-            return f"{safety_notes(self.config)[-1].line}: docs/safety.md"
+            return f"{safety_notes(self.config)[-1].line}: docs/1-plan/safety.md"
         if self.config.policies.takeover is TakeoverPolicy.ASK:
             return "a person decides first, since takeover = ask in hb.conf: hbmgr start SVC"
         return None
@@ -151,7 +151,9 @@ def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
     device = context.files.settings.watchdog_in_use
     timeout_s = context.config.longest_timeout_s
     if device is None:
-        return _unconfigured_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
+        return _unconfigured_step(
+            context, "watchdog", "watchdog", "see watchdog in docs/1-plan/how-it-works.md"
+        )
 
     def run_check() -> GuardResult:
         runs_here = context.runs_shared_service
@@ -173,7 +175,7 @@ def _daemon_steps(context: GuardContext) -> list[GuardStep]:
 def _lease_steps(context: GuardContext) -> list[GuardStep]:
     lease_links = context.config.lease_links
     if not lease_links:
-        hint = "see docs/lease.md, without a shared disk docs/witness.md"
+        hint = "see docs/1-plan/how-it-works.md, without a shared disk docs/2-setup/witness.md"
         if context.config.policies.lease is LeasePolicy.NO:
             hint = "lease = no in hb.conf"
         elif context.config.protocol is not Protocol.NATIVE:
@@ -214,7 +216,7 @@ def _device_steps(context: GuardContext) -> list[GuardStep]:
     services = context.config.services.values()
     devices = devices_of(context.node, context.files.settings.fences, services)
     if not devices:
-        hint = "see [fence#N] in docs/fencing.md"
+        hint = "see [fence#N] in docs/2-setup/fencing.md"
         return _unconfigured_step(context, "device", "device that powers off", hint)
     first_level = first_level_devices(devices)
     steps = []
@@ -287,7 +289,7 @@ def _disk_steps(context: GuardContext) -> list[GuardStep]:
     """Return a test step for each service with SCSI reservations, which a start acquires first."""
     reserving_services = [service for service in context.services if service.reserves]
     if not reserving_services:
-        return _unconfigured_step(context, "disks", "reserved disks", "see scsireserv in docs/disks.md")
+        return _unconfigured_step(context, "disks", "reserved disks", "see scsireserv in docs/3-run/disks.md")
     loader = Loader(context.root, context.node)
     steps = []
     for service in reserving_services:

@@ -19,7 +19,7 @@ MIN_TIMEOUT_S = 2.0
 FIRST_WEEK_MIN_TIMEOUT_S = 5.0
 WEEK_HOURS = 7 * 24
 TIMEOUT_CHOICES_S = (2, 3, 4, 5, 7, 10, 15, 20, 30, 45, 60, 90, 120, 180)
-STOP_SHARE = 0.15  # the fraction of the timeout that an isolated node has for a clean stop (docs/lease.md)
+STOP_SHARE = 0.15  # the fraction of the timeout that an isolated node has for a clean stop
 
 
 def timeout_notes(root: Root, config: Config) -> list[Finding]:

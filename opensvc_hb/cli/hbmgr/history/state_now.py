@@ -48,6 +48,6 @@ def current_state_lines(
         for detail in detail_texts(my_node, service):
             details += wrap_lines("    ", 4, detail)
     if rule["id"]:
-        details.append(f"    by rule {rule['id']} (docs/rules.md)")
+        details.append(f"    by rule {rule['id']} (docs/5-reference/rules.md)")
     lines = [f"now: {name} is {text}", *details, ""]
     return [*lines, "before that"] if move_story is not None else lines

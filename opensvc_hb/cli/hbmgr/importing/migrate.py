@@ -230,7 +230,7 @@ def _unfreeze_services(migration: Migration, plan: ImportPlan) -> tuple[str, ...
     openha_peers = [name for name in peer_names if status["peers"][name]["runs_openha"]]
     manual_steps += [f"on {name}: hbmgr migrate {migration.source.directory}" for name in openha_peers]
     if not openha_peers:
-        manual_steps.append("both nodes run opensvc-hb: set protocol = native, see docs/migration.md")
+        manual_steps.append("both nodes run opensvc-hb: set protocol = native, see docs/2-setup/openha.md")
     return tuple(manual_steps)
 
 

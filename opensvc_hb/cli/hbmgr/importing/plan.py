@@ -105,7 +105,7 @@ def _check_scripts(openha: OpenHaSetup, service_lines: Sequence[ServiceLine], dr
             continue
         message = (
             f"{script} is called before each start, as by OpenHA; if it switches the other node off, better "
-            "name that device in hb.conf: docs/fencing.md"
+            "name that device in hb.conf: docs/2-setup/fencing.md"
         )
         draft.note(openha.services, line_number, message)
 

@@ -23,7 +23,7 @@ from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.node.paths import Root
 
-WITH_STOPPED_SERVICES = 'see "With stopped services" in docs/migration.md'
+WITH_STOPPED_SERVICES = 'see "With stopped services" in docs/2-setup/openha.md'
 
 
 class _RehearsalRoot(Root):

@@ -16,12 +16,12 @@ DATA_BRIEFS = {
     "copy-incomplete/sqlite": Brief(
         "A SQLite file of {service} is not copied: {path}: {reason}.",
         "A takeover would find an old one, or none.",
-        "See docs/copies.md.",
+        "See docs/3-run/copies.md.",
     ),
     "copy-of-database": Brief(
         "{service} [has|have] a database among the copied files: {path}.",
         "Its copy may be unusable after a takeover.",
-        "Give it a replicated disk: docs/copies.md",
+        "Give it a replicated disk: docs/3-run/copies.md",
     ),
     "data-not-copied": Brief(
         "The data of {service} were not copied in time<: {reason}>.",

@@ -11,7 +11,7 @@ PEER_BRIEFS = {
     "certificate-ends": Brief(
         "A certificate of the witness ends on {date}: {subject}.",
         "After that day, no takeover is possible.",
-        "Renew it: docs/witness.md",
+        "Renew it: docs/2-setup/witness.md",
     ),
     "configuration-differs": Brief(
         "{node} and {subject} have different cluster files or services.",
@@ -198,7 +198,7 @@ PEER_BRIEFS = {
         Brief(
             "The witness runs on one of the nodes: {subject}.",
             "If that node dies, the other one stops its services.",
-            "Move the witness to a third machine: docs/witness.md",
+            "Move the witness to a third machine: docs/2-setup/witness.md",
         ),
     ),
 }

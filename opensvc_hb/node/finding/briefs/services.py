@@ -175,7 +175,7 @@ SERVICE_BRIEFS = {
     "relation-ignored/openha": Brief(
         "{subject} runs OpenHA, which knows no relations.",
         "It ignores those of {service}.",
-        "Migrate {subject}: docs/migration.md",
+        "Migrate {subject}: docs/2-setup/openha.md",
     ),
     "relation-ignored/unknown": Brief(
         "A relation of {service} names {subject}, but no node has such a service.",

@@ -79,7 +79,7 @@ def test_upgrade_to_unsupported_opensvc_agent_3_raises_alarm_until_a_script_mana
         (tmp_path / "usr/bin" / name).write_bytes(b"\x7fELF")
     (error,) = NodeAdapter(root, "n1").declare().errors
     assert "web.conf:12: hb#0: web has no failover: OpenSVC agent 3" in error
-    assert error.endswith("docs/agents.md, Version 3")
+    assert error.endswith("docs/2-setup/agents.md, Version 3")
     with pytest.raises(NoAgentError, match="web has no failover"):
         running.declare()
     root.hb.mkdir()

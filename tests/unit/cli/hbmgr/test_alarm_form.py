@@ -52,7 +52,7 @@ def lines_of(*findings):
 
 
 def test_each_documented_alarm_and_each_rule_has_a_short_form():
-    page = (Path(__file__).parents[4] / "docs/alarms.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/5-reference/alarms.md").read_text()
     documented = set(re.findall(r"(?m)^\| \[`([\w-]+)`\]", page))
     assert documented - {kind.partition("/")[0] for kind in BRIEFS} == set(RULE_IDS)
     assert set(ALARM_RULES) <= set(RULE_BRIEFS)

@@ -42,7 +42,7 @@ def test_unresponsive_fence_device_is_listed_with_command_to_retest_it():
 
 
 def test_fence_status_reports_node_without_fence_device():
-    assert shown(device("n1", "fence#a"))[0] == "n2: no device powers it off: docs/fencing.md"
+    assert shown(device("n1", "fence#a"))[0] == "n2: no device powers it off: docs/2-setup/fencing.md"
 
 
 def test_misspelt_fence_agent_is_distinguished_from_uninstalled_one(tmp_path):

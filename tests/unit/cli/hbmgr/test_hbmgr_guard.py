@@ -35,7 +35,7 @@ SAYS_ON = PowerState(
 SAYS_OFF = PowerState(True, "fence#1 (fence_card) says that it is off", says={"fence#1 (fence_card)": True})
 NEVER = (
     "never tried with --off: it is not known whether it really powers n2 off, or how long that takes "
-    "(docs/fencing.md)"
+    "(docs/2-setup/fencing.md)"
 )
 
 
@@ -100,7 +100,7 @@ def test_guard_test_warns_once_if_cluster_has_neither_lease_nor_fencing(node):
     assert out.startswith(
         "no guard: if every link is cut while the nodes live, more than one starts the services"
     )
-    assert "docs/safety.md" in out
+    assert "docs/1-plan/safety.md" in out
     assert "not configured" not in out
     code, found = node.guards()
     assert (code, list(found)) == (1, ["daemon"])

@@ -30,7 +30,7 @@ def test_explain_reports_pending_takeover_before_older_move():
         "ALARM web: STOPPED: the peer is silent and not known to be off; only if you",
         "      know:",
         "          hbmgr confirm-dead n1",
-        "    by rule U17 (docs/rules.md)",
+        "    by rule U17 (docs/5-reference/rules.md)",
         "",
         "before that",
     ]
@@ -40,7 +40,7 @@ def test_explain_shows_rule_that_blocks_service_start_even_without_an_alarm():
     assert lines(status("UNKNOWN", "STOPPED"), target=None) == [
         "now: web is STOPPED on n2, UNKNOWN on n1",
         "    waiting until it is off",
-        "    by rule U17 (docs/rules.md)",
+        "    by rule U17 (docs/5-reference/rules.md)",
         "",
     ]
 

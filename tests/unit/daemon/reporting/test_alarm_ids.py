@@ -1,4 +1,4 @@
-"""docs/alarms.md lists each alarm of the code once, with its severity and a link to its remedy."""
+"""The manual lists each alarm of the code once, with its severity and a link to its remedy."""
 
 import ast
 import functools
@@ -46,19 +46,19 @@ def test_each_finding_has_a_text_and_the_facts_that_it_names():
 
 
 def test_documentation_lists_each_alarm_once_with_its_severity():
-    """A new alarm needs a row in docs/alarms.md."""
-    rows = ROW.findall((TOP / "docs/alarms.md").read_text())
+    """A new alarm needs a row in docs/5-reference/alarms.md."""
+    rows = ROW.findall((TOP / "docs/5-reference/alarms.md").read_text())
     assert len(rows) == len(dict(rows)) > 50
     assert {alarm_id: set(severity.split(", ")) for alarm_id, severity in rows} == alarms_in_code()
 
 
 @pytest.mark.slow
 def test_each_alarm_id_links_to_its_troubleshooting_heading():
-    page = (TOP / "docs/alarms.md").read_text()
-    linked = re.findall(r"^\| \[`([^`]+)`\]\(troubleshooting\.md#(\S+)\)", page, re.MULTILINE)
+    page = (TOP / "docs/5-reference/alarms.md").read_text()
+    linked = re.findall(r"^\| \[`([^`]+)`\]\(\.\./4-operate/troubleshooting\.md#(\S+)\)", page, re.MULTILINE)
     named = [
         (alarm_id, anchor)
-        for anchor, text in sections(TOP / "docs/troubleshooting.md").items()
+        for anchor, text in sections(TOP / "docs/4-operate/troubleshooting.md").items()
         for listed in re.findall(r"^Alarms?: ([^.]+)", text, re.MULTILINE)
         for alarm_id in re.findall(r"`([^`]+)`", listed)
     ]

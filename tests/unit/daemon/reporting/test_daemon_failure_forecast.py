@@ -19,7 +19,7 @@ from tests.safety_table import SET_UPS, fate
 SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
 WITH_DISK = replace(SHORT, links="net:5,net:5,dio:5")
 TOP = Path(__file__).parents[4]
-PAGE = TOP / "docs/safety.md"
+PAGE = TOP / "docs/1-plan/safety.md"
 PAIRS = {
     "one network alone": replace(SHORT, links="net:5"),
     "a disk alone": replace(SHORT, links="dio:5"),

@@ -387,7 +387,7 @@ def test_import_notes_once_that_openha_check_script_may_be_used_for_fencing(fiel
     field.write("services", lines[0] + "".join(lines[1:]).replace(str(field.true), str(check)))
     assert [note for note in field.notes() if "before each start" in note] == [
         f"services:2: {check} is called before each start, as by OpenHA; if it switches the other node off, "
-        "better name that device in hb.conf: docs/fencing.md"
+        "better name that device in hb.conf: docs/2-setup/fencing.md"
     ]
 
 
