@@ -2,8 +2,10 @@
 
 A stop action is the command that the daemon named, run as an ordinary process in its own session. The child
 reads the program from disk, so a hung disk hangs only the child. A release is a function that the child has
-inherited. Many services are stopped a few at a time, in the order of their deadlines. A stop action that
-waits for a script delays no other, but only a few may compete for the processors.
+inherited. Many services are stopped a few at a time, in the order of their deadlines.
+
+Before the deadline the stops take all the processor time that they can get: one late stop resets the node,
+and the guardian's kill soon ends their load. After the deadline only a few may compete for the processors.
 
 Runs in: the guardian process.
 """
@@ -14,7 +16,6 @@ import contextlib
 import os
 import selectors
 import signal
-from collections import Counter, deque
 from dataclasses import dataclass
 from pathlib import Path
 from typing import AbstractSet, Callable, Optional, Sequence
@@ -25,7 +26,7 @@ from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, GRACE_VARIABLE, STOP_ACTION, action_tags
 
 PARALLEL_STOPS_MAX = 32  # the most stop actions at a time; most just wait for a script
-# The most stop actions that compute at a time. With more, none ends in time, and the daemon starves.
+# A late stop waits while this many stops compute, because more would starve the daemon.
 COMPUTING_STOPS_MAX = max(4, 2 * len(os.sched_getaffinity(0)))
 _QUEUE_POLL_S = 0.05  # no event reports that a stop action has begun to wait
 OUTPUT_BYTES_MAX = 8192
@@ -52,6 +53,7 @@ class _StopJob:
     limit_s: float
     grace_s: Optional[float] = None
     release: Optional[Callable[[], bool]] = None  # runs instead of the stop action; returns True for success
+    is_late: bool = False  # whether the deadline is past, so that this stop cannot prevent a reset
     pid: int = 0
     pidfd: int = -1
     output: int = -1
@@ -71,17 +73,16 @@ class Stops:
     clock: Callable[[], float]
 
     def __post_init__(self) -> None:
-        self._queue: deque[_StopJob] = deque()
+        self._queue: dict[str, _StopJob] = {}  # by service, in the order of the requests
         self._running_stops: dict[int, _StopJob] = {}
         self._killed_pids: list[int] = []
-        self._job_counts: Counter[str] = Counter()  # the queued and running jobs, by service
 
     @property
     def busy(self) -> bool:
         return bool(self._queue or self._running_stops)
 
     def is_stopping(self, service: str) -> bool:
-        return self._job_counts[service] > 0
+        return service in self._queue or any(job.service == service for job in self._running_stops.values())
 
     def next_at(self) -> Optional[float]:
         """Return when `advance` is due; None if no stop action is running."""
@@ -91,17 +92,16 @@ class Stops:
         return min(due_times, default=None)
 
     def add(self, service: str, svcname: str, timeout_s: float, grace_s: Optional[float] = None) -> None:
-        self._queue.append(_StopJob(service, svcname, timeout_s, grace_s))
-        self._job_counts[service] += 1
+        self._queue[service] = _StopJob(service, svcname, timeout_s, grace_s)
+
+    def add_late(self, service: str, svcname: str, timeout_s: float) -> None:
+        self._queue[service] = _StopJob(service, svcname, timeout_s, is_late=True)
 
     def add_release(self, service: str, svcname: str, timeout_s: float, release: Callable[[], bool]) -> None:
-        self._queue.append(_StopJob(service, svcname, timeout_s, release=release))
-        self._job_counts[service] += 1
+        self._queue[service] = _StopJob(service, svcname, timeout_s, release=release)
 
     def drop_queued_stops(self, kept_services: AbstractSet[str] = frozenset()) -> None:
-        if self._queue:
-            self._queue = deque(stop_job for stop_job in self._queue if stop_job.service in kept_services)
-            self._job_counts = Counter(job.service for job in (*self._queue, *self._running_stops.values()))
+        self._queue = {service: job for service, job in self._queue.items() if service in kept_services}
 
     def cancel(self, services: AbstractSet[str]) -> None:
         """Cancel stop actions of services that the daemon has stopped itself."""
@@ -125,14 +125,17 @@ class Stops:
             if now >= stop_job.kill_at:
                 stop_job.kill_at = now + 1.0  # repeat the kill in 1 s if the process is still there
                 _kill_process(stop_job.pid)
-        while self._queue and self._has_room_for(self._queue[0]):
-            self._start_stop_job(self._queue.popleft(), config)
+        while self._queue:
+            job = next(iter(self._queue.values()))
+            if not self._has_room_for(job):
+                break
+            del self._queue[job.service]
+            self._start_stop_job(job, config)
 
     def _has_room_for(self, job: _StopJob) -> bool:
         if len(self._running_stops) >= PARALLEL_STOPS_MAX:
             return False
-        # A release loads no program, and the node is reset if it is late.
-        return job.release is not None or sum(map(_is_computing, self._running_stops)) < COMPUTING_STOPS_MAX
+        return not job.is_late or sum(map(_is_computing, self._running_stops)) < COMPUTING_STOPS_MAX
 
     def _start_stop_job(self, job: _StopJob, config: Know) -> None:
         child_output_fd = -1
@@ -147,7 +150,6 @@ class Stops:
             self.selector.register(job.output, selectors.EVENT_READ, lambda: self._on_output(job))
         except OSError as error:
             self._undo_failed_start(job)
-            self._job_counts[job.service] -= 1
             self.on_finished(StopResult(job.service, job.svcname, 1, 0.0, f"no process: {error.strerror}"))
             return
         finally:
@@ -206,7 +208,6 @@ class Stops:
         self.selector.unregister(job.pidfd)
         os.close(job.pidfd)
         del self._running_stops[job.pid]
-        self._job_counts[job.service] -= 1
         if job.is_cancelled:
             return
         status = os.waitstatus_to_exitcode(wait_status)

@@ -26,6 +26,7 @@ class RecordedStops(Stops):
     def add(self, service, *_details):
         self._ordered.add(service)
 
+    add_late = add
     add_release = add
 
 
@@ -95,10 +96,10 @@ def test_guardian_leaves_most_time_to_a_busy_daemon_after_the_last_deadline(tmp_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("computes", [True, False])
-def test_only_stops_that_compute_delay_the_others(tmp_path, computes):
+@pytest.mark.parametrize(("is_late", "computes"), [(True, True), (True, False), (False, True)])
+def test_only_a_late_stop_waits_and_only_for_those_that_compute(tmp_path, is_late, computes):
     count = min(COMPUTING_STOPS_MAX + 2, PARALLEL_STOPS_MAX)
-    expected = min(COMPUTING_STOPS_MAX, count) if computes else count
+    expected = min(COMPUTING_STOPS_MAX, count) if is_late and computes else count
     argv = ("/bin/sh", "-c", "while :; do :; done") if computes else ("/bin/sleep", "600")
     know = wire.Know(0, argv, "/", {}, "none")
     with selectors.DefaultSelector() as selector:
@@ -109,8 +110,9 @@ def test_only_stops_that_compute_delay_the_others(tmp_path, computes):
             stops.advance(know)
             return len(selector.get_map()) // 2
 
+        add = stops.add_late if is_late else stops.add
         for number in range(count):
-            stops.add(f"svc{number}", f"svc{number}", 600.0)
+            add(f"svc{number}", f"svc{number}", 600.0)
         try:
             wait_for(lambda: advance() >= expected, "the stops")
             assert advance() == expected
