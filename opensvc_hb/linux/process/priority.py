@@ -92,17 +92,26 @@ def reset_nice_value(pid: int, nice_value: int) -> None:
 def renice_threads() -> Grant:
     """Raise the priority of the ordinary threads that are started from now on.
 
-    Such a thread may hold the GIL while a heartbeat thread waits for it. If this process leads its session,
-    the session's priority is also raised; a terminal in which somebody tries the daemon is left alone.
+    Such a thread may hold the GIL while a heartbeat thread waits for it. Against the actions, which have
+    their own sessions, only the priority of the session counts. So this process leaves the session of a
+    script that has started it. A terminal in which somebody tries the daemon is left alone.
     """
 
     def set_scheduling() -> None:
+        os.setpriority(os.PRIO_PROCESS, 0, NICE)
+        if not _has_terminal():
+            with contextlib.suppress(PermissionError):  # the leader of a process group must stay
+                os.setsid()
         if os.getsid(0) == os.getpid():
             set_priority(NICE)
-        else:
-            os.setpriority(os.PRIO_PROCESS, 0, NICE)
 
     return _try_request("priority of the other threads", f"nice {NICE}", set_scheduling)
+
+
+def _has_terminal() -> bool:
+    """Source: proc(5), field 7 of stat."""
+    fields_after_name = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
+    return fields_after_name[4] != b"0"
 
 
 def lock_memory() -> Grant:

@@ -266,6 +266,25 @@ main(["daemon"])
     assert run_python(script) == "-15\n"
 
 
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
+@pytest.mark.parametrize("has_terminal", [False, True])
+def test_daemon_leaves_the_session_of_a_script_but_not_that_of_a_terminal(has_terminal):
+    script = f"""
+import fcntl, os, termios
+from opensvc_hb.linux.process.priority import renice_threads
+
+os.getsid(0) == os.getpid() or os.setsid()
+if {has_terminal}:
+    fcntl.ioctl(os.openpty()[1], termios.TIOCSCTTY, 0)
+if os.fork() == 0:
+    print(renice_threads().granted, os.getsid(0) == os.getppid())
+else:
+    os.wait()
+"""
+    assert run_python(script) == f"True {has_terminal}\n"
+
+
 ROOT_EVERYWHERE = os.geteuid() == 0 and Path("/proc/self/uid_map").read_text().split()[-1] == str(2**32 - 1)
 
 
