@@ -266,6 +266,12 @@ class Config:
         return tuple(name for name, service in self.services.items() if peer_names.isdisjoint(service.nodes))
 
     @cached_property
+    def name_by_alias(self) -> Mapping[str, str]:
+        """Each service's hb name, by its svcname and by that name itself; in a conflict the hb name wins."""
+        by_svcname = {service.svcname: name for name, service in self.services.items()}
+        return by_svcname | {name: name for name in self.services}
+
+    @cached_property
     def has_copies(self) -> bool:
         return any(service.copy_limit_s for service in self.services.values())
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model import events as ev
-from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.effects import Journal, Reply
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.journal_entry import FIRST_COPY
@@ -188,7 +188,7 @@ class RequestHandler:
         wanted_names = request.get("services")
         names: Iterable[str] = state.instances
         if isinstance(wanted_names, list):
-            name_map = _hb_name_by_alias(state.config.services)
+            name_map = state.config.name_by_alias
             names = [name_map[str(name)] for name in wanted_names if str(name) in name_map]
         known_names = [name for name in names if name in state.instances]
         return {"ok": True, "instances": self._instance_documents(state, known_names)}
@@ -248,7 +248,7 @@ class RequestHandler:
 
     def _query_last_run(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere_at`."""
-        name = _hb_name_by_alias(state.config.services).get(str(request.get("service", "")))
+        name = state.config.name_by_alias.get(str(request.get("service", "")))
         return {"ok": True, "elsewhere_until": None if name is None else self._sources.ran_elsewhere_at(name)}
 
     def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
@@ -303,36 +303,35 @@ class RequestHandler:
         openha_alarms = [alarm.line for alarm in openha_peer_alarms(alarm_input)]
         if openha_alarms and verb in _STARTING_VERBS and not request.get("force"):
             raise _Refused(ExitCode.REFUSED, f"{verb.value}: {'; '.join(openha_alarms)}")
-        services = state.config.services
         names = sorted(state.instances) if raw_names is None else list(dict.fromkeys(map(str, raw_names)))
 
-        def submit_for(services: Mapping[str, Service]) -> None:
-            self._submit_command(verb, names, services, request, client, reply)
+        def submit_for(config: Config) -> None:
+            self._submit_command(verb, names, config, request, client, reply)
 
-        unknown_names = set(names) - _hb_name_by_alias(services).keys()
+        unknown_names = set(names) - state.config.name_by_alias.keys()
         if unknown_names and self._sources.config_outdated():  # the service's file may have just been created
-            self._sources.reload(lambda loaded_config: submit_for(loaded_config.config.services), False, ())
+            self._sources.reload(lambda loaded_config: submit_for(loaded_config.config), False, ())
         else:
-            submit_for(services)
+            submit_for(state.config)
 
     def _submit_command(
         self,
         verb: Verb,
         names: Sequence[str],
-        services: Mapping[str, Service],
+        config: Config,
         request: Mapping[str, object],
         client: PeerCredentials,
         reply: ReplyTo,
     ) -> None:
         """Pass a command for the named services to the core. May also run in the configuration thread."""
-        hb_name_by_alias = _hb_name_by_alias(services)
+        hb_name_by_alias = config.name_by_alias
         unknown_names = [name for name in names if name not in hb_name_by_alias]
         if (unknown_names or not names) and not self._sources.are_services_listed():
             problem = "the agent has not listed this node's services, so nothing was done; see: hbmgr status"
             reply(error_answer(ExitCode.UNKNOWN, problem))
             return
         if unknown_names and len(names) > 1:
-            known_names_text = abbreviate_names(sorted(services)) or "none"
+            known_names_text = abbreviate_names(sorted(config.services)) or "none"
             problem = f"no such service on this node (have {known_names_text}): nothing was done"
             reply(error_answer(ExitCode.NOT_RUNNING, f"{abbreviate_names(unknown_names)}: {problem}"))
             return
@@ -518,12 +517,7 @@ def abbreviate_names(names: Sequence[str]) -> str:
 def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance:
     """Return this node's instance of the service that a request names."""
     requested_name = str(request.get("service"))
-    name = _hb_name_by_alias(state.config.services).get(requested_name)
+    name = state.config.name_by_alias.get(requested_name)
     if name is None or name not in state.instances:
         raise _Refused(ExitCode.NOT_RUNNING, f"{printable(requested_name)}: no such service here")
     return state.instances[name]
-
-
-def _hb_name_by_alias(services: Mapping[str, Service]) -> Mapping[str, str]:
-    """Map each svcname and hb name to the service's hb name; in a conflict the hb name wins."""
-    return {service.svcname: name for name, service in services.items()} | {name: name for name in services}

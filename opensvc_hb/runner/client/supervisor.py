@@ -129,6 +129,7 @@ class Supervisor:
         # takeovers may come at once, so no step may scan all of `_requests` for each of them.
         self._unsent_requests: dict[int, _PendingRequest] = {}
         self._orphans: dict[int, _OrphanedRequest] = {}
+        self._request_ids: dict[int, int] = {}  # the keys of `_requests`, by the ID of their action
         # IDs of cancelled actions that were unknown: they have finished already, or are not submitted yet.
         self._early_cancel_ids: deque[int] = deque(maxlen=_EARLY_CANCELS_MAX)
         # By svcname: the status document that came with a start's result, and when it came.
@@ -201,6 +202,7 @@ class Supervisor:
                 command = replace(command, request=request)
             pending_request = _PendingRequest(command)
             self._requests[self._next_id] = self._unsent_requests[self._next_id] = pending_request
+            self._request_ids[command.request.action_id] = self._next_id
             self._next_id += 1
             if self._closing:
                 self._reject_request(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
@@ -230,17 +232,20 @@ class Supervisor:
         return tuple(uncached_names)
 
     def _cancel_action(self, action_id: int) -> None:
-        has_found_action = False
-        for request_id, pending_request in list(self._requests.items()):
-            if pending_request.request.action_id != action_id:
-                continue
-            has_found_action = pending_request.cancelled = True
-            if request_id in self._unsent_requests:
-                self._reject_request(request_id, ActionResult.TIMED_OUT, _CANCELLED_TEXT)
-            elif request_id not in self._orphans:
-                self._send_message(messages.Cancel(request_id))
-        if not has_found_action:
+        request_id = self._request_ids.get(action_id)
+        if request_id is None:
             self._early_cancel_ids.append(action_id)
+            return
+        self._requests[request_id].cancelled = True
+        if request_id in self._unsent_requests:
+            self._reject_request(request_id, ActionResult.TIMED_OUT, _CANCELLED_TEXT)
+        elif request_id not in self._orphans:
+            self._send_message(messages.Cancel(request_id))
+
+    def _take_request(self, request_id: int) -> _PendingRequest:
+        pending_request = self._requests.pop(request_id)
+        self._request_ids.pop(pending_request.request.action_id, None)
+        return pending_request
 
     def _send_message(self, message: messages.Message) -> None:
         """Send a message to the runner; drop it if no runner is ready."""
@@ -285,8 +290,8 @@ class Supervisor:
             for output_line in message.texts:
                 log.info("%s", output_line)
         elif isinstance(message, messages.Finished):
-            pending_request = self._requests.pop(message.request_id, None)
-            if pending_request is not None:
+            if message.request_id in self._requests:
+                pending_request = self._take_request(message.request_id)
                 if pending_request.cancelled and message.outcome is ActionResult.NOT_RUN:  # prevent a retry
                     message = replace(
                         message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT, was_withdrawn=True
@@ -363,7 +368,7 @@ class Supervisor:
     def _reject_request(self, request_id: int, outcome: ActionResult, detail_text: str) -> None:
         self._unsent_requests.pop(request_id, None)
         result_message = messages.Finished(request_id, outcome, detail=detail_text)
-        self._requests.pop(request_id).command.on_finished(result_message)
+        self._take_request(request_id).command.on_finished(result_message)
 
     def _terminate_orphans(self) -> None:
         """End the actions of a dead runner, and report each as failed once its processes are gone."""

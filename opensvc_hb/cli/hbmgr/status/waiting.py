@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
+import time
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
@@ -19,6 +20,9 @@ from opensvc_hb.node.status_types import ActionStatus, NodeStatus, ServiceStatus
 
 REDRAW_S = 1.0
 LINE_EVERY_S = 10.0  # seconds between progress lines when stderr is not a terminal
+# The status of hundreds of services delays the daemon's answers to their starts. So the pause after a query
+# is at least this many times as long as the query.
+PAUSE_FACTOR = 5
 
 _RUNNING_STATES = ("STARTING", "STARTED", "FROZEN_START")
 _CHANGING_STATES = ("STARTING", "STOPPING", "START_READY")
@@ -88,12 +92,16 @@ def show_progress(
     done_event = threading.Event()
 
     def print_progress() -> None:
-        while not done_event.wait(REDRAW_S if on_terminal else LINE_EVERY_S):
+        interval_s = REDRAW_S if on_terminal else LINE_EVERY_S
+        pause_s = interval_s
+        while not done_event.wait(pause_s):
+            began_at = time.monotonic()
             with contextlib.suppress(HbError):  # the main thread reports an error of the daemon
                 status = query_status()
                 text = waiting_text(status, services) if status else ""
                 if text and not done_event.is_set():
                     write(f"{ERASE}{text[: max(columns() - 1, 0)]}" if on_terminal else f"waiting: {text}\n")
+            pause_s = max(interval_s, PAUSE_FACTOR * (time.monotonic() - began_at))
 
     thread = threading.Thread(target=print_progress, name="waiting", daemon=True)
     thread.start()
