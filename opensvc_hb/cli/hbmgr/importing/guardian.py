@@ -7,9 +7,9 @@ daemon, the guardian would stop the service a few seconds after the daemon's end
 from __future__ import annotations
 
 import socket
-from dataclasses import replace
 
 from opensvc_hb.client import with_address
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.errors import HbError, plain_text
 from opensvc_hb.guardian import wire
 from opensvc_hb.node.paths import Root
@@ -37,7 +37,7 @@ def _send_empty_order(connection: socket.socket) -> None:
             if isinstance(answer, wire.Refusal):
                 raise wire.WireError(answer.reason)
             if isinstance(answer, wire.Greeting) and answer.order is not None:
-                order = replace(answer.order, services=(), ending=(), may_wait=())
+                order = GuardOrder(answer.order.until, answer.order.timeout_s)
                 connection.sendall(wire.encode(wire.Ordered(1, order)))
             elif isinstance(answer, (wire.Greeting, wire.Done)):
                 return
