@@ -66,9 +66,8 @@ class PrivateEngine:
         return [process for process in processes.values() if process.pid in pids and process.alive]
 
     def _is_daemon(self, process: Process) -> bool:
-        if process.name != "dockerd" or container_id_of(
-            process.pid
-        ):  # a container's paths are not the node's
+        # The paths of a daemon in a container are not the node's.
+        if process.name != "dockerd" or container_id_of(process.pid):
             return False
         data_dir = option_value(command_line(process.pid), "--data-root", "-g")
         return data_dir is not None and os.path.normpath(data_dir) == self._data_dir

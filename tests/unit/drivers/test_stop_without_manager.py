@@ -39,7 +39,7 @@ class Node:
         monkeypatch.setattr(engine_files, "DAEMON_JSON", str(top / "daemon.json"))
         monkeypatch.setattr(engine_files, "PODMAN_SETTINGS", str(top / "storage.conf"))
         monkeypatch.setattr(engine_files, "_has_usual_data_root", lambda: True)
-        for user in (declared, direct_stop, private_engine, module("container.docker")):
+        for user in (declared, direct_stop, private_engine, module("container._docker_actions")):
             monkeypatch.setattr(user, "processes_of", self.processes_of)
         for user in (engine_files, direct_stop, private_engine):
             monkeypatch.setattr(user, "container_id_of", self.container_id_of)
