@@ -1,1 +1,8 @@
-"""Other managers of this node: systemd, libvirt, dpkg and rpm."""
+"""Other managers of this node: systemd, libvirt, dpkg and rpm.
+
+Where to look:
+
+- `unit_graph.py`, `unit_settings.py`: systemd's answers: a unit's dependencies and commands
+- `unit_ties.py`: which other units a stop would take along, and which needed units run on each node
+- `unit_stop.py`: whether a unit's own stop has succeeded; a failure is recorded
+"""
