@@ -16,12 +16,14 @@ from tests.lab.ssh_node import SshNodes
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 TIMEOUT_S = 2.0
-SERVICE_NAMES = ("SVC", "NAME", "NEW", "db", "registry", "shop", "stacks")
+SERVICE_NAMES = ("SVC", "NAME", "NEW", "db", "dns", "pg", "registry", "shop", "stacks")
 NAMES = {**dict.fromkeys(SERVICE_NAMES, "web"), "NODE": "n2", "n3": "n2"}
 """What the documents call a service and a node."""
 NEEDS_MORE = {
     r"hbmgr (setup|add|drill|remove)\b|.*fs#1\.dev": "a new cluster: test_two_nodes_steps.py",
     r"hbmgr (move-data|mount|unmount|off redis)\b": "a data disk: test_stock_applications.py",
+    r"svcmgr -s pg ": "PostgreSQL: test_further_recipes.py",
+    r"hbmgr (protect|notify set)\b|.* --data-from ": "a SCSI disk, a chat server, copies: their unit tests",
     r"hbmgr (un)?install$": "an installation with pip: test_pip_upgrade_under_systemd.py",
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
     r"svcmgr -s \w+ docker\b|.* registry,workers\b": "docker engines: test_openha_docker_page.py",
@@ -90,7 +92,7 @@ def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
         program, *words = [NAMES.get(word, word) for word in shlex.split(line)]
         if ALONE in words:  # a page may tell of the death of n1
             words = ["n2" if word == "n1" else word for word in words]
-        if "--to" in words:
+        if "--to" in words or "--fetch-from" in words:
             words[-1] = lab.peer_of(where.name).name
         if program == "hbmgr" and words[0] == "sync" and "--from" in words:  # never towards a running service
             words[words.index("--from") + 1] = where.name
@@ -100,6 +102,8 @@ def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
         if line.startswith("hbmgr standby"):
             for node in lab.nodes:
                 where.hbmgr("online", node.name).check()
+        if line == "svcmgr -s SVC freeze":
+            where.svcmgr(*words[:2], "thaw").check()
         if line == "hbmgr leave":
             where.daemon.wait(LIMIT_S)
         if line.endswith(DISABLES):
