@@ -1,7 +1,10 @@
-"""A server that takes the messages of Apprise's `json://`, in place of a chat."""
+"""Servers that take Apprise's messages, in place of a chat (`json://`, `ntfy://`) and of a mailbox."""
 
 import contextlib
+import email.policy
+import itertools
 import json
+import socketserver
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -20,13 +23,36 @@ class _Handler(BaseHTTPRequestHandler):
         pass
 
 
-@contextlib.contextmanager
+class _MailHandler(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(b"220 ready\r\n")
+        for line in self.rfile:
+            if line.upper().startswith(b"DATA"):
+                self.wfile.write(b"354 go on\r\n")
+                content = b"".join(itertools.takewhile(lambda each: each != b".\r\n", self.rfile))
+                self.server.messages.append(email.message_from_bytes(content, policy=email.policy.default))
+            self.wfile.write(b"250 ok\r\n")
+
+
 def chat_server(address="127.0.0.1", port=0):
-    """Yield a server with `url`, with `messages` (title, message, type), and with the `status` it answers."""
-    with ThreadingHTTPServer((address, port), _Handler) as server:
+    """Run a server with `url`, with `messages` (title, message, type), and with the `status` it answers."""
+    server = ThreadingHTTPServer((address, port), _Handler)
+    server.status = 200
+    server.url = f"json://{address}:{server.server_port}/{SECRET}"
+    return _serving(server)
+
+
+def mail_server():
+    server = socketserver.TCPServer(("127.0.0.1", 0), _MailHandler)
+    port = server.server_address[1]
+    server.url = f"mailto://127.0.0.1:{port}?smtp=127.0.0.1&from=hb@example.com&to=ops@example.com"
+    return _serving(server)
+
+
+@contextlib.contextmanager
+def _serving(server):
+    with server:
         server.messages = []
-        server.status = 200
-        server.url = f"json://{address}:{server.server_port}/{SECRET}"
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:

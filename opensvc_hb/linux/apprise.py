@@ -47,7 +47,7 @@ def send(url: str, message: Message, environment: Mapping[str, str]) -> Optional
     """Send a message; return why that has failed, without any part of the URL."""
     program = Program(
         [PROGRAM, "--verbose", f"--title={message.title}", f"--notification-type={message.tone.value}"],
-        environment={**environment, "APPRISE_URLS": url, "PYTHONUTF8": "1"},
+        environment={**environment, "APPRISE_URLS": _with_plain_mail(url), "PYTHONUTF8": "1"},
         input_text=message.body,
         stderr=STDOUT,
         truncates_output=True,
@@ -64,6 +64,13 @@ def send(url: str, message: Message, environment: Mapping[str, str]) -> Optional
     if complaint is None:
         return f"{PROGRAM} exited with {result.status}"
     return printable(_without_url(complaint[1], url).rstrip(". "), _REASON_CHARS_MAX)
+
+
+def _with_plain_mail(url: str) -> str:
+    """In Apprise's HTML mail each space is a no-break space, so a pasted command could fail."""
+    if not url.lower().startswith("mailto") or re.search(r"(?i)[?&]format=", url):
+        return url
+    return f"{url}{'&' if '?' in url else '?'}format=text"
 
 
 def _without_url(text: str, url: str) -> str:
