@@ -189,7 +189,8 @@ class _NodeChecker:
                 accepted += read_paths(self._config(svcname), self._settings_section, "accept_differences")
         if any(fnmatch(finding.subject, pattern) for pattern in accepted):
             return as_advice(finding)
-        if finding.fix or finding.service == NODE_ITSELF:
+        is_passing = finding.facts.get("kind") == FindingKind.TIMED_OUT.value
+        if finding.fix or is_passing or finding.service == NODE_ITSELF:
             return finding
         line = f"accept_differences = {' '.join((*accepted, finding.subject))}"
         return finding.with_facts(acceptance=line, section=self._settings_section)

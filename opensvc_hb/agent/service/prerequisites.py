@@ -109,7 +109,7 @@ class Prerequisites:
                 findings += self.presence.findings(named_in(KEYWORD_BY_NAME[name], argv), occasion, qualify)
             findings += resource_findings(member.resource, self.presence, occasion, qualify)
         except HbError as error:
-            findings.append(DriverFinding(f"it was not checked: {error}", severity=Severity.UNKNOWN))
+            findings.append(DriverFinding.unchecked("it", error))
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self._loader.log(self._service.name).trace(traceback.format_exc())
             findings.append(

@@ -125,15 +125,13 @@ class Presence:
             yield qualify(finding._replace(keyword=named.keyword, is_sendable=is_sendable), named.name)
 
     def _check(self, named: Named) -> Optional[DriverFinding]:
+        subject = f"{named.kind.value} {named.name}"
         try:
             return self._checks[named.kind](named)
         except ActionError as error:
-            reason = str(error)
+            return DriverFinding.unchecked(subject, error)
         except OSError as error:
-            reason = str(error.strerror)
-        return DriverFinding(
-            f"{named.kind.value} {named.name} was not checked: {reason}", "", Severity.UNKNOWN
-        )
+            return DriverFinding(f"{subject} was not checked: {error.strerror}", "", Severity.UNKNOWN)
 
     def _program(self, named: Named) -> Optional[DriverFinding]:
         finding = program_finding(named.name) or self._interpreter(named)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from typing import NamedTuple, Optional
 
+from opensvc_hb.errors import HbError, TimedOutError
 from opensvc_hb.node.finding.severity import Severity
 
 
@@ -27,12 +28,13 @@ class Occasion(enum.Enum):
 
 
 class FindingKind(enum.Enum):
-    """The findings that `hbmgr add` does not take at their severity."""
+    """The findings that a command or a check treats specially."""
 
     UNIT_NEED = "unit-need"  # a unit needs something that is missing
     UNDECLARED = "undeclared"  # work, or a tie to another unit, that the service's file does not declare
     SETTLED_BY_ADD = "settled-by-add"  # the steps of that command repair it
     COMPOSE_FILE = "compose-file"  # compose cannot use its file
+    TIMED_OUT = "timed-out"  # a tool was too slow; the next check may succeed, so nobody should accept this
 
 
 class DriverFinding(NamedTuple):
@@ -49,6 +51,14 @@ class DriverFinding(NamedTuple):
     @property
     def text(self) -> str:
         return f"{self.cause}: {self.fix}" if self.fix else self.cause
+
+    @classmethod
+    def unchecked(cls, subject: str, error: HbError) -> DriverFinding:
+        cause = f"{subject} was not checked: {error}"
+        if isinstance(error, TimedOutError):
+            cause += ". The node may be busy; the daemon checks again by itself"
+            return cls(cause, severity=Severity.UNKNOWN, kind=FindingKind.TIMED_OUT)
+        return cls(cause, severity=Severity.UNKNOWN)
 
     @classmethod
     def from_message(

@@ -14,6 +14,7 @@ from opensvc_hb.agent.monitoring import checks
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
 from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.errors import ActionError, TimedOutError
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.runner.protocol.status_codec import service_report
@@ -161,3 +162,15 @@ def test_recovery_waits_for_no_check_that_has_run_lately(site, monkeypatch):
     assert background_status(site.loader, "svc")["checks"] is None
     monkeypatch.setattr(checks, "POSTPONE_S", 0.0)
     assert background_status(site.loader, "svc")["checks"]
+
+
+@pytest.mark.parametrize("error", [TimedOutError, ActionError])
+def test_nobody_is_advised_to_accept_a_slow_tool(site, monkeypatch, error):
+    def fail(*_arguments):
+        raise error("systemctl has failed")
+
+    write(site, "[app#1]\nscript = /bin/true\nstart = 1\n")
+    monkeypatch.setattr("opensvc_hb.agent.service.prerequisites.resource_findings", fail)
+    finding = next(each for each in node_findings(site.loader) if each.subject == "app#1")
+    assert finding.id == "not-checked"
+    assert ("accept_differences" in finding.line) is (error is ActionError)
