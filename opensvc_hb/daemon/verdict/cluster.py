@@ -73,7 +73,7 @@ def judge_cluster(inputs: AlarmInput, evidence: Evidence) -> ClusterVerdict:
     severities = {finding.severity for finding in findings}
     return ClusterVerdict(
         level=next((severity.value for severity in Severity if severity in severities), WELL),
-        text=_first_line(findings, verdicts),
+        text=_first_line(findings, verdicts, inputs.problems.self_check),
         findings=findings,
         services=verdicts,
         own_report=own_report,
@@ -189,9 +189,16 @@ def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Itera
             yield Finding("node-not-reporting", Severity.UNKNOWN, subject=node, variant="unheard")
 
 
-def _first_line(findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdict]) -> str:
+def _first_line(
+    findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdict], hints: Sequence[Finding]
+) -> str:
     if findings:
         return headline(findings)
     counts = Counter(verdict.protection for verdict in verdicts.values())
     quiet = [services_text(counts[kind], text) for kind, text in _QUIET_COUNT_TEXTS.items() if counts[kind]]
-    return "; ".join(["all is well", *quiet])
+    text = "all is well"
+    # The risk changes no level and no exit code, but a person may read only this line.
+    exposed_count = sum(hint.variant == "disk-unprotected" for hint in hints)
+    if exposed_count:
+        text += f", except that {services_text(exposed_count, 'on an unprotected shared disk')}"
+    return "; ".join([text, *quiet])

@@ -16,6 +16,8 @@ from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.findings import remarks_of
 from opensvc_hb.parsing.ini import parse
 from tests.core_builders import NOW, make_config, make_node, make_peer
+from tests.golden.test_screens import running
+from tests.verdict_builders import evidence_of
 
 DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /srv/web\n"
 
@@ -94,3 +96,13 @@ def test_plain_status_has_the_finding_and_nothing_but_its_notes_changes():
     fault = Finding.of("notify-fails/missing", WARNING, program="/none")
     with_fault = status_document(state, {}, DaemonProblems(self_check=[finding, fault]), NOW)
     assert len(with_fault["alarms"]) == len(before["alarms"]) + 1
+
+
+def test_first_line_names_the_risk_and_the_level_stays():
+    world = running()
+    problems = DaemonProblems(self_check=findings(DISK))
+    status = status_document(
+        world.hosts["n1"].core, {}, problems, world.local_time("n1"), evidence_of(world, "n1")
+    )
+    assert status["verdict"]["level"] == "well"
+    assert status["verdict"]["text"] == "all is well, except that 1 service is on an unprotected shared disk"
