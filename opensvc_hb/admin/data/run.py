@@ -9,7 +9,7 @@ from typing import ContextManager, Iterator, Optional, Sequence
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.disk import DataDisk
 from opensvc_hb.admin.data.judging import DataChoice
-from opensvc_hb.admin.data.steps import Survey, listed
+from opensvc_hb.admin.data.steps import Survey
 from opensvc_hb.admin.data.work import KeepCopies, OldFiles
 from opensvc_hb.admin.plan import Plan, results_of, run_plan
 from opensvc_hb.admin.session import Session
@@ -57,11 +57,12 @@ def report_old_files(
         if choice is None or choice.holders.unused_directories(node):
             holder = "the service" if change.synced else "the disk"
             advice = f"{holder} may not have what they hold, so look before you delete them"
-        old = " ".join(f"{folder}{change.suffix}" for folder in folders)
+        # A shell expands the braces, so the long suffix is written once.
+        old = (folders[0] if len(folders) == 1 else "{" + ",".join(folders) + "}") + change.suffix
         session.report(f"{node}: nothing uses the old files any more; {advice}: {old}")
     for node, folders in old_files:
         if node == session.node:
-            places = listed(folders, " or ", "one of them")
+            places = folders[0] if len(folders) == 1 else "one of them"
             session.report(f"a shell that stood in {places} is now among the old files: cd again")
 
 

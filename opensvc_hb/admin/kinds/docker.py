@@ -50,10 +50,7 @@ class DockerKind(ApplicationKind):
     option_help = "this node's docker as a whole, with all stacks"
     only_name = WHOLE_DOCKER
     listed_text = "docker as a whole: all stacks move together, and the other nodes run no docker"
-    price = (
-        "Docker moves as a whole: all containers move together, and only the service's node runs docker.\n"
-        "On the other nodes, no boot, no `docker ps` and no upgrade starts it."
-    )
+    price = "All containers move together. The other nodes cannot run docker any more."
     family = "container"
     has_companions = True
     uses_docker = True
@@ -164,8 +161,7 @@ class DockerKind(ApplicationKind):
         if WHOLE_DOCKER not in values_of(change.text):
             return []
         return [
-            f"Use docker as before, on the node that runs {change.service}. "
-            "Images, volumes and new stacks in these directories move without a further command."
+            f"Use docker as before, where {change.service} runs. New stacks in these directories move too."
         ]
 
 

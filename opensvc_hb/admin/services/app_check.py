@@ -76,14 +76,18 @@ def restart_notes(config_text: str) -> Iterator[str]:
     """Explain each line that restarts an application which still runs."""
     file = parse(config_text, "", KEYS)
     has_stacks = False
+    sections = []
     for section in file.sections:
         tags = file.own(section, "tags")
         words = [] if tags is None else tags.value.split()
         if RESTART_TAG in words and INDEPENDENT_TAG in words:
             has_stacks = True
         elif RESTART_TAG in words:
-            effect = f"if {section} hangs while clients wait, it is restarted"
-            yield f"{RESTART_TAG}: {effect}; for only an alarm: --kw {section}.tags="
+            sections.append(section)
+    if sections:
+        effect = f"if {' or '.join(sections)} hangs while clients wait, it is restarted"
+        remedy = " ".join(f"--kw {section}.tags=" for section in sections)
+        yield f"{RESTART_TAG}: {effect}; for only an alarm: {remedy}"
     if has_stacks:
         remedy = f"--kw container#NAME.tags={INDEPENDENT_TAG}"
         yield f"{RESTART_TAG}: a stack that hangs or is unhealthy is restarted; for only an alarm: {remedy}"
