@@ -118,8 +118,14 @@ class Components:
         action_env = environment_for_actions(os.environ)
         self._disk_process = DiskProcess(action_env)
         access_rights = rights_of(settings.control_group, settings.control_admin_group)
+        self._has_crashed = crash_mark.set_mark(root)
+        self._acknowledged_at: Optional[float] = None
+        self._messenger = Messenger(root, self._observe_soon, action_env, self.board.yield_to_actions)
         self._create_recorders(loaded, access_rights)
-        self._create_watchers(root, runner, loaded, action_env)
+        self._create_status_sources(loaded, action_env)
+        self._create_judges()
+        self._create_node_watchers()
+        self._create_holding_watchers(loaded.config.node, action_env)
         self._create_actors(loaded, action_env)
         self._create_reloader(loaded)
         self._version_workers = self._create_version_workers(action_env)
@@ -143,21 +149,19 @@ class Components:
             self._sight,
             self.board.svcname_of,
             self._root,
+            self._messenger,
         )
 
-    def _create_watchers(
-        self, root: Root, runner: Runner, loaded: Loaded, action_env: Mapping[str, str]
-    ) -> None:
-        """Create the components that watch the node and its services."""
-        node = loaded.config.node
+    def _create_status_sources(self, loaded: Loaded, action_env: Mapping[str, str]) -> None:
+        """Create the components that learn whether the services' resources are up."""
         settings = loaded.files.settings
         self._failures = FailureWatch(
-            MainProcesses(root, partial(run_query, action_env)),
+            MainProcesses(self._root, partial(run_query, action_env)),
             lambda: self.board.loaded.holdings,
             self._on_sign_of_failure,
         )
         self._status_cache = StatusCache(
-            runner.status,
+            self._runner.status,
             self._on_resource_report,
             logging.getLogger("statuses"),
             settings.status_interval_s,
@@ -171,25 +175,27 @@ class Components:
             settings.status_interval_s,
             self._status_cache.probe_next,
         )
-        self._adapt_commands = partial(reword, root, choose_agent(root).active)
-        self._messenger = Messenger(root, self._sight, action_env, self.board.yield_to_actions)
-        self._reports = ReportExchange(
-            self.board, self._judge, self._adapt_commands, self._on_findings_changed
-        )
+
+    def _create_judges(self) -> None:
+        """Create the components that compare the nodes, and exchange their findings."""
+        self._adapt_commands = partial(reword, self._root, choose_agent(self._root).active)
+        self._reports = ReportExchange(self.board, self._judge, self._adapt_commands, self._observe_soon)
         self._comparisons = NodeComparer(
             self.board,
-            str(root.run / "hb.comparison"),
-            runner.compare,
+            str(self._root.run / "hb.comparison"),
+            self._runner.compare,
             self._recheck_faults,
             self._reports.wake,
             self._status_cache.renew,
         )
-        self._awaited_programs = slow_actions.AwaitedPrograms(root)
-        self._has_crashed = crash_mark.set_mark(root)
-        self._openha_detector = OpenHaDetector(root, clock=boottime)
+
+    def _create_node_watchers(self) -> None:
+        """Create the components that watch the node itself."""
+        self._awaited_programs = slow_actions.AwaitedPrograms(self._root)
+        self._openha_detector = OpenHaDetector(self._root, clock=boottime)
         self._openha_detector.check()  # logs a running OpenHA
-        check_folders = partial(unwritable_dir_error, root)
-        shorten = partial(truncate_output_files, root)
+        check_folders = partial(unwritable_dir_error, self._root)
+        shorten = partial(truncate_output_files, self._root)
         put = self._inbox.put
         self._health = NodeHealth(
             check_folders,
@@ -205,22 +211,25 @@ class Components:
             lambda: {link.device for link in self.board.loaded.files.links},
             lambda: self.board.state,
         )
+
+    def _create_holding_watchers(self, node: str, action_env: Mapping[str, str]) -> None:
+        """Create the components that watch the services' mounts, addresses and ports."""
         self._strays = StrayWatch(
             lambda: self.board.state,
             lambda: self.board.loaded.holdings,
-            str(root.run),
+            str(self._root.run),
             action_env,
             self._on_stray_holdings,
-            lambda svcname: mounting_node(root, svcname) == node,
+            lambda svcname: mounting_node(self._root, svcname) == node,
         )
         self._stale_mounts = StaleMountWatch(
             lambda: self.board.state,
-            StaleMounts(str(root.run)),
-            partial(is_started, root),
+            StaleMounts(str(self._root.run)),
+            partial(is_started, self._root),
             self._on_stray_holdings,
         )
         self._hangs = HangWatch(
-            root,
+            self._root,
             lambda: self.board.state,
             lambda: self.board.loaded.holdings,
             action_env,
@@ -322,7 +331,7 @@ class Components:
             compare=self._comparisons.refresh,
             evidence=self._evidence,
             last_verdict=lambda: self._reports.verdict,
-            acknowledge_crash=self._acknowledge_crash,
+            acknowledge=self._acknowledge,
             write_journal=lambda entry: self._journal.put(self._journal.stamp(entry)),
             adapt_commands=self._adapt_commands,
         )
@@ -472,9 +481,8 @@ class Components:
             is_up = all(report.status is ProbeStatus.UP for report in event.resources)
             self._failures.on_status(self.board.svcname_of(event.service), is_up)
 
-    def _on_findings_changed(self) -> None:
+    def _observe_soon(self) -> None:
         self._notifier.observer.check_soon()
-        self._messenger.check_soon()
 
     def _on_sign_of_failure(self, svcname: str) -> None:
         self._status_cache.probe_next(svcname, invalidate=False)
@@ -550,8 +558,8 @@ class Components:
         for svcname in svcnames:
             self._status_cache.probe_next(svcname, invalidate=False)
 
-    def _acknowledge_crash(self) -> None:
-        self._has_crashed = False
+    def _acknowledge(self) -> None:
+        self._acknowledged_at = boottime()
         self._reports.wake()
 
     def _collect_problems(self) -> DaemonProblems:
@@ -590,6 +598,7 @@ class Components:
             unplugged=self._interfaces.unplugged,
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,
+            acknowledged_at=self._acknowledged_at,
             peer_versions=self._journal_exchange.peer_versions,
             conf_services=self._conf_services,
             workers=[worker.health for worker in workers],

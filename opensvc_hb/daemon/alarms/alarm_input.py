@@ -55,6 +55,7 @@ class DaemonProblems:
     ] = ()  # the faults of a configuration that works, such as a witness on a node
     journal: str = ""  # why the journal cannot be written, "" when it can
     has_crashed: bool = False  # whether the previous daemon of this boot ended without being asked to
+    acknowledged_at: Optional[float] = None  # when a person last ended the alarms about past events
     realtime: str = ""
     # the fingerprints of the cluster keys, by key ID; the key that encrypts outgoing heartbeats is first
     keys: Mapping[int, bytes] = field(default_factory=dict)

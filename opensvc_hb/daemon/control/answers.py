@@ -81,7 +81,7 @@ class Sources:
     compare: Optional[Callable[[ReplyTo], None]] = None  # compares the nodes anew; None if nothing can
     evidence: Callable[[NodeState], Evidence] = lambda _state: Evidence()
     last_verdict: Callable[[], Optional[ClusterVerdict]] = lambda: None  # the verdict that was made last
-    acknowledge_crash: Callable[[], None] = lambda: None  # ends the alarm about the previous daemon
+    acknowledge: Callable[[], None] = lambda: None  # ends the alarms about past events
     write_journal: Callable[[Journal], None] = lambda _entry: None
     # rewrites the commands suggested in an answer so that they suit this node's OpenSVC agent
     adapt_commands: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
@@ -427,7 +427,8 @@ class RequestHandler:
     def _handle_reload(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True
         self._journal_command("reload --force" if force else "reload", client)
-        self._sources.acknowledge_crash()
+        if request.get("acknowledge") is True:  # other commands reload too, and nobody has read the alarms
+            self._sources.acknowledge()
         removed_names = request.get("removed")
         names = tuple(map(str, removed_names)) if isinstance(removed_names, list) else ()
         self._sources.reload(lambda loaded_config: reply(_reload_result(loaded_config)), force, names)

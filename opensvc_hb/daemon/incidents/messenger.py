@@ -1,7 +1,8 @@
 """The thread that sends the cluster's messages to the URL of `hbmgr notify set`.
 
-Its word to the peers is a document that the heartbeats carry. The core learns nothing of this.
-Runs in: its own thread; any thread may read `findings`, and call `check_soon`.
+The observer gives it each status from which the mail's summary is made. Its word to the peers is a document
+that the heartbeats carry. The core learns nothing of this.
+Runs in: its own thread; any thread may read `findings`, and call `offer`.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from opensvc_hb.daemon.incidents.course import Memory
 from opensvc_hb.daemon.incidents.situation import assess
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME, wall_clock_s
 from opensvc_hb.daemon.journal.histories import local_histories
-from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.wire.documents import MESSAGES_TOPIC, Documents
@@ -48,40 +48,46 @@ class Messenger(Worker):
     def __init__(
         self,
         root: Root,
-        sight: Callable[[], Optional[Sight]],
+        request_status: Callable[[], None],
         environment: Mapping[str, str],
         yield_to_actions: Callable[[], None],
         clock: Callable[[], float] = boottime,
     ) -> None:
         super().__init__("messages", age_max_s=AGE_MAX_S + apprise.LIMIT_S)
-        self.documents = Documents(self.check_soon, MESSAGES_TOPIC)
+        self.documents = Documents(self.wake, MESSAGES_TOPIC)
         self.findings: tuple[Finding, ...] = ()
+        self.wants_status = False
         self._root = root
-        self._sight = sight
+        self._request_status = request_status
+        self._status: Optional[NodeStatus] = None
         self._environment = environment
         self._yield_to_actions = yield_to_actions
         self._clock = clock
         self._announcer: Optional[Announcer] = None
         self._stored: Optional[Memory] = None
 
-    def check_soon(self) -> None:
-        if self._announcer is not None:
+    def offer(self, status: NodeStatus) -> None:
+        if self.wants_status:
+            self._status = status
             self.wake()
 
     def work(self) -> float:
         url = self._read_url()
+        self.wants_status = url is not None
         if url is None:
             self._announcer = None
+            self._status = None
             self.discard()
             return IDLE_POLL_S
         self.pause(PAUSE_S)
         self._yield_to_actions()
-        sight = self._sight()
-        if sight is None or sight.status["phase"] != "running" or self.is_closing:
+        status = self._status
+        if status is None or status["phase"] != "running" or self.is_closing:
+            self._request_status()
             return PENDING_POLL_S
         if self._announcer is None:
-            self._announcer = Announcer(sight.status["node"], self._read_memory(), self._clock())
-        return self._announce(self._announcer, url, sight.status)
+            self._announcer = Announcer(status["node"], self._read_memory(), self._clock())
+        return self._announce(self._announcer, url, status)
 
     def discard(self) -> None:
         """Let no peer wait for this node."""
@@ -112,6 +118,7 @@ class Messenger(Worker):
         self.findings = self._delivery_findings(announcer)
         self._store(announcer.course.memory)
         if announcer.intent is Intent.READY:
+            self._request_status()  # the message must describe the present
             return 0.0
         return PENDING_POLL_S if announcer.course.is_pending(situation, wall_clock_s()) else IDLE_POLL_S
 

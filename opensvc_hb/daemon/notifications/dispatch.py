@@ -1,7 +1,7 @@
 """The daemon's single interface to all recipients of events other than the event journal.
 
 A journal entry goes to the daemon's log, and to the `notify` command if hb.conf names one. The observer adds
-alarms, and keeps the metrics file.
+alarms, keeps the metrics file, and feeds the cluster's messages.
 
 Runs in: `dispatch` in the event loop; the rest in any thread.
 """
@@ -17,7 +17,7 @@ from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.notifications.events import TAKEOVER_EVENT, EventFilter
 from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
 from opensvc_hb.daemon.notifications.notified_file import NotifiedFile
-from opensvc_hb.daemon.notifications.observer import Observer
+from opensvc_hb.daemon.notifications.observer import Observer, StatusReader
 from opensvc_hb.daemon.notifications.queue import NotificationQueue, RunNotifyCommand
 from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.node.paths import Root
@@ -36,6 +36,7 @@ class EventDispatcher:
         # returns a service's OpenSVC name (svcname), given its heartbeat name
         svcname_of: Callable[[str], str],
         root: Root,
+        messenger: StatusReader,
     ) -> None:
         self._notified = NotifiedFile(root)
         self._svcname_of = svcname_of
@@ -44,7 +45,13 @@ class EventDispatcher:
         self._metrics = MetricsFile(settings.metrics_directory)
         inherited = self._notified.take(settings.notify)
         self.observer = Observer(
-            node, sight, self._notifications, self._metrics, inherited, self._notified.offer
+            node,
+            sight,
+            self._notifications,
+            self._metrics,
+            inherited,
+            self._notified.offer,
+            messenger=messenger,
         )
         self.workers = (self._metrics, self._notified, self.observer)
         self.takeovers = 0  # takeovers begun here since the daemon started; written by the event loop

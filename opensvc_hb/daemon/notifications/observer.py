@@ -1,7 +1,8 @@
 """Watches the status in the background: notifies the findings that begin or end, and makes the metrics.
 
 The thread looks every `POLL_S`, and a moment after something has happened. Takeovers and findings that follow
-each other are also sent as one summary.
+each other are also sent as one summary. Each status also goes to the sender of the cluster's messages, which
+has its own thread because a chat server may hang.
 
 Runs in: observer thread; `check_soon` and `gather` in any.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Optional, Sequence
+from typing import Callable, Optional, Protocol, Sequence
 
 from opensvc_hb.daemon.journal.format import format_wall_time, wall_clock_s
 from opensvc_hb.daemon.notifications.changes import NOTHING_INHERITED, FindingChanges, Inherited
@@ -31,6 +32,15 @@ SUMMARY_QUIET_S = 10.0  # a summary is sent after this long without events, unle
 SUMMARY_WITHIN_S = 60.0  # the longest delay of a summary
 
 
+class StatusReader(Protocol):
+    """Gets each status that the observer sees."""
+
+    wants_status: bool
+
+    def offer(self, status: NodeStatus) -> None:
+        """Take the newest status. Never blocks."""
+
+
 @dataclass(eq=False)
 class Observer(Worker):
     """Checks the status regularly, for notifications and metrics."""
@@ -44,6 +54,7 @@ class Observer(Worker):
     save_open: Callable[[Optional[Path], Sequence[Finding]], None] = lambda _command, _findings: None
     settle_s: float = CHECK_DELAY_S  # the delay from a change to the status check
     quiet_s: float = SUMMARY_QUIET_S  # a summary is sent after this long without events
+    messenger: Optional[StatusReader] = None
 
     close_wait_s = 1.0
 
@@ -107,11 +118,17 @@ class Observer(Worker):
         return min(max(self.settle_s, self.changes.due_in_s(boottime())), POLL_S)
 
     def _has_output(self) -> bool:
+        if self.messenger is not None and self.messenger.wants_status:
+            return True
         return self.metrics.directory is not None or self.notifications.command is not None
 
     def _check_status(self) -> None:
         sight = self.sight()
-        if sight is None or sight.status["phase"] != "running":
+        if sight is None:
+            return
+        if self.messenger is not None:
+            self.messenger.offer(sight.status)
+        if sight.status["phase"] != "running":
             return
         if self.notifications.command is not None:
             changes = self.changes.update(sight, boottime())

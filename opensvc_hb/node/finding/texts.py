@@ -253,9 +253,10 @@ _NODE = {
     "link-unusable": "{subject}: DOWN here, and is being retried: {reason}; look:",
     "metrics-outdated": "metrics are out of date: {reason}: fix metrics_directory in hb.conf, then:",
     "node-stalled": (
-        "this node was stalled for {stalled_s} s, {age_s} s ago: it was paused, or is swapping; look:"
+        "this node was stalled for {stalled_s} s, {age_s} s ago: it was paused, or is swapping, "
+        "which vmstat shows; to end this alarm:"
     ),
-    "node-was-reset": "{reason}; what happened before:",
+    "node-was-reset": "{reason}; hbmgr events shows what led to it; to end this alarm:",
     "notify-fails": "the command of notify fails<, {lost} events reached nobody>: {reason}: try it by hand:",
     "notify-fails/no-apprise": "Apprise is missing here, so this node sends no messages; to install it:",
     "notify-fails/url": "a message could not be sent, and is tried again: {reason}; to send a test:",
@@ -283,7 +284,7 @@ _NODE = {
     "peer-degraded": "services may fail to start on {subject}; to see why, there:",
     "store-damaged": (
         "the states stored here could not be read when the daemon started ({reason}): check which services "
-        "are frozen here:"
+        "are frozen here; to end this alarm:"
     ),
     "store-in-memory": (
         "states are kept only in memory, so a power cut would undo new orders: {reason}; look:"

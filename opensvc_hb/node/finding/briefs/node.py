@@ -48,12 +48,12 @@ NODE_BRIEFS = {
     "node-stalled": Brief(
         "{node} stalled for {stalled_s} s, {age_s} s ago: it was paused, or is swapping.",
         "A stall beyond the timeout causes a takeover.",
-        "Unless a snapshot explains it, look for swapping:",
+        "Unless a snapshot explains it, check its memory. To end this alarm:",
     ),
     "node-was-reset": Brief(
         "{node} has reset itself to protect the data: {reason}.",
         "Its services ended at that moment.",
-        "To see what led to it:",
+        "Read hbmgr events. To end this alarm:",
     ),
     "notify-fails": Brief(
         "The program of notify fails on {node}: {reason}.",
@@ -120,7 +120,7 @@ NODE_BRIEFS = {
     "store-damaged": Brief(
         "{node} has lost its stored states: {reason}.",
         "It may have forgotten an order, such as a freeze.",
-        "Check which services are frozen there.",
+        "Check which services are frozen there. To end this alarm:",
     ),
     "store-in-memory": Brief(
         "{node} cannot write its states to its disk: {reason}.",

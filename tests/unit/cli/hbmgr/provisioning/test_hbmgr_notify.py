@@ -9,13 +9,23 @@ from opensvc_hb.admin.cluster.messages import remove_url, set_url
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.incidents import messenger
+from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
+from opensvc_hb.daemon.notifications.observer import Observer
+from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.linux import apprise
 from opensvc_hb.node.notify_url import read_url, url_path
 from opensvc_hb.node.stored_plans import stored_plans
-from tests.chat_server import SECRET, chat_server
+from tests.chat_server import SECRET, chat_server, mail_server
 from tests.golden.test_screens import running, status_on
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_setup import Pair
+
+ALARM = apprise.Message(
+    "[n1, n2] ALARM: web is down",
+    "See <this> & größe:\nhbmgr confirm-dead n2 --reason 'off'  # on n1",
+    apprise.Tone.FAILURE,
+)
 
 
 @pytest.fixture
@@ -63,6 +73,22 @@ def test_url_that_fails_is_neither_stored_nor_shown(session, chat, scheme, words
     assert (read_url(session.root), stored_plans(session.root)) == (None, [])
 
 
+@pytest.mark.slow
+def test_ntfy_gets_the_text_unchanged(chat):
+    assert apprise.send(chat.url.replace("json", "ntfy"), ALARM, os.environ) is None
+    [message] = chat.messages
+    assert (message["topic"], message["title"], message["message"]) == (SECRET, ALARM.title, ALARM.body)
+
+
+@pytest.mark.slow
+def test_mail_has_the_text_unchanged():
+    with mail_server() as server:
+        assert apprise.send(server.url, ALARM, os.environ) is None
+    [mail] = server.messages
+    assert (mail["To"], mail["Subject"]) == ("ops@example.com", ALARM.title)
+    assert mail.get_body().get_content().splitlines() == ALARM.body.splitlines()
+
+
 @pytest.mark.parametrize("text", ["", "ops@example.com", "a://b c://d", "a://b\0", "a://" + "b" * 5000])
 def test_text_that_is_no_url_is_refused(session, text):
     with pytest.raises(WrongInvocation):
@@ -96,7 +122,15 @@ def test_messenger_tries_again_and_its_successor_repeats_nothing(session, chat, 
     times = []
 
     def start(environment=os.environ):
-        return messenger.Messenger(session.root, lambda: sight, environment, lambda: None, lambda: times[-1])
+        observer = Observer(
+            "n1", lambda: sight, NotificationQueue(None, pytest.fail), MetricsFile(None), settle_s=0.0
+        )
+        worker = messenger.Messenger(
+            session.root, observer.step, environment, lambda: None, lambda: times[-1]
+        )
+        observer.messenger = worker
+        worker.step()  # finds the URL, and asks for a status
+        return worker
 
     def variants_after(worker, *moments):
         for moment in moments:
