@@ -12,6 +12,7 @@ from tests.chat_server import chat_server
 from tests.vm.readme_beds import CLIENT_ADDRESS, ReadmeBed
 from tests.waiting import poll
 
+NEWS_LIMIT_S = SETTLE_S + CLAIM_S + 8.0  # Apprise starts slowly
 END_LIMIT_S = 120.0
 
 
@@ -28,7 +29,7 @@ class Chat(contextlib.ExitStack):
         """Wait for the end of the incident; return its titles. A late message counts for the next one."""
         messages = self._server.messages
         if is_news_expected:
-            poll(lambda: messages, SETTLE_S + CLAIM_S, pause_s=0.5)
+            poll(lambda: messages, NEWS_LIMIT_S, pause_s=0.5)
         poll(lambda: not messages or _is_last(messages[-1]), END_LIMIT_S, pause_s=0.5)
         titles = []
         while messages:
