@@ -19,7 +19,7 @@ from opensvc_hb.linux.containers.stored_containers import Bind, StoredContainer
 from opensvc_hb.linux.network.addresses import all_records, read_network
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
 from opensvc_hb.linux.tracking.file_trees import holds_settings
-from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts
+from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts, may_be_the_nodes
 
 from .._path_mounts import fs_mounts
 
@@ -37,6 +37,14 @@ def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) 
     node_paths = [os.path.realpath(path) for path in context.default("node_paths") or ()]
     finder = DataFinder(read_mounts(), [*mount_points, *node_paths])
     paths = ContainerPaths(containers, finder, context.run)
+
+    def has_other_check(bind: Bind, container_name: str) -> bool:
+        path = os.path.realpath(bind.source)
+        is_data = any(paths.places_of(bind, container_name))
+        if may_be_the_nodes(path, is_data) and not context.default("find_settings"):
+            return False
+        return is_data or (comparable_parts(bind.source, finder) == [bind.source] and holds_settings(path))
+
     for stored in containers:
         for bind in stored.binds if stored.is_deployed else ():
             path = os.path.realpath(bind.source)
@@ -46,8 +54,7 @@ def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) 
             if is_below(path, mount_points):
                 yield Fact("target of", bind.source, fix=f"{stored.name} mounts it: make the same link")
                 continue
-            is_compared = comparable_parts(bind.source, finder) == [bind.source] and holds_settings(path)
-            if not (is_compared or _MADE_ANEW.match(path) or any(paths.places_of(bind, stored.name))):
+            if not _MADE_ANEW.match(path) and not has_other_check(bind, stored.name):
                 name = path if is_below(bind.source, mount_points) else bind.source
                 yield _path_fact(bind._replace(source=name), stored.name, is_below(path, node_paths))
 

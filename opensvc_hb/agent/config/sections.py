@@ -191,7 +191,7 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     ),
     _bool_keyword(
         "find_settings",
-        "Also compare the settings that are found by the units and their packages, if config_paths is set.",
+        "Compare all settings that are found by the units, packages and containers, and also config_paths.",
     ),
     _bool_keyword(
         "guard_jobs",

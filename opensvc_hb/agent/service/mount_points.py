@@ -89,7 +89,7 @@ class MountPoints:
 
     def review(self, of_others: Collection[str]) -> list[Trouble]:
         """Renew the rules, and apply them: the guardian leaves a mount point, and a package may make one."""
-        troubles = []
+        troubles: list[Trouble] = []
         if not self._stand_ins.mounts():
             staying = self.staying(of_others)
             troubles += self._write_rules([path for path in self._own(of_others) if path not in staying])
@@ -150,7 +150,7 @@ class MountPoints:
 
     def _covered(self, folder: str) -> Trouble:
         problem = f"{folder} took no mount point, so a stand-in covers it and refuses new entries"
-        return Trouble(folder, f"{problem}: free or repair its disk, then move or restart {self._name}")
+        return Trouble(folder, f"{problem}: free or repair its disk, then move {self._name} away")
 
     def _write_rules(self, paths: list[str]) -> Iterator[Trouble]:
         file = self._rules_file

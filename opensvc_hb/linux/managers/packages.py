@@ -121,7 +121,7 @@ def settings_named_like(names: Iterable[str], etc: str = "/etc") -> list[str]:
     """Return the places in /etc that have the name of a package or user: /etc/bind for bind9."""
     words: set[str] = set()
     for name in names:
-        words.update((name, f"{name}.d", _first_word(name), *name.split("-")))
+        words.update((name, _first_word(name), *name.split("-")))
     return sorted(f"{etc}/{entry}" for entry in names_in(etc) if entry.removesuffix(".conf") in words)
 
 

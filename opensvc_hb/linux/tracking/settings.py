@@ -63,22 +63,27 @@ class FoundSettings(NamedTuple):
 
 
 def find_settings(
-    graph: UnitGraph, packages: Packages, units: Sequence[str], pids: Sequence[int]
+    graph: UnitGraph, packages: Packages, units: Sequence[str], pids: Sequence[int], is_wide: bool = True
 ) -> FoundSettings:
-    """Ask the units, their packages and the processes; raises ActionError."""
+    """Ask the units, their packages and the processes; raises ActionError.
+
+    A wide search also guesses by each unit's command and user, and by names such as /etc/dnsmasq.d.
+    """
     root_pids = [pid for pid in pids if _real_uids(pid) in ([0], [os.geteuid()])]
     users = [account.pw_name for account in accounts_of(pids)]  # no process can choose its user
     named = required_settings(graph, units)
-    for unit in units:
-        unit_settings = graph.settings_of(unit)
-        users += [unit_settings.user] if unit_settings.user not in ("", "root") else []
-        for command in unit_settings.commands:
-            if command.key == "ExecStart":
-                named += _settings_among(command.argv[1:])
+    if is_wide:
+        for unit_settings in map(graph.settings_of, units):
+            users += [unit_settings.user] if unit_settings.user not in ("", "root") else []
+            for command in unit_settings.commands:
+                if command.key == "ExecStart":
+                    named += _settings_among(command.argv[1:])
 
     def shown_by(some_pids: Sequence[int]) -> list[str]:
         servers = server_packages(packages, units, some_pids) if units else []
-        return guess_config_paths(units, some_pids, servers, named, users)
+        names = [*users, *(package.name for package in servers)] if is_wide and servers else []
+        folders = filter(os.path.isdir, (f"/etc/{name}.d" for name in names))
+        return guess_config_paths(units, some_pids, servers, [*named, *folders], users)
 
     by_root = shown_by(root_pids)
     of_all = shown_by(pids) if len(pids) > len(root_pids) else []

@@ -336,7 +336,9 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     )
     monkeypatch.setattr(FsExt, "sys_path", nodes.top / "sys")
     monkeypatch.setattr("opensvc_hb.linux.storage.disks.device_number", lambda _path: "8:0")
-    service = SimpleNamespace(name="db", defaults={"guard_jobs": False}, members=[member], enabled=[member])
+    service = SimpleNamespace(
+        name="db", defaults={"find_settings": False}, members=[member], enabled=[member]
+    )
     monkeypatch.setattr(Loader, "service", lambda *_: service)
     nodes.describe()
     files[name].write_text(value)
@@ -429,7 +431,9 @@ def test_settings_are_found_in_a_directory_with_another_name(monkeypatch):
     ],
 )
 def test_found_settings_count_beside_stated_ones_only_with_the_keyword(nodes, monkeypatch, lines, trees):
-    monkeypatch.setattr(facts, "find_settings", lambda *_: settings.FoundSettings([f"{nodes.top}/found"], []))
+    monkeypatch.setattr(
+        facts, "find_settings", lambda *_, **__: settings.FoundSettings([f"{nodes.top}/found"], [])
+    )
     nodes.configure(lines.replace("TOP", str(nodes.top)))
     assert [row[2] for row in nodes.describe() if row[1] == "settings in"] == [
         f"{nodes.top}/{tree}" for tree in trees
@@ -442,6 +446,23 @@ def test_login_that_the_ssh_of_a_copy_names_is_no_setting_and_is_never_sent(node
     monkeypatch.setattr(Path, "is_file", lambda _path: True)
     assert settings.guess_config_paths([], [1], []) == []
     assert not Scope(nodes.root, (), ()).has(Path(login).with_name("key"))
+
+
+@pytest.mark.parametrize(("is_wide", "found"), [(False, []), (True, ["/etc/shop.d"])])
+def test_only_a_wide_search_guesses_a_directory_of_further_settings(monkeypatch, is_wide, found):
+    graph = SimpleNamespace(settings_of=lambda _: SimpleNamespace(user="", commands=()))
+    monkeypatch.setattr(settings, "server_packages", lambda *_: [SimpleNamespace(name="shop")])
+    monkeypatch.setattr(settings.os.path, "isdir", lambda path: path == "/etc/shop.d")
+    assert settings.find_settings(graph, None, ["shop.service"], [], is_wide).by_root == found
+
+
+@pytest.mark.parametrize("has_keyword", [False, True])
+def test_mount_that_may_be_each_nodes_own_is_compared_only_with_the_keyword(nodes, monkeypatch, has_keyword):
+    mounted = ["/etc/letsencrypt", "/etc/ssl/certs/n1.pem", "/var/lib/exporter"]
+    monkeypatch.setattr(facts, "read_only_paths", lambda *_: mounted)
+    nodes.configure(f"find_settings = {has_keyword}")
+    found = facts.ServiceFacts(Loader(nodes.root, "n1"), "db", [facts.ENGINE], b"1")._read_only_facts()
+    assert sorted({fact.name for fact in found} & set(mounted)) == (mounted if has_keyword else mounted[:1])
 
 
 def test_instance_has_the_settings_that_its_unit_requires(monkeypatch):
