@@ -290,11 +290,13 @@ def _lease_problem(state: NodeState, peer: Peer, now: float) -> Optional[Answer]
     is_early = now < max(state.started_at, peer.heard_since) + timeout_s
     answer_of = unknown if is_early else not_ready
     if state.last_write is None or now > state.last_write.verified_at + timeout_s:
-        return answer_of(f"{node} does not write its slot on {state.config.lease_links[node].device}")
+        return answer_of(
+            f"{node} does not write its heartbeat area on {state.config.lease_links[node].device}"
+        )
     link = state.config.lease_links[peer.node]
     is_slot_read = not slot_problem(peer) if peer.liveness in OVERDUE else peer.links[link.id].up
     if not is_slot_read:
-        return answer_of(f"{node} does not read the slot of {peer.node} on {link.device}")
+        return answer_of(f"{node} does not read the heartbeat area of {peer.node} on {link.device}")
     if is_waived(state, peer):
         return not_ready(
             f"{peer.node} may run without a lease, because {node} was away or was confirmed dead"

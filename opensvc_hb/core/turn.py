@@ -581,7 +581,8 @@ def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ..
         if peer_entry:
             inputs.append((f"{node} epoch", str(peer_entry.epoch)))
         inputs.extend(
-            (f"last beat {link.link_id}", age_text(link.heard_at, turn.now)) for link in peer.links.values()
+            (f"last heartbeat {link.link_id}", age_text(link.heard_at, turn.now))
+            for link in peer.links.values()
         )
         inputs.extend(claim_evidence(peer, turn.now))
     inputs.extend(lease_evidence(turn.state, turn.now))

@@ -315,7 +315,10 @@ def _ack_space_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) ->
         return []
     count = next(node_count for node_count in range(1, len(nodes) + 1) if not acks_fit(nodes[:node_count]))
     line_number = next(link.line for link in links if link.node == nodes[count - 1])
-    text = f"{nodes[count - 1]} is one node too many: with such names and so many lines beats have room for "
+    text = (
+        f"{nodes[count - 1]} is one node too many: with such names and so many lines heartbeats have room "
+        "for "
+    )
     remedy_text = "shorten the names, or give each node fewer lines"
     return [ConfigurationError(path, line_number, "node", f"{text}{count - 1} nodes: {remedy_text}")]
 
@@ -356,6 +359,10 @@ def overlap_error(path: str, link: Link, earlier_link: Link, blocks: int = SLOT_
     """Return the error of a slot that overlaps the slot of an earlier line."""
     # `blocks` is the size of the slot with the lower offset.
     alias = f" ({earlier_link.device} is the same device)" if link.device != earlier_link.device else ""
-    problem = f"{link.address} overlaps the slot of line {earlier_link.line} at {earlier_link.address}{alias}"
-    reason = f"a slot takes {blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} apart"
+    place = f"line {earlier_link.line} at {earlier_link.address}{alias}"
+    problem = f"{link.address} overlaps the heartbeat area of {place}"
+    reason = (
+        f"a heartbeat area takes {blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} "
+        "apart"
+    )
     return ConfigurationError(path, link.line, "offset", f"{problem}: {reason}")

@@ -164,7 +164,9 @@ class _MachineCheck:
             self._add_note(link, "device", f"{link.device} has no blocks now: the link is DOWN until it has")
         elif slot_end_bytes > facts.size_bytes:
             last_offset = (facts.size_bytes - slot_bytes) // BLOCK_BYTES
-            room = f"offsets 0 to {last_offset} fit" if last_offset >= 0 else "not even one slot fits"
+            room = (
+                f"offsets 0 to {last_offset} fit" if last_offset >= 0 else "not even one heartbeat area fits"
+            )
             self._add_error(link, "offset", f"{link.address} lies behind the end of {link.device}: {room}")
         if self._check_overlap(link, facts):
             self._check_sectors(link, facts)
@@ -199,9 +201,9 @@ class _MachineCheck:
                 self._add_note(
                     link,
                     "offset",
-                    f"{link.address} shares a page with the slot of line {old_link.line}, so that buffered "
-                    "writes of one may undo the other's for a moment: dio has no such trouble, nor have "
-                    f"offsets that are multiples of {2 * PAGE_BYTES // BLOCK_BYTES}",
+                    f"{link.address} shares a page with the heartbeat area of line {old_link.line}, so that "
+                    "buffered writes of one may undo the other's for a moment: dio has no such trouble, "
+                    f"nor have offsets that are multiples of {2 * PAGE_BYTES // BLOCK_BYTES}",
                 )
         return not has_overlap
 

@@ -237,7 +237,7 @@ def test_event_listing_shows_rule_reason_and_inputs_of_each_decision(check):
             rule="U8",
             text="STOPPED -> STARTING",
             reason="the peer is silent on every link for the timeout: take over",
-            inputs=(("epoch", "4"), ("last beat net:eth1:239.131.50.10:5010", "10.0 s")),
+            inputs=(("epoch", "4"), ("last heartbeat net:eth1:239.131.50.10:5010", "10.0 s")),
         )
     ]
     check("events.txt", events_text(entries, ZONE))
@@ -303,7 +303,9 @@ def test_guard_test_command_prints_each_split_brain_protection_check_with_its_re
     found = [
         (
             GuardStep("lease", "lease, dio /dev/mapper/disk.hb.0", lambda: None, 5.0),
-            GuardResult(GuardVerdict.PASSES, "the slots of all nodes were read; deb1 wrote 0.4 s ago"),
+            GuardResult(
+                GuardVerdict.PASSES, "the heartbeat areas of all nodes were read; deb1 wrote 0.4 s ago"
+            ),
             0.012,
         ),
         (

@@ -52,7 +52,7 @@ def find_conflict(
     if owner is not None and owner.is_gone:
         dead_macs = frozenset(mac for mac, node in mac_owners.items() if node.is_gone)
         context.info(
-            f"that is {owner.name}, which is gone: its network card may still answer, and is ignored"
+            f"that is {owner.name}, which is gone: its network interface may still answer, and is ignored"
         )
         rival = network.other_host(state, interface, address, dead_macs)
         if rival is None:

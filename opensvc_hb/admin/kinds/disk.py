@@ -53,7 +53,7 @@ def _content_facts(path: str, device: DeviceFacts) -> DiskFacts:
         return replace(facts, problem=f"is in use: {device.in_use_by}")
     content = found.get("TYPE") or disk_content(path) or found.get("PTTYPE")
     if content == FOREIGN_SLOT:
-        return replace(facts, problem="has no file system, but a heartbeat's slot")
+        return replace(facts, problem="has no file system, but a heartbeat area")
     if not content:
         return facts
     # A member of a volume group, an array or a DRBD resource looks unused while its service is off.

@@ -108,7 +108,7 @@ OTHER_GROUPS: Groups = {
         ),
         Entry("migrate", "commands.openha", "move this node from OpenHA to here, or back; services run on"),
         Entry("compat", "commands.openha", "create or remove a directory with OpenHA's layout and commands"),
-        Entry("decode", "decode", "show the content of a captured beat or disk slot"),
+        Entry("decode", "decode", "show the content of a captured heartbeat or heartbeat area"),
         Entry("simulate", "simulate", "test the rules on simulated clusters with random faults"),
         Entry("replica", "drbd_handler", "tell DRBD whether this node may write without the other copy"),
     ],

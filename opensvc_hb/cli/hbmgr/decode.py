@@ -54,9 +54,10 @@ def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
     if decoded_beat is None or isinstance(decoded_beat, Rejected):
         slot_docs = _find_slots(raw_bytes, key_path, keyring)
         if not slot_docs:
-            reason = "no slot in it is whole" if decoded_beat is None else decoded_beat.text
+            reason = "no heartbeat area in it is whole" if decoded_beat is None else decoded_beat.text
             raise CannotDecode(
-                f"{path}: {len(raw_bytes)} bytes, not a native beat or slot, nor OpenHA's structure: {reason}"
+                f"{path}: {len(raw_bytes)} bytes, not a native heartbeat or heartbeat area, nor OpenHA's "
+                f"structure: {reason}"
             )
         decoded_beat = {**slot_docs[0], "slots": slot_docs[1:]} if slot_docs[1:] else slot_docs[0]
     return {"file": str(path), **decoded_beat}

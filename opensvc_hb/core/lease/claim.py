@@ -176,9 +176,9 @@ def advance_claims(turn: Turn) -> None:
             continue
         if turn.now >= claim.deadline:
             if claim.pending_read is None:
-                problem = "our own slot was not written and read back"
+                problem = "our own heartbeat area was not written and read back"
             else:
-                problem = f"the slot of {peer.node} was not read"
+                problem = f"the heartbeat area of {peer.node} was not read"
             claim_age_s = turn.now - claim.started_at
             _refuse_claim(turn, peer, claim, f"{problem} within {claim_age_s:.1f} s: it does not answer")
         else:
@@ -211,7 +211,7 @@ def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     slot = peer.slot
     problem_text = _claim_obstacle(turn.state, peer)
     if slot is None or problem_text:
-        _refuse_claim(turn, peer, claim, f"the slot of {peer.node}: {problem_text}")
+        _refuse_claim(turn, peer, claim, f"the heartbeat area of {peer.node}: {problem_text}")
         return
     if slot.read_at < slot.unchanged_since + takeover_timeout_s(turn.state, peer):
         turn.put_peer(replace(peer, claim=None))  # the peer's lease may be valid still: try again later
@@ -228,7 +228,9 @@ def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     turn.put_peer(replace(peer, claim=replace(claim, first_read=slot, sequence=turn.next_sequence)))
     turn.send()
     if claim.refusals == 0:
-        reason = f"it is silent, and its slot unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
+        reason = (
+            f"it is silent, and its heartbeat area unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
+        )
         turn.journal("", "lease", f"the lease of {peer.node} is claimed", reason, "U10")
 
 
@@ -240,14 +242,17 @@ def _check_last_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     assert first_read is not None, "a claim is written after a first look"
     assert claim.written_at is not None, "the second look follows the write"
     if peer_slot is None or problem_text:
-        _refuse_claim(turn, peer, claim, f"the slot of {peer.node}: {problem_text}")
+        _refuse_claim(turn, peer, claim, f"the heartbeat area of {peer.node}: {problem_text}")
         return
     if peer_slot.digest != first_read.digest or peer_slot.unchanged_since != first_read.unchanged_since:
-        reason = f"the slot of {peer.node} changed while it was claimed: it lives"
+        reason = f"the heartbeat area of {peer.node} changed while it was claimed: it lives"
         _refuse_claim(turn, peer, claim, reason, peer_writes=True)
         return
     evidence = (
-        (f"slot of {peer.node}", f"unchanged for {peer_slot.read_at - peer_slot.unchanged_since:.1f} s"),
+        (
+            f"heartbeat area of {peer.node}",
+            f"unchanged for {peer_slot.read_at - peer_slot.unchanged_since:.1f} s",
+        ),
         ("our claim", f"written and read back, begun {turn.now - claim.written_at:.3f} s ago"),
     )
     turn.put_peer(poison_pill.record_acquired(turn, replace(peer, claim=replace(claim, succeeded=True))))

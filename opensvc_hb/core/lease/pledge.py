@@ -68,7 +68,10 @@ def reliable_until(turn: Turn, peer: Peer, ack: Ack) -> Optional[float]:
         return None
     text = f"this node needs no lease against {peer.node} for {until - turn.now:.0f} s"
     turn.journal(
-        "", "lease", text, f"neither node can write its slot, and {peer.node} pledges not to take over"
+        "",
+        "lease",
+        text,
+        f"neither node can write its heartbeat area, and {peer.node} pledges not to take over",
     )
     return until
 
@@ -78,7 +81,7 @@ def _end_reliance(turn: Turn, peer: Peer) -> None:
     if until is None:
         return
     if turn.state.slot_lost_from is None:
-        reason = "this node writes its slot again"
+        reason = "this node writes its heartbeat area again"
     elif turn.now >= until:
         reason = "its time is over"
     else:
@@ -105,7 +108,7 @@ def give_pledges(turn: Turn) -> None:
         text = (
             f"this node pledges to take nothing over from {peer.node} for {within_s} s after its next start"
         )
-        turn.journal("", "lease", text, "neither node can write its slot")
+        turn.journal("", "lease", text, "neither node can write its heartbeat area")
 
 
 def stored_pledge(terms: Optional[Pledge], now: float) -> Optional[GivenPledge]:
@@ -128,7 +131,7 @@ def _end_given_pledge(turn: Turn, peer: Peer) -> None:
     elif pledge.is_inherited and peer.ack.sequence > 0:
         reason = f"{peer.node} hears this node again"
     elif _has_slot_again(peer, pledge.terms):
-        reason = f"{peer.node} has written its slot since"
+        reason = f"{peer.node} has written its heartbeat area since"
     else:
         return
     turn.put_peer(replace(peer, pledge=None, claim=None))

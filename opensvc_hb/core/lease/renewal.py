@@ -142,7 +142,7 @@ def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
 
 
 def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
-    renewed_by = "its slot, written and read back"
+    renewed_by = "its heartbeat area, written and read back"
     timeout_s = _sent_timeout_s(turn.state, write.sequence)
     turn.state = replace(turn.state, lease=_renew_lease(turn.state, write.began_at, renewed_by, timeout_s))
 
@@ -188,7 +188,8 @@ def renew_on_ack(turn: Turn) -> None:
         names = " and ".join(peer.node for peer in peers)
         timeout_s = _sent_timeout_s(state, min(peer.ack.sequence for peer in peers))
         turn.state = replace(
-            turn.state, lease=_renew_lease(state, min(ack_times), f"{names} acknowledged our beat", timeout_s)
+            turn.state,
+            lease=_renew_lease(state, min(ack_times), f"{names} acknowledged our heartbeat", timeout_s),
         )
 
 

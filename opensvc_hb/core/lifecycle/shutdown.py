@@ -134,7 +134,7 @@ def advance_shutdown(turn: Turn) -> None:
     elif not awaited:
         _exit_daemon(turn, "the C program on another node answers nothing")
     elif all(_reads_promise_later(turn, peer) for peer in awaited):
-        _exit_daemon(turn, "written to the slot for the peers, whose daemons restart too")
+        _exit_daemon(turn, "written to the heartbeat area for the peers, whose daemons restart too")
     elif _is_last_beat_known(turn, [peer for peer in awaited if not _reads_promise_later(turn, peer)]):
         _exit_daemon(turn, "acknowledged by every live peer")
     elif deadline is not None and turn.now >= deadline:

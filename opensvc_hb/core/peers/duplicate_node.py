@@ -57,7 +57,7 @@ REINCARNATE_PAUSE_S = 10.0  # the shortest time between two raises of our incarn
 
 NO_QUERIES = NameQueries()
 _NO_STORE = "its store was lost"
-_DUPLICATE = "another machine sends beats in its name"
+_DUPLICATE = "another machine sends heartbeats in its name"
 
 
 # -- after a boot: listen for a duplicate before sending the first heartbeat -------------------
@@ -383,12 +383,12 @@ def on_slot_found(turn: Turn, event: SlotFound) -> None:
         return  # our next beat causes this event again
     if (not state.duplicates.check_done or _has_just_checked(state, turn.now)) and not _runs_a_service(turn):
         turn.state = replace(turn.state, duplicates=replace(state.duplicates, check_ended_at=None))
-        _start_check(turn, event.incarnation, f"its slot {event.link_id} held {event.incarnation}")
+        _start_check(turn, event.incarnation, f"its heartbeat area {event.link_id} held {event.incarnation}")
         return
     if not _is_too_soon(state.duplicates.raised_by_slot_at, turn.now):
         is_first = state.duplicates.raised_by_slot_at is None
         turn.state = replace(turn.state, duplicates=replace(state.duplicates, raised_by_slot_at=turn.now))
-        why = f"its slot {event.link_id} held {event.incarnation}"
+        why = f"its heartbeat area {event.link_id} held {event.incarnation}"
         _reincarnate(turn, event.incarnation, f"{why}: {_NO_STORE if is_first else _DUPLICATE}", not is_first)
 
 

@@ -71,7 +71,9 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
     if _is_replay(peer, beat):
         if not peer.is_replaying:
             turn.put_peer(replace(peer, is_replaying=True))
-            turn.journal("", "peer", f"old beats of {peer.node} arrive", "an earlier daemon has read them")
+            turn.journal(
+                "", "peer", f"old heartbeats of {peer.node} arrive", "an earlier daemon has read them"
+            )
             turn.send()
         return
     if _may_be_last_write(turn, peer, event.link_id):
@@ -341,7 +343,8 @@ def update_liveness(turn: Turn, node: str) -> None:
         return
     turn.mark_all_dirty()
     ages = tuple(
-        (f"last beat {link_id}", age_text(link.heard_at, turn.now)) for link_id, link in peer.links.items()
+        (f"last heartbeat {link_id}", age_text(link.heard_at, turn.now))
+        for link_id, link in peer.links.items()
     )
     facts = Facts(node, "", previous.value, liveness.value, silence_duration_s(peer, turn.now))
     turn.journal("", "peer", f"{node} is {liveness.value}", f"was {previous.value}", inputs=ages, facts=facts)
@@ -358,7 +361,7 @@ def _expire_links(turn: Turn, peer: Peer) -> Peer:
             peer = replace(peer, links={**peer.links, link_id: replace(link, up=False)})
             silent_s = None if link.heard_at is None else round(turn.now - link.heard_at, 3)
             journal_facts = Facts(peer.node, link_id, after="DOWN", seconds=silent_s)
-            reason = f"last beat {age_text(link.heard_at, turn.now)} ago"
+            reason = f"last heartbeat {age_text(link.heard_at, turn.now)} ago"
             turn.journal("", "link", f"{link_id} from {peer.node} is DOWN", reason, facts=journal_facts)
     return peer
 
@@ -455,7 +458,9 @@ def on_beat_refused(turn: Turn, event: ev.BeatRefused) -> None:
     for peer, link in _peer_links(turn, event.link_id):
         refusal_goes_on = link.refused_at is not None and turn.now < link.refused_at + link.timeout_s
         if not refusal_goes_on:
-            turn.journal("", "alarm", f"beats of {peer.node} on {link.link_id} cannot be opened", event.why)
+            turn.journal(
+                "", "alarm", f"heartbeats of {peer.node} on {link.link_id} cannot be opened", event.why
+            )
         # If readable heartbeats came only after the unreadable messages, those messages may have been the
         # peer's own, sent before its key was fixed.
         readable_by = min(link.refused_at or 0.0, link.refused_since + link.timeout_s)

@@ -68,7 +68,7 @@ def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, heard_at: 
     openha_state = peer.openha
     assert openha_state is not None, "the structure was noted before it is believed"
     if not openha_state.is_active:
-        turn.journal("", "peer", f"{peer.node} runs the C program", "its beats are OpenHA's structures")
+        turn.journal("", "peer", f"{peer.node} runs the C program", "its heartbeats are OpenHA's structures")
         peer = _without_native_data(peer)
         turn.persist()
         turn.mark_all_dirty()

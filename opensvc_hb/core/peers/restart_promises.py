@@ -52,7 +52,7 @@ def on_promise_found(turn: Turn, event: PromiseFound) -> None:
         if event.link_id not in peer.links or not is_newer or peer.confirmed_dead:
             continue
         text = f"{peer.node} had stopped its daemon, and promised to be back"
-        why = f"found in its slot: {within_s:g} s from now on. If that node is off"
+        why = f"found in its heartbeat area: {within_s:g} s from now on. If that node is off"
         turn.journal("", "peer", text, f"{why}: hbmgr confirm-dead {peer.node}")
         turn.persist()
         promise = replace(counted_from(turn.now, within_s), found_beat=found_beat)

@@ -27,6 +27,6 @@ def claim_evidence(peer: Peer, now: float) -> tuple[tuple[str, str], ...]:
         return ()
     unchanged_s = claim.first_read.read_at - claim.first_read.unchanged_since
     return (
-        (f"slot of {peer.node}", f"unchanged for {unchanged_s:.1f} s, and after our claim"),
+        (f"heartbeat area of {peer.node}", f"unchanged for {unchanged_s:.1f} s, and after our claim"),
         ("our claim", f"begun {now - claim.written_at:.3f} s ago, read back"),
     )

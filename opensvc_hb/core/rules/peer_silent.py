@@ -123,8 +123,8 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
     Rule(
         "U9",
         Verdict.HOLD,
-        "{peer} is silent, but its lease may not have expired: wait until it has been silent, and its slot "
-        "unchanged, for the longest timeout",
+        "{peer} is silent, but its lease may not have expired: wait until it has been silent, and its "
+        "heartbeat area unchanged, for the longest timeout",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.EARLY),
         is_passing=True,
         delays_on=True,

@@ -33,7 +33,7 @@ PERMISSION_LOST_RULES: tuple[Rule, ...] = (
     Rule(
         "L1",
         Verdict.END,
-        "this node's lease has expired (no heartbeat was acknowledged, no slot written)",
+        "this node's lease has expired (no heartbeat was acknowledged, no heartbeat area written)",
         Condition(own=ACTIVE, lease_loss=LeaseLoss.LEASE),
         alarm=True,
         outcome="it is stopped here before {peer} may start it",

@@ -61,7 +61,9 @@ def advance(turn: Turn, instance: Instance, peers: Sequence[Peer]) -> None:
     is_recorded = instance.health.last_owner is LastOwner.RECORDED
     if is_recorded and is_proven(turn.state, turn.peers[peer.node], turn.now):
         turn.put(note_last_owner(turn.instances[instance.service], LastOwner.PROVEN))
-        reason = f"it ran here last, and the slot of {peer.node} shows that it has not written since"
+        reason = (
+            f"it ran here last, and the heartbeat area of {peer.node} shows that it has not written since"
+        )
         turn.journal(instance.service, "replica", "its copy here is the newest", reason)
 
 

@@ -166,7 +166,9 @@ class _Model:
         """Return the forecast for a link failure that both nodes survive."""
         paths_up = _surviving_paths(failure, self._networks, self._disks)
         if paths_up:
-            return Case(failure, Fate(FailureOutcome.STAYS), f"beats still go over {' and '.join(paths_up)}")
+            return Case(
+                failure, Fate(FailureOutcome.STAYS), f"heartbeats still go over {' and '.join(paths_up)}"
+            )
         if self._uses_lease and failure is not Failure.NODE_ISOLATED:
             explanation = "no node can prove that it is in contact: add a network"
             return Case(failure, Fate(FailureOutcome.STOPS), explanation)

@@ -190,8 +190,8 @@ OPTIONS: tuple[Option, ...] = (
         "protocol",
         _enum_parser(Protocol),
         "native",
-        "The beats' format: openha is the C program's structure, both is a native beat behind it, for a "
-        "cluster with a node that runs the C program; neither holds a lease.",
+        "The heartbeats' format: openha is the C program's structure, both is a native heartbeat behind "
+        "it, for a cluster with a node that runs the C program; neither holds a lease.",
     ),
     Option(
         "wait_for_peer",

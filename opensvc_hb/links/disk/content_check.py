@@ -23,7 +23,7 @@ from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BLOCKS, SLOT_MAG
 DISK_HEAD = Extent(0, (1 << 20) // BLOCK_BYTES)
 _SEARCH_MARGIN_BLOCKS = packet.SLOT_BLOCKS
 
-FOREIGN_SLOT = "a slot of another cluster, or of this one under an earlier key"
+FOREIGN_SLOT = "a heartbeat area of another cluster, or of this one under an earlier key"
 ReadBlocks = Callable[[Extent], bytes]  # reads a range of blocks; the result is shorter at the disk's end
 
 

@@ -85,7 +85,7 @@ class DioCarrier(SlotCarrier):
             raise ForeignDataError(device, problem)
         packet = openha_packet.decode(slot_content[: openha_packet.PACKET_BYTES])
         if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
-            self.note = f"replaced a slot: OpenHA's, of {packet.node}"
+            self.note = f"replaced a heartbeat area: OpenHA's, of {packet.node}"
 
     def open_device(self, role: LinkRole) -> None:
         """Open the device with O_DIRECT, and determine its sector size; a listener only reads it."""
@@ -139,7 +139,9 @@ class DioCarrier(SlotCarrier):
                 continue
             sector_conflict = conflict_text(self.extent, self.wire_format.neighbour_slots, self._sector_bytes)
             if sector_conflict:
-                raise OSError(errno.EADDRINUSE, f"{self.link.device}: the slot at {sector_conflict}")
+                raise OSError(
+                    errno.EADDRINUSE, f"{self.link.device}: the heartbeat area at {sector_conflict}"
+                )
             return
         raise self._no_direct_io_error()
 

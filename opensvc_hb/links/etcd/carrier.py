@@ -76,7 +76,7 @@ class EtcdCarrier(SlotCarrier):
         if role is LinkRole.SENDER:
             stored_slot = decode_slot(self.read(), self.cluster_tag)
             if stored_slot in (SlotProblem.FOREIGN_CONTENT, SlotProblem.OTHER_CLUSTER):
-                self.note = f"replaced a slot: {stored_slot.value}"
+                self.note = f"replaced a heartbeat area: {stored_slot.value}"
 
     @expect_etcd_reply()
     def read(self) -> bytes:

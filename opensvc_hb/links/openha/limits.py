@@ -102,7 +102,7 @@ def _unsupported_columns(
     """Yield each column of a line that OpenHA does not support, with the reason."""
     if link.type is LinkType.ETCD:
         if protocol is Protocol.OPENHA:
-            yield "type", f"etcd carries native beats only: leave this line out, {hint}"
+            yield "type", f"etcd carries native heartbeats only: leave this line out, {hint}"
         return
     if link.timeout_s < TIMEOUT_MIN_S or link.timeout_s != int(link.timeout_s):
         reason = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
@@ -122,9 +122,10 @@ def _slot_spacing_errors(link: Link, earlier_links: Sequence[Link], hint: str) -
         # Closer slots overlap in every format, which `read_monitor` has reported already.
         if slot_format.SLOT_BLOCKS <= distance_blocks < packet.SLOT_BLOCKS:
             yield (
-                f"{link.address} overlaps the slot of line {prior.line} at {prior.address}: {hint} a slot "
-                f"takes {packet.SLOT_BLOCKS} blocks of {slot_format.BLOCK_BYTES} bytes, so offsets are at "
-                f"least {packet.SLOT_BLOCKS} apart (and {BOTH_SLOT_BLOCKS} for both formats)"
+                f"{link.address} overlaps the heartbeat area of line {prior.line} at {prior.address}: "
+                f"{hint} a heartbeat area takes {packet.SLOT_BLOCKS} blocks of {slot_format.BLOCK_BYTES} "
+                f"bytes, so offsets are at least {packet.SLOT_BLOCKS} apart (and {BOTH_SLOT_BLOCKS} for "
+                "both formats)"
             )
 
 
@@ -132,8 +133,9 @@ def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str
     notes = []
     if protocol is Protocol.BOTH and not has_native_slot(link, links):
         notes.append(
-            f"{path}:{link.line}: offset: the next slot is less than {BOTH_SLOT_BLOCKS} blocks away, so that "
-            "this link carries the C program's structure only: native nodes hear each other on other links"
+            f"{path}:{link.line}: offset: the next heartbeat area is less than {BOTH_SLOT_BLOCKS} blocks "
+            "away, so that this link carries the C program's structure only: native nodes hear each other "
+            "on other links"
         )
     if link.type is LinkType.DISK:
         notes.append(

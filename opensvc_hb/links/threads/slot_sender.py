@@ -118,7 +118,7 @@ class SlotSender(Sender):
         try:
             self._slot.write(bytes(self._slot.slot_bytes))
         except OSError as error:
-            LOG.warning("%s: the slot was not emptied: %s", self.link.id, error_text(error))
+            LOG.warning("%s: the heartbeat area was not emptied: %s", self.link.id, error_text(error))
 
     def _next_send_in_s(self) -> Optional[float]:
         """Return the seconds until the table's next piece is due; None if there is none, or no open link."""

@@ -220,7 +220,7 @@ class Sealer:
         room_bytes -= len(encoded_head) - sum(map(wire_head.ack_size, beat.acks))
         acks = self._encoder.ack_rotations.setdefault(rotation_key, AckRotation()).select(beat, room_bytes)
         if not acks:
-            raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a beat")
+            raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a heartbeat")
         return wire_head.encode_head(replace(beat, acks=acks), self._key_fingerprints)
 
     def _seal_datagram(self, encoded_head: bytes, piece_data: bytes) -> bytes:
@@ -294,13 +294,15 @@ class Opener:
         if cluster_tag != self._cluster_tag:
             return _reject_foreign_cluster(cluster_tag)
         if sent_link_tag != self._link_tag:
-            return Rejected(RejectReason.OTHER_LINK, f"a beat of another link (tag {sent_link_tag:08x})")
+            return Rejected(RejectReason.OTHER_LINK, f"a heartbeat of another link (tag {sent_link_tag:08x})")
         sender = datagram[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length]
         if sender != self._peer_name_bytes:
             if sender == self._own_name_bytes:
-                return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
+                return Rejected(RejectReason.OWN_BEAT, "our own heartbeat came back")
             # The name is unauthenticated: it is shown quoted, and never used.
-            error_text = f"the line is {self.sender}'s, the beat says {sender.decode('utf-8', 'replace')!a}"
+            error_text = (
+                f"the line is {self.sender}'s, the heartbeat says {sender.decode('utf-8', 'replace')!a}"
+            )
             return Rejected(RejectReason.WRONG_SENDER, error_text)
         if self._keyring.key(key_id) is None:
             return _reject_unknown_key(key_id)
@@ -440,9 +442,9 @@ def open_captured(datagram: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
 def _check_format(datagram: bytes) -> Optional[Rejected]:
     """Return why the bytes are not a native datagram of any cluster; None if they may be one."""
     if len(datagram) < DATAGRAM_MIN_BYTES:
-        return Rejected(RejectReason.TOO_SHORT, f"{len(datagram)} bytes are too few for a beat")
+        return Rejected(RejectReason.TOO_SHORT, f"{len(datagram)} bytes are too few for a heartbeat")
     if not datagram.startswith(MAGIC):
-        return Rejected(RejectReason.BAD_MAGIC, "does not begin like a beat")
+        return Rejected(RejectReason.BAD_MAGIC, "does not begin like a heartbeat")
     if datagram[len(MAGIC)] != FORMAT_VERSION:
         version = datagram[len(MAGIC)]
         return Rejected(RejectReason.VERSION, f"format version {version}, {FORMAT_VERSION} is known here")

@@ -55,6 +55,7 @@ def conflict_text(slot: Extent, other_slots: Sequence[Extent], sector_bytes: int
     if other_slot is None:
         return ""
     return (
-        f"{slot.start} shares a sector of {sector_bytes} bytes with the slot at {other_slot.start}: "
-        f"the next offset that does not is {next_free_offset(slot, other_slots, sector_bytes)}"
+        f"{slot.start} shares a sector of {sector_bytes} bytes with the heartbeat area at "
+        f"{other_slot.start}: the next offset that does not is "
+        f"{next_free_offset(slot, other_slots, sector_bytes)}"
     )

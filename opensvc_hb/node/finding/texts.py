@@ -31,7 +31,7 @@ _RULE_CASES = {
     "/peer-writes": "{peer} is alive and may run it, only the networks have failed; look:",
     "/peer-has-power": "{peer} has power and may run it ({detail}); repair the networks:",
     "/never-written": (
-        "{peer} has never written its slot, so nothing proves that it does not run there; "
+        "{peer} has never written its heartbeat area, so nothing proves that it does not run there; "
         "if its daemon was never started, run there:"
     ),
 }

@@ -36,6 +36,6 @@ def test_heartbeat_areas_sharing_a_4k_sector_are_refused_and_valid_offset_is_sug
     refused = n2.hbmgr("check")
     assert refused.status != 0
     assert (
-        "offset: 10 shares a sector of 4096 bytes with the slot at 0: the next offset that does not is 16"
-        in (refused.out + refused.err)
+        "offset: 10 shares a sector of 4096 bytes with the heartbeat area at 0: the next offset that does "
+        "not is 16" in (refused.out + refused.err)
     )

@@ -163,8 +163,8 @@ def test_disk_slots_closer_than_ten_blocks_are_refused(monitor, first, second, o
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(text)
     assert [str(error).partition("monitor")[2] for error in caught.value.errors] == [
-        f":2: offset: {second} overlaps the slot of line 1 at {first}: a slot takes 10 blocks of 512 bytes, "
-        "so offsets are at least 10 apart"
+        f":2: offset: {second} overlaps the heartbeat area of line 1 at {first}: a heartbeat area takes 10 "
+        "blocks of 512 bytes, so offsets are at least 10 apart"
     ]
 
 

@@ -177,7 +177,7 @@ def test_each_rejection_reason_is_counted_separately():
         assert rejected.reason is reason, data
         assert "\n" not in rejected.text
     wrong = opener.open(seal_one(make_beat(sender="deb3\n"), sender="deb3\n"))
-    assert wrong.text == "the line is deb1.opensvc.com's, the beat says 'deb3\\n'"
+    assert wrong.text == "the line is deb1.opensvc.com's, the heartbeat says 'deb3\\n'"
     assert isinstance(opener.open(good), Beat)
 
 
@@ -305,7 +305,7 @@ def test_new_ack_for_peer_is_sent_first():
 
 
 def test_oversized_heartbeat_raises_error():
-    with pytest.raises(BeatTooLargeError, match="of 1 peers has no room in a beat"):
+    with pytest.raises(BeatTooLargeError, match="of 1 peers has no room in a heartbeat"):
         make_sealer().seal(crowd(2, 3, 200), with_table=False)
     with pytest.raises(BeatTooLargeError, match="has no room"):
         make_sealer().seal(crowd(2, 3, 200, services=3), with_table=True)

@@ -86,5 +86,5 @@ def test_decode_shows_no_lease_for_network_heartbeat(decoded):
     assert (document["kind"], "lease" in document) == ("beat", False)
     assert "lease" not in decoded_text(document).partition("\n")[2]  # the first line has the path
     for junk in (b"", bytes(SLOT_BYTES), b"junk" * 2000):
-        with pytest.raises(CannotDecode, match="not a native beat or slot"):
+        with pytest.raises(CannotDecode, match="not a native heartbeat or heartbeat area"):
             decoded(junk)

@@ -154,7 +154,7 @@ def test_foreign_content_in_our_etcd_key_is_replaced_and_reported(ends, value):
     link = line()
     etcd_bed.shared().put(link.address, value)
     writer = ends(link, LinkRole.SENDER)
-    assert writer.note == "replaced a slot: foreign content"
+    assert writer.note == "replaced a heartbeat area: foreign content"
     content = make_slot(link)
     writer.write(content)
     assert ends(link).read() == content

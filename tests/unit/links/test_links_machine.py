@@ -78,7 +78,11 @@ def test_unicast_address_missing_on_receiver_gives_note():
     [
         ("does not exist", 0, "device: /dev/hb does not exist"),
         (a_disk(size_bytes=10240), 11, "offset: 11 lies behind the end of /dev/hb: offsets 0 to 10 fit"),
-        (a_disk(size_bytes=512), 0, "offset: 0 lies behind the end of /dev/hb: not even one slot fits"),
+        (
+            a_disk(size_bytes=512),
+            0,
+            "offset: 0 lies behind the end of /dev/hb: not even one heartbeat area fits",
+        ),
         (
             a_disk(in_use_by="mounted on /srv"),
             0,
@@ -123,8 +127,8 @@ def test_slots_sharing_one_4k_sector_are_refused(sector_bytes, offsets, advice):
     links = [slot(offset=offset, line=line) for line, offset in enumerate(offsets, start=1)]
     errors, notes = check(*links, devices={"/dev/hb": a_disk(sector_bytes=sector_bytes)})
     assert errors == [
-        f"etc/monitor:{line}: offset: {offset} shares a sector of {sector_bytes} bytes with the slot at "
-        f"{other}: the next offset that does not is {better}"
+        f"etc/monitor:{line}: offset: {offset} shares a sector of {sector_bytes} bytes with the heartbeat "
+        f"area at {other}: the next offset that does not is {better}"
         for line, (offset, other, better) in advice.items()
     ]
     assert notes == []
@@ -141,8 +145,8 @@ def test_slot_overlap_is_detected_across_different_names_of_one_device():
     devices = {"/dev/hb": a_disk(), "/dev/disk/by-id/hb": a_disk()}
     errors, _ = check(slot(), slot("/dev/disk/by-id/hb", 5, line=2), devices=devices)
     assert errors == [
-        "etc/monitor:2: offset: 5 overlaps the slot of line 1 at 0 (/dev/hb is the same device): "
-        "a slot takes 10 blocks of 512 bytes, so offsets are at least 10 apart"
+        "etc/monitor:2: offset: 5 overlaps the heartbeat area of line 1 at 0 (/dev/hb is the same device): "
+        "a heartbeat area takes 10 blocks of 512 bytes, so offsets are at least 10 apart"
     ]
     assert check(slot(), slot("/dev/disk/by-id/hb", 10, line=2), devices=devices) == ([], [])
 
@@ -152,8 +156,9 @@ def test_buffered_disk_slots_sharing_one_page_cache_page_give_note():
     buffered = [make_link(**{**vars(link), "type": LinkType.DISK}) for link in links]
     _, notes = check(*buffered, devices={"/dev/hb": a_disk()})
     assert notes == [
-        "etc/monitor:2: offset: 10 shares a page with the slot of line 1, so that buffered writes of one may "
-        "undo the other's for a moment: dio has no such trouble, nor have offsets that are multiples of 16"
+        "etc/monitor:2: offset: 10 shares a page with the heartbeat area of line 1, so that buffered "
+        "writes of one may undo the other's for a moment: dio has no such trouble, nor have offsets that "
+        "are multiples of 16"
     ]
     assert check(*links, devices={"/dev/hb": a_disk()}) == ([], [])
 
@@ -230,7 +235,7 @@ def test_late_appearing_disk_is_validated_before_first_write(tmp_path):
     again.symlink_to(disk)
     messages = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
     assert messages[0] == ""
-    assert "overlaps the slot of line 1" in messages[1]
+    assert "overlaps the heartbeat area of line 1" in messages[1]
 
 
 def test_unicast_link_to_third_node_needs_no_local_interface():

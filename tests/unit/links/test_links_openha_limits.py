@@ -55,7 +55,7 @@ def test_etcd_link_is_refused_under_openha_only_protocol():
     line = make_link(type=LinkType.ETCD, device="http://vote:2379", address="/hb", port=0, line=2)
     assert check(line) == (
         [
-            "etc/monitor:2: type: etcd carries native beats only: leave this line out, "
+            "etc/monitor:2: type: etcd carries native heartbeats only: leave this line out, "
             "with protocol = openha in hb.conf"
         ],
         [],
@@ -67,8 +67,8 @@ def test_etcd_link_is_refused_under_openha_only_protocol():
 def test_openha_heartbeat_disk_slots_must_be_nineteen_blocks_apart(first, second):
     errors, _ = check(slot(first, line=3), slot(second, line=4))
     assert errors == [
-        f"etc/monitor:4: offset: {second} overlaps the slot of line 3 at {first}: with protocol = openha in "
-        "hb.conf a slot takes 19 blocks of 512 bytes, so offsets are at least 19 apart "
+        f"etc/monitor:4: offset: {second} overlaps the heartbeat area of line 3 at {first}: with protocol = "
+        "openha in hb.conf a heartbeat area takes 19 blocks of 512 bytes, so offsets are at least 19 apart "
         "(and 29 for both formats)"
     ]
 
@@ -88,8 +88,8 @@ def test_sending_both_heartbeat_formats_needs_ten_more_blocks_per_disk_slot():
     assert [slot_blocks(link, Protocol.OPENHA, far) for link in far] == [19, 19]
     assert [slot_blocks(link, Protocol.NATIVE, far) for link in far] == [10, 10]
     assert check(*close, protocol=Protocol.BOTH)[1] == [
-        "etc/monitor:1: offset: the next slot is less than 29 blocks away, so that this link carries the "
-        "C program's structure only: native nodes hear each other on other links"
+        "etc/monitor:1: offset: the next heartbeat area is less than 29 blocks away, so that this link "
+        "carries the C program's structure only: native nodes hear each other on other links"
     ]
 
 
@@ -153,8 +153,8 @@ def test_overlapping_disk_slots_are_detected_across_two_names_of_one_device():
     lines = [slot(0), slot(19, line=2, device="/dev/other")]
     assert on_machine(lines, Protocol.OPENHA, identities=same) == []
     assert on_machine(lines, Protocol.BOTH, identities=same) == [
-        "etc/monitor:2: offset: 19 overlaps the slot of line 1 at 0 (/dev/hb is the same device): "
-        "a slot takes 29 blocks of 512 bytes, so offsets are at least 29 apart"
+        "etc/monitor:2: offset: 19 overlaps the heartbeat area of line 1 at 0 (/dev/hb is the same device): "
+        "a heartbeat area takes 29 blocks of 512 bytes, so offsets are at least 29 apart"
     ]
     close = [slot(0), slot(15, line=2, device="/dev/other")]
     assert "19 blocks" in on_machine(close, Protocol.OPENHA, identities=same)[0]

@@ -119,7 +119,7 @@ def test_slot_sharing_a_4k_sector_is_not_written(image):
     links = [make_link(type=LinkType.DIO, device=str(image), address=start, port=0) for start in ("0", "10")]
     shape = carrier_format(links[1], Protocol.NATIVE, links)
     end = DioCarrier(links[1], KEYRING.cluster_tag, shape, LongSectors)
-    with pytest.raises(OSError, match="at 10 shares a sector of 4096 bytes with the slot at 0"):
+    with pytest.raises(OSError, match="at 10 shares a sector of 4096 bytes with the heartbeat area at 0"):
         end.open(LinkRole.SENDER)
     assert not any(image.read_bytes())
 

@@ -61,7 +61,9 @@ def check_lease(
             reason = error_text(error)
             return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _io_advice(link, late_links))
         if problem is not None and node != config.node:
-            return LeaseCheck(False, f"the slot of {node}: {problem}", (_slot_advice(node, problem),))
+            return LeaseCheck(
+                False, f"the heartbeat area of {node}: {problem}", (_slot_advice(node, problem),)
+            )
         peer = status.get("peers", {}).get(node)
         link_status = status_by_link.get(link.id)
         if peer and peer["liveness"] == "alive" and link_status and link_status["status"] == "DOWN":
@@ -75,8 +77,8 @@ def check_lease(
         return LeaseCheck(False, f"the daemon does not write there: {reason}", ("see hbmgr links",))
     if status and own_link is None:
         return LeaseCheck(False, "the daemon does not use it yet", ("hbmgr reload",))
-    ages = ", ".join(write_ages) or "no daemon answers here, so this node's slot is not written"
-    return LeaseCheck(True, f"the slots of all nodes were read; {ages}")
+    ages = ", ".join(write_ages) or "no daemon answers here, so this node's heartbeat area is not written"
+    return LeaseCheck(True, f"the heartbeat areas of all nodes were read; {ages}")
 
 
 def _slot_problem(

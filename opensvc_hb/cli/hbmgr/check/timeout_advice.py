@@ -32,7 +32,9 @@ def timeout_notes(root: Root, config: Config) -> list[Finding]:
     time_text = time.strftime("%d %b, %H:00", time.localtime(max_gap.hour * HOUR_S))
     summary = f"{max_gap.node} was silent for {max_gap.seconds:.1f} s on {time_text}"
     if max_gap.node == DISK_AS_NODE:
-        summary = f"the shared disk took {max_gap.seconds:.1f} s to write and read a slot on {time_text}"
+        summary = (
+            f"the shared disk took {max_gap.seconds:.1f} s to write and read a heartbeat area on {time_text}"
+        )
     if timeout_s < max_gap.timeout_s:
         return [
             Finding.of(

@@ -137,7 +137,9 @@ class _StoryBuilder:
         records.sort(key=lambda entry: entry.at_s)
         steps = [TimelineStep(entry.at_s, entry.record.node, self._step_text(entry)) for entry in records]
         if node_lost and self._outage.begin.is_exact:
-            steps.insert(0, TimelineStep(self._down_at_s, self._outage.target, f"last beat of {source_node}"))
+            steps.insert(
+                0, TimelineStep(self._down_at_s, self._outage.target, f"last heartbeat of {source_node}")
+            )
         if node_lost:
             for timed_record in self._later_records:
                 record = timed_record.record

@@ -122,7 +122,7 @@ def test_lease_check_is_inconclusive_if_disk_heartbeat_was_never_written(node):
     node.share_a_disk("n1")
     code, found = node.guards()
     assert (code, found["lease"]["verdict"]) == (1, "cannot answer")
-    assert found["lease"]["text"] == "the slot of n2: never written"
+    assert found["lease"]["text"] == "the heartbeat area of n2: never written"
     assert found["lease"]["next"][0].startswith("start the daemon on n2")
     node.disk.unlink()
     code, found = node.guards()

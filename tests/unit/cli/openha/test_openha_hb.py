@@ -88,7 +88,7 @@ def test_duplicate_link_is_detected_despite_different_whitespace(hb):
         ("-a -n n1 -i /dev/vdb -d 80 -T 10", "Need a type (-t) (must be disk"),
         ("-a -n n1 -t dio -i /dev/vdb -d 80", "BAD timeout value."),
         ("-a -n n1 -t dio -i /dev/vdb -d x -T 10", "is not an offset"),
-        ("-a -n n1 -t dio -i /dev/vdb -d 5 -T 10", "overlaps the slot of line 5"),
+        ("-a -n n1 -t dio -i /dev/vdb -d 5 -T 10", "overlaps the heartbeat area of line 5"),
         ("-a -n n1 -t net -i eth1 -d 239.1.2 -p 5030 -T 10", "BAD Multicast address."),
         ("-a -n n1 -t net -i eth1 -d 239.1.2.3 -p 50x -T 10", "BAD port number: 50x."),
         ("-a -n n1 -t net -i eth9 -d 239.1.2.3 -p 5030 -T 10", "set_mcast_if failed : No such file"),

@@ -535,7 +535,7 @@ def test_duplicate_node_raises_alarm_instead_of_endlessly_raising_incarnation_nu
     )
     assert later.incarnation == 15
     (entry,) = [j for j in only(effects, fx.Journal) if j.text == "incarnation 13 -> 15"]
-    assert entry.reason.endswith("another machine sends beats in its name")
+    assert entry.reason.endswith("another machine sends heartbeats in its name")
     texts = [alarm.line for alarm in alarms(AlarmInput(later, NOW))]
     assert (
         "another machine sends heartbeats as deb1: rename it; first run there: systemctl stop opensvc-hb"
@@ -551,7 +551,10 @@ def test_node_raises_incarnation_number_above_that_found_in_own_disk_heartbeat()
     assert effects[0].stored.incarnation == 13
     assert only(effects, fx.SendNow)[0].beat.incarnation == 13
     (entry,) = [j for j in only(effects, fx.Journal) if j.text == "incarnation 7 -> 13"]
-    assert (entry.kind, entry.reason) == ("node", f"its slot {OWN_SLOT} held 12: its store was lost")
+    assert (entry.kind, entry.reason) == (
+        "node",
+        f"its heartbeat area {OWN_SLOT} held 12: its store was lost",
+    )
 
 
 def test_higher_sequence_number_in_own_disk_heartbeat_forces_new_incarnation_number():
@@ -604,7 +607,7 @@ def test_own_disk_heartbeat_overwritten_by_duplicate_node_raises_one_alarm():
     )
     assert (later.incarnation, later.duplicates.seen_at) == (15, NOW + 1)
     (entry,) = [j for j in only(effects, fx.Journal) if j.text == "incarnation 13 -> 15"]
-    assert entry.reason.endswith("another machine sends beats in its name")
+    assert entry.reason.endswith("another machine sends heartbeats in its name")
 
 
 def test_outdated_own_disk_heartbeat_and_newer_peer_ack_do_not_imply_duplicate_node():

@@ -402,7 +402,7 @@ def test_reason_for_not_starting_is_journaled_once_with_rule_and_inputs():
     (entry,) = only(turn.effects, fx.Journal)
     assert (entry.kind, entry.rule, entry.text) == ("hold", "S4", "stays STOPPED")
     assert ("deb2 state", "STARTED") in entry.inputs
-    assert [name for name, _ in entry.inputs if name.startswith("last beat net:")]
+    assert [name for name, _ in entry.inputs if name.startswith("last heartbeat net:")]
     apply_verdict(turn, "svc1")
     assert len(only(turn.effects, fx.Journal)) == 1
 

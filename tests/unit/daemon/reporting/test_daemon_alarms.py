@@ -353,7 +353,8 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
     texts = [advice(state, "svc1", rule) for rule in RULES]
     assert all("if you know that deb2 is powered off: hbmgr confirm-dead" in t for t in texts if "-dead" in t)
     peer = replace(
-        state.peers[THERE], claim=Claim(NOW, NOW, refusal="the slot of deb2 changed", peer_writes=True)
+        state.peers[THERE],
+        claim=Claim(NOW, NOW, refusal="the heartbeat area of deb2 changed", peer_writes=True),
     )
     refused = next(rule for rule in RULES if rule.id == CLAIM_REFUSED)
     assert "confirm-dead" in advice(state, "svc1", refused)
@@ -366,12 +367,14 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
     assert "confirm-dead" not in text
     assert text.endswith("repair the networks: hbmgr links")
     blank = SlotView(NOW, NOW, b"", "never written", is_blank=True)
-    peer = replace(peer, slot=blank, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
+    peer = replace(
+        peer, slot=blank, claim=Claim(NOW, NOW, last_refusal="the heartbeat area of deb2: never written")
+    )
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert text.endswith("if its daemon was never started, run there: systemctl start opensvc-hb")
-    peer = replace(peer, slot=None, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
+    peer = replace(peer, slot=None, claim=Claim(NOW, NOW, refusal="the heartbeat area of deb2: torn"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
-    assert "may still run there (the slot of deb2: torn): repair the disk" in text
+    assert "may still run there (the heartbeat area of deb2: torn): repair the disk" in text
 
 
 def test_nodes_using_different_etcds_raise_alarm():
