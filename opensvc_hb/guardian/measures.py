@@ -233,7 +233,7 @@ class Measures:
                 self._shutdowns.add_release(service, svcname, _STOP_RETRY_S, job)
             # A program that only its stop ends does more harm than an unmount, and the shutdown may hang.
             if not has_cache or self._scanner.invisible_parts(svcname):
-                self.stops.add(service, svcname, _STOP_RETRY_S)
+                self.stops.add_late(service, svcname, _STOP_RETRY_S)
 
     def _on_shutdown_finished(self, job: StopResult) -> None:
         if job.status != 0:
@@ -244,7 +244,7 @@ class Measures:
             return
         self._report((job.service,), f"the guardian has dropped the cached data of {job.service}")
         if not self.stops.is_stopping(job.service):
-            self.stops.add(job.service, job.svcname, _STOP_RETRY_S)
+            self.stops.add_late(job.service, job.svcname, _STOP_RETRY_S)
 
     def _on_stop_finished(self, job: StopResult) -> None:
         self._scanner.devices.note_end_of_job(job.svcname)
