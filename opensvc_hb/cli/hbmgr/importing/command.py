@@ -25,7 +25,7 @@ from typing import Any, Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
-from opensvc_hb.cli.hbmgr.importing.rehearsal import rehearsed
+from opensvc_hb.cli.hbmgr.importing.rehearsal import for_dry_run
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.cli.hbmgr.importing.source import find_openha_setup
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha
@@ -78,7 +78,7 @@ def run_import(
         openha_processes = programs()
         plan = make_plan(openha, root, node, openha_runs=bool(openha_processes))
         if dry_run:
-            plan = rehearsed(plan, root, node, openha_processes)
+            plan = for_dry_run(plan, root, node, openha_processes)
         else:
             refuse_while_running(root, openha_processes, plan)
     except OSError as error:

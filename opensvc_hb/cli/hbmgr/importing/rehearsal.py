@@ -54,6 +54,15 @@ def rehearsed(plan: ImportPlan, root: Root, node: str, openha_processes: Program
     return replace(plan, errors=tuple(errors))
 
 
+def for_dry_run(plan: ImportPlan, root: Root, node: str, openha_processes: Programs) -> ImportPlan:
+    """Return the plan with the errors of the real run: `migrate` while OpenHA runs, otherwise `import`."""
+    checked = rehearsed(plan, root, node, openha_processes)
+    if openha_processes or plan.errors:
+        return checked
+    notes = [f"hbmgr check and hbmgr migrate would fail: {error.what}" for error in checked.errors]
+    return replace(plan, notes=(*plan.notes, *notes))
+
+
 def _has_other_packets(openha_processes: Programs) -> bool:
     """OpenHA has no option that tells its version. But its daemons share memory that holds whole packets."""
     segment_ids = set()

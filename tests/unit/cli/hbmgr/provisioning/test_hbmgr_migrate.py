@@ -312,6 +312,14 @@ def test_dry_run_and_migration_refuse_alike_before_any_change(
     assert [path.name for path in field.root.hb.iterdir()] == ["key"]
 
 
+def test_dry_run_without_a_running_openha_only_notes_what_the_import_accepts(field, capsys):
+    write_key(field)
+    wrong_order(field)
+    assert run_import(field.directory, field.root, "n1", tuple, True, False) is ExitCode.DONE
+    assert "cluster/conf/services:2" in capsys.readouterr().out.partition("migrate would fail")[2]
+    assert run_import(field.directory, field.root, "n1", tuple, False, False) is ExitCode.DONE
+
+
 def test_node_returns_to_openha_if_the_peer_is_not_heard(field, monkeypatch):
     write_key(field)
     field.state("busybox", "n1", b"0\0")
