@@ -302,7 +302,8 @@ class NodeAdapter:
             return ()
 
     def stop_obstacles(self, svcname: str, thaw_wait_s: float = busy.THAW_WAIT_S) -> list[str]:
-        return list(busy.stop_obstacles(self.holdings(svcname), thaw_wait_s))
+        holdings = self.holdings(svcname)
+        return [*busy.stop_obstacles(holdings, thaw_wait_s), *busy.systemd_obstacles(holdings, run_tool)]
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True

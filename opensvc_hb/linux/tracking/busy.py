@@ -1,4 +1,4 @@
-"""What would keep a service's file systems and volume groups busy during a stop? Changes nothing.
+"""What would keep a service's file systems, volume groups and units busy during a stop? Changes nothing.
 
 A stop itself releases processes, NFS exports and nested mounts, so they are no obstacles.
 """
@@ -10,7 +10,10 @@ import re
 from pathlib import Path
 from typing import Callable, Iterable, Iterator, Sequence
 
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, Unit
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -51,6 +54,18 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
         if reason:
             yield reason
             return  # stop here: each further frozen file system would cost the same wait
+
+
+def systemd_obstacles(holdings: Sequence[Holding], run: Run) -> list[str]:
+    """Without systemd, a stop would kill the units, and could neither prove that nor start them again."""
+    running_unit = next(filter(unit_groups.processes_of, unit_groups.units_of(holdings)), None)
+    if running_unit is None:
+        return []
+    try:
+        Unit("init.scope", run).properties(ORDER_LIMIT_S)  # systemd's own unit; ours may be a template
+    except HbError:
+        return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
+    return []
 
 
 def _swap_obstacles(top: Path, is_of_service: Callable[[str], bool]) -> Iterator[str]:

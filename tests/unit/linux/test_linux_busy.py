@@ -7,6 +7,8 @@ import sys
 import pytest
 
 from opensvc_hb.cli import before_stop
+from opensvc_hb.errors import TimedOutError
+from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.tracking import busy
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -117,3 +119,14 @@ def test_node_leave_is_refused_if_service_start_on_other_node_would_fail(tmp_pat
     monkeypatch.setattr(before_stop.NodeAdapter, "holdings", lambda *_: [])
     with pytest.raises(before_stop.StopRefused, match=r"stopped: web: a start on n2 would fail$"):
         before_stop.check_stop(Root(tmp_path), ["web"], by_daemon=True, obstacles=True)
+
+
+@pytest.mark.parametrize(("runs", "answers", "count"), [(True, False, 1), (True, True, 0), (False, False, 0)])
+def test_silent_systemd_is_an_obstacle_for_a_unit_that_runs(monkeypatch, runs, answers, count):
+    def systemctl(argv, _limit_s):
+        if not answers:
+            raise TimedOutError("systemctl did not end")
+        return CommandResult(argv, 0, "ActiveState=active", "")
+
+    monkeypatch.setattr(busy.unit_groups, "processes_of", lambda _unit: runs)
+    assert len(busy.systemd_obstacles([Holding(HoldingKind.UNIT, "web.service")], systemctl)) == count
