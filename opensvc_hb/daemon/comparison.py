@@ -421,7 +421,12 @@ def _warnings_after_moves(
                 is_compared = svcname in documents[node].results
                 results = documents[node].all_results()
                 if not is_compared and svcname in results and not results[svcname]:
-                    yield node, svcname, _warnings_in(result)
+                    yield node, svcname, [_after_move(each, new_node) for each in _warnings_in(result)]
+
+
+def _after_move(warning: Finding, new_node: str) -> Finding:
+    """The warning's words and its fix were for the node that now runs the service."""
+    return warning._replace(variant="after-move", fix=None, quoted="").with_facts(peer=new_node)
 
 
 def _spare_node_texts(

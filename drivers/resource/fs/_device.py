@@ -294,6 +294,9 @@ class DeviceFileSystem(FileSystem):
         found = [disk for disk in (disk_at(path, self.sys_path) for path in paths) if disk is not None]
         for pathless_maps in filter(None, (disk.pathless_maps() for disk in found)):  # blkid would hang
             raise ActionError(no_path_text(pathless_maps))
+        # Each spare node would otherwise be told that its sound disk is the wrong one.
+        if any(disk.is_lost for disk in found) and mounts_at(self.mounts(), self.mnt):
+            raise ActionError(f"it has lost the disk of {self.rid}")
         sys_dirs = [disk.folder for disk in found]
         uuids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
         is_ro = "ro" not in self.mount_options and "1" in (text_of(resource / "ro") for resource in sys_dirs)

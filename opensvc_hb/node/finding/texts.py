@@ -481,6 +481,7 @@ _COMPARISON = {
     "nodes-differ": _START_FAILS,
     "nodes-differ/sync": _START_FAILS + _BY_SYNC,
     "node-unlike": _UNLIKE,
+    "node-unlike/after-move": "{peer} differed before the move; to compare the nodes again: hbmgr check",
     "node-unlike/sync": _UNLIKE + _BY_SYNC,
     "not-checked/comparison": "{reason}",
     "undeclared-use/data": "{reason}",

@@ -265,6 +265,9 @@ def test_known_difference_stays_at_each_moment_after_a_move(pair, first):
     n1.comparisons.refresh(lambda _reply: None)
     exchange(n1, n2)
     move_to_n2(n1, n2)
+    (inherited,) = n1.comparisons.evidence(n1.state).compared["n1", "db"]
+    assert (inherited.variant, inherited.facts["peer"], inherited.fix) == ("after-move", "n2", None)
+    assert inherited.cause.startswith("n2 differed")
     for number in range(first, first + 6):
         for node in pair:
             findings = node.comparisons.evidence(node.state).compared["n1", "db"]

@@ -89,8 +89,6 @@ def _case(finding: Finding) -> str:
         return "guard"
     if finding.id == "needs-repair" and finding.facts.get("kind") == JOB_KIND:  # its line must never be cut
         return JOB_KIND
-    if finding.id == "node-unlike" and finding.facts.get("peer") == finding.subject:
-        return "after-move"  # the former node inherits the result of the node that has taken the service
     if finding.id in ("nodes-differ", "node-unlike") and finding.fix is not None:
         return "fetch" if "--fetch-from" in finding.fix.words else "sync"
     return finding.variant or ("healing" if finding.is_healing else "")

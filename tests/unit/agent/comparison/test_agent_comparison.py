@@ -16,6 +16,7 @@ from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
+from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.image_names import name_to_save
@@ -347,6 +348,12 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     assert name != "uuid" or "accept_differences = fs#1" in nodes.compare()[kind]
     nodes.configure("accept_differences = fs#1")
     assert bool(nodes.compare()) is (name == "ro"), "each node may have a disk of its own"
+    files["size"].write_text("0")
+    monkeypatch.setattr(FsExt, "mnt", "/nowhere")
+    assert member.resource.facts(), "a spare node that has lost the disk differs"
+    monkeypatch.setattr(FsExt, "mnt", "/proc")
+    with pytest.raises(ActionError, match="lost the disk"):
+        member.resource.facts()
 
 
 def test_running_node_and_spare_node_both_note_the_disk_that_is_in_use(nodes, monkeypatch):

@@ -14,7 +14,6 @@ from opensvc_hb.daemon.alarms.copies import with_possible_fix
 from opensvc_hb.node.comparison_records import UNLIKE
 from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
 from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
-from opensvc_hb.node.finding.checks import sync_fix
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
@@ -141,9 +140,7 @@ def test_command_inside_a_sentence_stays_on_one_line():
 
 
 def test_node_that_a_service_has_just_left_does_not_differ_from_itself():
-    finding = UNLIKE._replace(service="db", node="n1", subject="n1", fix=sync_fix("db"))
-    (entry,) = make_entries(
-        [finding.with_facts(peer="n1", causes="file /a differs", accepted="", section="")], "n1"
-    )
+    finding = UNLIKE._replace(service="db", node="n1", subject="n1", variant="after-move")
+    (entry,) = make_entries([finding.with_facts(peer="n2")], "n1")
     brief, remedy = brief_of(entry)
     assert (brief.wrong, remedy) == ("The nodes differed when db left n1.", None)
