@@ -56,7 +56,8 @@ def steps(page: str, heading: str = "") -> list[Step]:
 
 def _steps(part: str) -> list[Step]:
     found: list[Step] = []
-    for line in part.splitlines():
+    without_screens = re.sub(r"(?s)```.*?```", "", part)
+    for line in without_screens.splitlines():
         path = re.fullmatch(r" {4}# (/\S+)", line)
         prompt = re.fullmatch(r" {4}(n1|n2|both)# (.+)", line)
         if path:
