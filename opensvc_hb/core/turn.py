@@ -43,6 +43,7 @@ from opensvc_hb.core.model.states import (
 from opensvc_hb.core.model.summary import Summary
 from opensvc_hb.core.queries.data_copies import copy_need, copy_of_stop, has_failed_storage
 from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evidence
+from opensvc_hb.core.queries.newest_data import keeps_epochs_in_slot
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_stored_state, record_sent
 from opensvc_hb.core.queries.summarise import is_summary_current, needs_lease, summary_of
@@ -339,7 +340,8 @@ class Turn:
         synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         has_unheard_peer = any(not peer.heard for peer in self.peers.values())
         # If this node dies with an unsent file, its slot must show that to each later daemon of the peer.
-        return fx.SendNow(beat, with_table=has_unheard_peer or not synced or self.config.has_unsent_files)
+        stays_in_slot = self.config.has_unsent_files or keeps_epochs_in_slot(self.config)
+        return fx.SendNow(beat, with_table=has_unheard_peer or not synced or stays_in_slot)
 
 
 def change_state(

@@ -28,6 +28,11 @@ def test_node_that_boots_alone_waits_for_its_peer_or_an_order(then, expected):
     assert owners(f"{ALL_OFF_AFTER_TAKEOVER} 30 boot deb1 \n {then}", scene=SCENE)[-1] == expected
 
 
+@pytest.mark.parametrize(("node", "expected"), [("deb1", ["deb1"]), ("deb2", [])])
+def test_only_the_last_node_starts_alone_at_once_after_a_blackout_of_an_idle_cluster(node, expected):
+    assert owners(f"20 kill deb1 \n 20 kill deb2 \n 30 boot {node}", scene=SCENE)[-1] == expected
+
+
 @pytest.mark.parametrize(("links", "meeting"), [("net:5,dio:5", ""), ("net:5", "55 boot deb1")])
 def test_later_one_of_two_lone_runs_counts_if_a_slot_or_a_meeting_shows_their_order(links, meeting):
     lone_runs = "10 kill deb1 \n 10 kill deb2 \n 11 boot deb1 \n 30 kill deb1 \n 31 boot deb2 \n"

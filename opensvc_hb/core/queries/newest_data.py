@@ -7,9 +7,18 @@ from __future__ import annotations
 
 from typing import Optional
 
+from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.queries.groups import with_followers
 from opensvc_hb.core.queries.owners import listed_peers
+
+# A much larger table would not fit into a slot, and would make each beat costly.
+SLOT_SERVICES_MAX = 32
+
+
+def keeps_epochs_in_slot(config: Config) -> bool:
+    """Tell whether each beat has the table, so that a node that boots alone can see that it ran last."""
+    return config.has_copies and bool(config.lease_links) and len(config.services) <= SLOT_SERVICES_MAX
 
 
 def has_copied_data(state: NodeState, name: str) -> bool:
