@@ -13,6 +13,7 @@ import os
 import shlex
 from typing import NamedTuple, Optional, Sequence, Union
 
+from opensvc_hb.agent.support import detours
 from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.node import paths
 from opensvc_hb.parsing.printable import printable
@@ -42,9 +43,6 @@ ANSWER_LIMIT_S = 60.0  # how long a short command on another node may take
 # The command that asks a node for its name, its root directory and its environment (PRD, TST ...).
 WHO_ARE_YOU = ("svcmgr", "print", "node", "--format", "json")
 
-# By node, the options that lead ssh over another network. Only `agent/sync/routes` writes this.
-detours: dict[str, tuple[str, ...]] = {}
-
 
 class NodeFacts(NamedTuple):
     """What a node says of itself; `environment` is "" if its node.conf has neither `host_mode` nor `env`."""
@@ -62,7 +60,7 @@ def login_file(node: str) -> Optional[str]:
 
 def ssh_words(node: str) -> tuple[str, ...]:
     settings = login_file(node)
-    words = (*SSH, *detours.get(node, ()))
+    words = (*SSH, *detours.current().get(node, ()))
     return words if settings is None else (*words, "-F", settings)
 
 

@@ -37,7 +37,7 @@ from opensvc_hb.agent.support.parallel import Task, TaskResult, run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.debts import note_unsent
-from opensvc_hb.agent.sync.routes import choose_route
+from opensvc_hb.agent.sync.routes import working_routes
 from opensvc_hb.errors import HbError
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.atomic_file import replace_file
@@ -221,15 +221,8 @@ class SyncRun:
         self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
     ) -> list[str]:
         """Send resources, and write the stamps; return the nodes that did not get the service's own files."""
-        if target_kind == "nodes":
-            for node in nodes:
-                choose_route(self.loader, node)
-        peers = self.peers = self._identify_peers(nodes)
-        sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
-        for member in resources:
-            for node, sync_stamp in self._send_sync(target_kind, member, peers).items():
-                sent_stamps[node][member.rid] = sync_stamp
-        self._finish_on_peers([(peer, sent_stamps[peer.node]) for peer in peers if sent_stamps[peer.node]])
+        with working_routes(self.loader, nodes if target_kind == "nodes" else ()):
+            sent_stamps = self._exchange(target_kind, resources, nodes)
         for member in resources:
             target_nodes = _as_sync(member).targets(target_kind)
             for node in nodes:
@@ -264,6 +257,18 @@ class SyncRun:
             self.log.info(f"the daemon sends this service's files to {node} as soon as it can")
 
     # -- the three exchanges with other nodes -----------------------------------------------
+
+    def _exchange(
+        self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
+    ) -> dict[str, dict[str, str]]:
+        """Return the stamps of the copies that have arrived, by node and resource."""
+        peers = self.peers = self._identify_peers(nodes)
+        sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
+        for member in resources:
+            for node, sync_stamp in self._send_sync(target_kind, member, peers).items():
+                sent_stamps[node][member.rid] = sync_stamp
+        self._finish_on_peers([(peer, sent_stamps[peer.node]) for peer in peers if sent_stamps[peer.node]])
+        return sent_stamps
 
     def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:
         """Ask each node for its identity; nodes that cannot get a copy are logged."""

@@ -24,6 +24,7 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.action import VAR, PreemptedError, SyncRun, raise_on_sigterm
+from opensvc_hb.agent.sync.routes import working_routes
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import NOT_COPIED, HbError
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
@@ -123,11 +124,12 @@ class MoveCopy:
             resource.settlement = self._settlement
             resource.is_last_copy = is_last
         sync_run = self._sync_run(service, lock_fd)
-        sync_run.send_to("nodes", members, self._copy.nodes)
-        if sync_run.failed:
-            return all(member.optional for member in members)
-        if is_last and len(members) == len(declared) and not any(member.optional for member in members):
-            self._note_last_copy(sync_run.peers)
+        with working_routes(self._loader, self._copy.nodes):
+            sync_run.send_to("nodes", members, self._copy.nodes)
+            if sync_run.failed:
+                return all(member.optional for member in members)
+            if is_last and len(members) == len(declared) and not any(member.optional for member in members):
+                self._note_last_copy(sync_run.peers)
         return True
 
     def _sync_run(self, service: Service, lock_fd: Optional[int]) -> SyncRun:

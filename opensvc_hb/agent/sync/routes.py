@@ -7,30 +7,34 @@ data. Runs in: the main thread of a sync action, before it forks its children.
 from __future__ import annotations
 
 import contextlib
-from typing import Mapping, Sequence
+from typing import ContextManager, Mapping, Sequence
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support import detours, remote
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.parsing.text_file import split_columns
 
 CONNECT_LIMIT_S = 3  # if no address answers so fast, the copy gives the usual one its whole time
 
 
-def choose_route(loader: Loader, node: str) -> None:
-    remote.detours.pop(node, None)
+def working_routes(loader: Loader, nodes: Sequence[str]) -> ContextManager[None]:
+    """Choose a network for each node, unless an outer block has done so. The choice ends with the block."""
+    return detours.taking({node: _route_to(loader, node) for node in nodes if node not in detours.current()})
+
+
+def _route_to(loader: Loader, node: str) -> tuple[str, ...]:
     addresses = _heartbeat_addresses(loader)
     with contextlib.suppress(ActionError):  # the copy reports an ssh that is missing or hangs
         settings = _ssh_settings(loader, node) if addresses else {}
         others = [address for address in addresses if address != settings.get("hostname", address)]
         if not others or _is_reached(loader, node, ()):
-            return
+            return ()
         for address in others:
             options = _detour(settings, address)
             if _is_reached(loader, node, options):
-                remote.detours[node] = options
-                return
+                return options
+    return ()
 
 
 def _heartbeat_addresses(loader: Loader) -> list[str]:

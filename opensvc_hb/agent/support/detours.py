@@ -1,0 +1,28 @@
+"""Which nodes does ssh reach over another network during this copy? `agent/sync/routes` chooses them.
+
+A driver gives `remote` only a node's name, so the choice belongs to the context of the driver's call.
+A forked child inherits that context, and another thread does not.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from contextvars import ContextVar
+from typing import Iterator, Mapping
+
+Detours = Mapping[str, tuple[str, ...]]  # further options of ssh, by node; () for the usual address
+
+_CURRENT: ContextVar[Detours] = ContextVar("detours")
+
+
+def current() -> Detours:
+    return _CURRENT.get({})
+
+
+@contextlib.contextmanager
+def taking(detours: Detours) -> Iterator[None]:
+    token = _CURRENT.set({**current(), **detours})
+    try:
+        yield
+    finally:
+        _CURRENT.reset(token)
