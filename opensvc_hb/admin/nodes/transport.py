@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from functools import partial
+from dataclasses import dataclass, replace
 from typing import Any, Callable, Container, Mapping, cast
 
 from opensvc_hb import __version__
@@ -29,14 +29,25 @@ def ssh_client(host: str) -> Client:
 
 
 def client_of(login: Login) -> Client:
-    return partial(_send_by_ssh, login)
+    return _SshClient(login, login.host)
 
 
-def _send_by_ssh(login: Login, request: Request[Any]) -> Mapping[str, Any]:
+@dataclass(frozen=True)
+class _SshClient:
+    """The way to another node."""
+
+    login: Login
+    node: str  # the name that it must have; in `setup`, ssh may know it as USER@ADDRESS
+
+    def __call__(self, request: Request[Any]) -> Mapping[str, Any]:
+        return _send_by_ssh(self.login, self.node, request)
+
+
+def _send_by_ssh(login: Login, node: str, request: Request[Any]) -> Mapping[str, Any]:
     host = login.host
     message = request.as_message()
     if request.needs_same_release:  # `setup` may know a node only by its address
-        message["addressee"] = host
+        message["addressee"] = node
     result = login.run(("hbmgr", "setup", "--told"), json.dumps(message), request.limit_s)
     json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
     if result.status == 0 and json_lines:
@@ -88,7 +99,8 @@ class Nodes:
 
     def add(self, name: str, host: str) -> None:
         """Add a node that ssh knows as `host`."""
-        self._clients[name] = self._connect(host)
+        client = self._connect(host)
+        self._clients[name] = replace(client, node=name) if isinstance(client, _SshClient) else client
 
     def send(self, node: str, request: Request[Reply]) -> Reply:
         """Have a node answer a request; raises Refused."""

@@ -6,8 +6,12 @@ That node is never a source, whatever the times of its files. It keeps each file
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Sequence
 
-from opensvc_hb.admin.plan import Step, results_of
+from opensvc_hb.admin.data.application import StopApplication
+from opensvc_hb.admin.data.service_file import ReadFile
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import Impact, Step, results_of
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.delivery import SyncRun
@@ -16,6 +20,27 @@ from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
 from opensvc_hb.agent.resource import Settlement
 
 DAEMON_WAIT_S = 60.0
+
+
+def stop_step(node: str, services: tuple[str, ...]) -> Step:
+    text = f"on {node}, stop any application of {', '.join(services)} that another node runs"
+    return Step(text, StopStockApplications(node, services), is_final=True, impact=Impact.STOPS)
+
+
+@dataclass(frozen=True)
+class StopStockApplications:
+    """The work of that step. A package starts its application, and the daemons would report a double run."""
+
+    node: str
+    services: tuple[str, ...]
+
+    def __call__(self, session: Session) -> None:
+        try:
+            for service, source in _sources(session, self.node, self.services).items():
+                text = session.nodes.send(source, ReadFile(service)).text
+                session.nodes.send(self.node, StopApplication(service, text))
+        except Refused as error:
+            session.report(f"warning: {error}; hbmgr status will show what still runs on {self.node}")
 
 
 def fill_step(node: str, services: tuple[str, ...], has_daemon: bool) -> Step:
@@ -43,7 +68,7 @@ class FillNode:
             session.report("After the repair: hbmgr sync --all")
 
     def _fill(self, session: Session, run: SyncRun) -> None:
-        sources = self._sources(session)
+        sources = _sources(session, self.node, self.services)
         for service, source in sources.items():
             run.plan(service, source, [self.node])
         run.settle_shared_files()
@@ -64,12 +89,14 @@ class FillNode:
         for source in set(sources.values()):
             session.nodes.send(source, Recheck(self.services))
 
-    def _sources(self, session: Session) -> dict[str, str]:
-        sources = {}
-        for node in session.nodes.names:
-            if node != self.node:
-                placements = session.nodes.send(node, ListPlacements()).by_svcname
-                for service in self.services:
-                    if service in placements and tuple(placements[service].running) == (node,):
-                        sources[service] = node
-        return sources
+
+def _sources(session: Session, new_node: str, services: Sequence[str]) -> dict[str, str]:
+    """Return, for each service that runs on one other node, that node."""
+    sources = {}
+    for node in session.nodes.names:
+        if node != new_node:
+            placements = session.nodes.send(node, ListPlacements()).by_svcname
+            for service in services:
+                if service in placements and tuple(placements[service].running) == (node,):
+                    sources[service] = node
+    return sources

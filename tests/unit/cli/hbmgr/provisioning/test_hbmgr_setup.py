@@ -27,10 +27,11 @@ from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
 from opensvc_hb.admin.data.application import JudgeService
 from opensvc_hb.admin.data.parts import FindParts
+from opensvc_hb.admin.data.service_file import ReadFile
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.network import Address
-from opensvc_hb.admin.nodes.transport import Nodes, parse_reply, ssh_client
+from opensvc_hb.admin.nodes.transport import Nodes, client_of, parse_reply, ssh_client
 from opensvc_hb.admin.requests import REQUESTS
 from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.node_facts import SurveyNode
@@ -621,6 +622,20 @@ def test_older_node_is_refused_even_if_it_does_not_answer_the_query_for_its_vers
     monkeypatch.setattr(remote, "ssh_argv", lambda _host, _words: argv)
     with pytest.raises(Refused, match=r"^n2 has an older release of opensvc-hb: upgrade it first$"):
         ssh_client("n2")(FindParts("web"))
+
+
+@pytest.mark.parametrize("host", ["n2", "192.0.2.2", "admin@n2:2222"])
+def test_request_names_the_node_however_ssh_knows_it(host):
+    messages = []
+
+    def run_there(_words, text, _limit_s):
+        messages.append(json.loads(text))
+        return SimpleNamespace(status=0, stdout=json.dumps({"version": __version__, "text": ""}))
+
+    nodes = Nodes({}, lambda name: client_of(SimpleNamespace(host=name, run=run_there)))
+    nodes.add("n2", host)
+    nodes.send("n2", ReadFile("web"))
+    assert [message["addressee"] for message in messages] == ["n2"]
 
 
 LONG_STEP = """

@@ -1,0 +1,48 @@
+"""Does the name of a heartbeat disk mean the same disk on two nodes? Called by `hbmgr setup`."""
+
+from __future__ import annotations
+
+import secrets
+
+from opensvc_hb.admin.cluster.joining import DISK_TYPES, parse_rows
+from opensvc_hb.admin.cluster.requests import (
+    ProbeDisk,
+    ReadDisk,
+    SetupFacts,
+)
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.session import Session
+
+_NOT_SHARED_TEXT = "each have a disk of that name, not the same one"
+
+
+def verify_shared_disk(session: Session, disk: str, own_node: str, peer_node: str) -> None:
+    """Verify that the disk's name refers to the same empty disk on both nodes."""
+    replies = [(node, session.nodes.send(node, ReadDisk(disk))) for node in (own_node, peer_node)]
+    for node, reply in sorted(replies, key=lambda pair: pair[1].is_unused):
+        if reply.holds:
+            text = f"{node}: {disk}: {reply.holds}; the heartbeat needs an empty disk, or part of one"
+            erase_hint = f"; if that may be lost, on {node}: hbmgr clear-disk {disk}"
+            raise Refused(text + erase_hint if reply.is_unused else text)
+    if session.is_dry_run:
+        return
+    word = secrets.token_hex(16)
+    try:
+        session.nodes.send(own_node, ProbeDisk(disk, word, writes=True))
+        peer_sees_disk = session.nodes.send(peer_node, ProbeDisk(disk, word, writes=False)).is_there
+    finally:
+        session.nodes.send(own_node, ProbeDisk(disk, "", writes=True))
+    if not peer_sees_disk:
+        raise Refused(f"{disk}: {own_node} and {peer_node} {_NOT_SHARED_TEXT}")
+
+
+def verify_slots_visible(session: Session, model: SetupFacts, node: str) -> None:
+    """Verify that a node sees the slots of `model`; its disk may only have the same name."""
+    for row in parse_rows(model.files["monitor"]):
+        if row[0] == model.node and row[1] in DISK_TYPES and row[3].isdigit():
+            find_blank = ProbeDisk(row[2], "", writes=False, at=int(row[3]))
+            if (
+                session.nodes.send(node, find_blank).is_there
+                and not session.nodes.send(model.node, find_blank).is_there
+            ):
+                raise Refused(f"{row[2]}: {model.node} and {node} {_NOT_SHARED_TEXT}")

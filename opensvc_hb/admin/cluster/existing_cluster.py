@@ -1,0 +1,218 @@
+"""Which steps give a cluster other settings, a witness, or a new or replaced node? Called by `hbmgr setup`.
+
+The lines of a new node reach the node that was named last, so that node shows whether a join is complete.
+"""
+
+from __future__ import annotations
+
+from typing import Optional, Sequence
+
+from opensvc_hb.admin.cluster.disk_checks import verify_slots_visible
+from opensvc_hb.admin.cluster.file_steps import write_step
+from opensvc_hb.admin.cluster.files import (
+    File,
+    SharedNet,
+)
+from opensvc_hb.admin.cluster.joining import joined_files
+from opensvc_hb.admin.cluster.judging import judge_files, witness_test
+from opensvc_hb.admin.cluster.requests import (
+    AdmitNode,
+)
+from opensvc_hb.admin.cluster.routes import routed_nets
+from opensvc_hb.admin.cluster.running import checked_change, plan_change
+from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, SendService
+from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES, SetupDraft
+from opensvc_hb.admin.cluster.wanted import (
+    conflict,
+    fence_files,
+    fence_names,
+    names_watchdog,
+)
+from opensvc_hb.admin.cluster.watchdog import (
+    softdog_steps,
+)
+from opensvc_hb.admin.cluster.witness import etcd_urls, files_with_witness, plan_witness
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import On, Step
+from opensvc_hb.admin.sync.fill import fill_step, stop_step
+
+
+class ExistingCluster:
+    """Two named nodes of which at least one is set up, and the other members."""
+
+    def __init__(self, draft: SetupDraft) -> None:
+        self._draft = draft
+        self._session = draft.session
+        self._facts = draft.facts
+        self._report = draft.session.report
+
+    def steps(self, own_node: str, peer_node: str) -> list[Step]:
+        return [*self._settings_steps(own_node, peer_node), *self._join_steps(own_node, peer_node)]
+
+    def _settings_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Return the steps for --timeout and --watchdog, if both nodes are members of one cluster."""
+        own = self._facts[own_node]
+        peer = self._facts[peer_node]
+        if (
+            not self._draft.options.settings_words
+            or peer_node not in own.members
+            or own.members != peer.members
+        ):
+            return []
+        if not plan_change(self._session, (own, peer), self._draft.options).steps:
+            return []  # these two nodes are changed last, so no other node has to be up
+        for node in own.members:
+            if node not in self._facts:
+                self._draft.discover(node)
+        change = checked_change(self._session, list(self._facts.values()), self._draft.options)
+        for node, files in change.files.items():
+            self._facts[node] = self._facts[node].with_files(files)
+        self._draft.next_hint = "To test the new settings: hbmgr guard test"
+        return list(change.steps)
+
+    def _witness_steps(self, host: str, source: str) -> list[Step]:
+        """Return the steps that give a cluster a witness, or that restore a reinstalled one."""
+        model = self._facts[source]
+        judge_files(self._session, {source: []}, queries_etcd=False)
+        for node in model.members:
+            if node not in self._facts:
+                self._draft.discover(node)
+        witness = plan_witness(self._draft.open_login(host), [model, *self._facts.values()])
+        files = files_with_witness(model, witness)
+        shared = [*map(model.file, model.files), *files]
+        changed = {}
+        for node, facts in reversed(self._facts.items()):
+            self._draft.require_match(node, source, {file.name: file for file in shared}, may_lack=True)
+            differing = tuple(file for file in files if not facts.has(file))
+            if differing:
+                changed[node] = differing
+        if not changed:
+            return list(witness.steps)
+        self._draft.show(
+            files, ("monitor", "conf.d"), judge_files(self._session, changed, queries_etcd=False)
+        )
+        steps = [*witness.steps, witness_test(changed)]
+        for node, differing in changed.items():
+            text = f"write {', '.join(file.name for file in differing)} on {node}, and reload them there"
+            steps.append(Step(text, On(node, AdmitNode(differing)), is_final=True))
+        self._draft.next_hint = "To test the witness: hbmgr guard test"
+        return steps
+
+    def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
+        source, destination = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
+        facts = self._facts[source]
+        members = facts.members
+        files = {name: facts.file(name) for name in facts.files}
+        if source not in members:
+            raise Refused(f"{source} is not in its own {facts.folder}/nodes: nothing was changed")
+        is_unconfigured = destination not in self._facts[destination].members
+        new = self._joining_node(source, destination)
+        witness = self._draft.options.witness
+        self._require_matching_options(own_node, source)
+        self._draft.monitor = facts.files["monitor"]
+        if witness and new is None and not is_unconfigured:
+            return self._witness_steps(witness, source)
+        if witness and etcd_urls(facts.files) is None:
+            raise Refused(
+                f"{new or destination} must join first: run this command without --witness, then with it"
+            )
+        self._draft.require_match(destination, source, files, may_lack=is_unconfigured or new == source)
+        if new is not None or is_unconfigured:
+            self._discover_other_nodes(members, new)
+        if new == destination:
+            judge_files(self._session, {source: []})
+            for file in self._files_with_new_node(source, destination):
+                files[file.name] = file
+            self._draft.monitor = files["monitor"].text
+        absent = {}
+        if is_unconfigured:
+            absent[destination] = self._draft.missing_files(destination, list(files.values()))
+        admitted = {}  # the changed files, by node that has to learn of the new one
+        if new is not None:
+            changed = tuple(files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files)
+            admitted = {node: changed for node in reversed(self._facts) if node != new}
+        for node in admitted:
+            self._draft.require_match(node, source, files, may_lack=True)
+        warnings = judge_files(self._session, {**absent, **admitted})
+        steps = []
+        if is_unconfigured:
+            verify_slots_visible(self._session, facts, destination)
+            if names_watchdog(facts.files):
+                steps += softdog_steps([self._facts[destination]])
+            steps += self._copy_steps(destination, sorted({*members, destination}))
+            steps.append(write_step(self._facts[destination], absent[destination]))
+        for node, changed in admitted.items():
+            text = f"add {new} to the files of {node}, and reload them there"
+            steps.append(Step(text, On(node, AdmitNode(changed)), is_final=True))
+            self._draft.next_hint = (
+                f"To let {new} run a service, add it to nodes in its file: docs/4-operate/cluster.md"
+            )
+        self._draft.show(
+            [files[name] for name in SHARED_FILES if name in files], ("nodes", "monitor"), warnings
+        )
+        return steps
+
+    def _joining_node(self, source: str, destination: str) -> Optional[str]:
+        """Return the node that joins the cluster; None if both are members."""
+        facts = self._facts[destination]
+        if destination in facts.members and facts.knows is not None and source not in facts.knows:
+            return source  # it has its files already, because an earlier setup was interrupted
+        return None if destination in self._facts[source].members else destination
+
+    def _require_matching_options(self, own_node: str, source: str) -> None:
+        flag = conflict(self._draft.options, self._facts[own_node], self._facts[source].files)
+        if flag is not None:
+            raise Refused(
+                f"{source} is set up already, and its settings differ from {flag}: nothing was changed; "
+                "leave the option out, or see docs/4-operate/cluster.md"
+            )
+
+    def _files_with_new_node(self, source: str, new: str) -> list[File]:
+        """Return the files that a new node adds to the cluster, or changes."""
+        addresses = {node: facts.addresses for node, facts in self._facts.items()}
+        fences = fence_files(self._draft.options, self._facts[new], self._facts[source])
+
+        def routes_from(node: str) -> Sequence[SharedNet]:
+            return routed_nets(self._session, self._facts[node], self._facts[new])
+
+        return [*fences, *joined_files(self._facts[source].files, source, new, addresses, routes_from)]
+
+    def _config_rank(self, node: str) -> tuple[bool, int, int, bool]:
+        """Return a value that is higher for the node whose files are to be copied."""
+        facts = self._facts[node]
+        known = facts.members[1:] if facts.knows is None else facts.knows
+        return node in facts.members, len(facts.members), len(known), etcd_urls(facts.files) is not None
+
+    def _discover_other_nodes(self, member_nodes: Sequence[str], new_node: Optional[str]) -> None:
+        """Collect the facts of the nodes that were not named; only a join needs all of them."""
+        for node in [node for node in member_nodes if node not in self._facts]:
+            try:
+                self._draft.discover(node)
+            except Refused as error:
+                if new_node is not None:
+                    raise Refused(
+                        f"all nodes must learn of {new_node}, so nothing was changed: {error}"
+                    ) from error
+                self._report(f"no service's file is taken from {node}: {error}")
+
+    def _copy_steps(self, node: str, member_nodes: Sequence[str]) -> list[Step]:
+        """Return a step for each service that a node may run, and whose file it lacks."""
+        lists = self._session.nodes.send_to_all(ListServices(node, tuple(member_nodes)))
+        sources = {}  # for each service, the first node that has its file
+        for source in reversed(lists):
+            for svcname in lists[source].meant:
+                sources[svcname] = source
+        steps = []
+        services = tuple(sorted(set(sources) - set(lists[node].all)))
+        for svcname in services:
+            text = f"send the files of {svcname} from {sources[svcname]} to {node}"
+            discard = On(node, DiscardService(svcname, but=lists[node].entries))
+            steps.append(Step(text, SendService(svcname, sources[svcname], node), discard))
+            self._draft.next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
+        can_start = self._facts[node].can_start
+        if services:
+            self._draft.fills.append(fill_step(node, services, can_start))
+        if services and can_start:
+            self._draft.stops.append(stop_step(node, services))
+        return steps

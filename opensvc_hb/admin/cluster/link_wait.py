@@ -1,0 +1,44 @@
+"""Do two nodes hear each other on every link, after `hbmgr setup` has started their daemons?"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from opensvc_hb.admin.cluster.requests import (
+    SetupFacts,
+)
+from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.errors import HbError
+from opensvc_hb.links.cluster_files import read_monitor
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node.daemon_queries import query_status
+
+LINK_POLL_S = 0.5
+LINKS_UP_SLACK_S = 10.0  # new links get this time to come up, after a new daemon's silence
+_SILENT_TIMEOUTS = 2  # for this many timeouts, a new daemon may listen for another node with its name
+
+
+def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
+    """Wait until the links of two nodes are up; report those that are not."""
+    down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
+    addresses = {entry.address for entry in own.addresses + peer.addresses}
+    links = [
+        link
+        for link in read_monitor(session.root.hb / "monitor", cluster_nodes(session.root))
+        if link.node in (own.node, peer.node) and (not link.type.is_unicast or link.address in addresses)
+    ]
+    timeout_s = max((link.timeout_s for link in links), default=0.0)
+    deadline = boottime() + _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
+    while down_texts and boottime() < deadline:
+        with contextlib.suppress(HbError):
+            status = query_status(session.root)
+            up = {link["id"] for link in status["links"] if link["status"] == "UP"}
+            advice = "is a firewall in between? See hbmgr links"
+            down_links = [link for link in links if link.id not in up]
+            down_texts = [f"{link.node} is not heard by {link.id}: {advice}" for link in down_links]
+        time.sleep(LINK_POLL_S if down_texts else 0.0)
+    for line in down_texts:
+        session.report(line)
+    return not down_texts
