@@ -48,10 +48,10 @@ for name; do
     rm -f -- "$file-wal" "$file-journal" "$file-shm"
 done
 """
-# Prints a record, and then the digest and the name of each small file in some folders.
+# Prints a record, and then the digest and the name of each small file at or below some paths.
 _DIGESTS_SCRIPT = r"""set -e; printf '\0'; test ! -f "$1" || cat "$1"; printf '\0'
 test -d "$2" || exit 0; cd "$2"; shift 2
-for folder; do test ! -d "$folder" || find "$folder" -type f -size -1025k -exec sha256sum -z {} +; done
+for path; do test ! -e "$path" || find "$path" -type f -size -1025k -exec sha256sum -z {} +; done
 """
 _NAME_PREFIX = b"./"  # without it, find would take some names for options
 _RECORD_LINE = re.compile(rb"^record(?: (\d+\.\d+) (.*))?$", re.MULTILINE)
@@ -130,10 +130,10 @@ class PeerFiles:
                 files[name.removeprefix(_NAME_PREFIX)] = PeerFile(version, float(changed_at))
         return files
 
-    def script_versions(self, folder_names: Sequence[str]) -> tuple[bytes, dict[str, str]]:
-        """Return that node's record of what was last equal, and the digests in folders of its etc/opensvc."""
+    def own_file_versions(self, names: Sequence[str]) -> tuple[bytes, dict[str, str]]:
+        """Return that node's record of what was last equal, and the digests of names in its etc/opensvc."""
         record_path = self._var / f"hb/last-equal/{self._context.node}.json"
-        arguments = [str(record_path), f"{self._dst}etc/opensvc", *folder_names]
+        arguments = [str(record_path), f"{self._dst}etc/opensvc", *names]
         _banner, record, *lines, _end = self._run(_DIGESTS_SCRIPT, arguments, b"", self._unknown).split(b"\0")
         return record, {name: digest for digest, name in (os.fsdecode(line).split("  ", 1) for line in lines)}
 

@@ -3,18 +3,17 @@
 The agent adds these resources to every service of two nodes or more; a section [sync#i0] may carry options.
 The service's files get the same path on the other node, the system's are kept apart, for people to look up.
 
-Only `--force` sends a script over a newer one. What is replaced on the other node is kept there.
+Only `--force` sends a file over a newer one. What is replaced on the other node is kept there.
 Directories above what is sent keep their permissions.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Mapping
+from typing import Mapping, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -27,9 +26,6 @@ from opensvc_hb.agent.resource import (
 
 from .._keywords import argument_list
 from ._rsync import RsyncCopy
-
-if TYPE_CHECKING:
-    from ._peer_files import PeerFiles
 
 DIR_EXTS = (".dir", ".d")
 # The suffixes of a service's files in `etc/opensvc`; those that exist are sent.
@@ -114,6 +110,8 @@ class InternalSync(RsyncCopy):
 
     def send(self, peer: Peer) -> str:
         """Copy the files to a peer; return a message on those that were replaced there."""
+        from ._newer_files import NewerFiles  # imported late for speed: a status does not need it
+
         options = (*RELATIVE_FLAGS, *self.options["options"])
         if self.rid != "sync#i0":
             system_files = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
@@ -121,66 +119,32 @@ class InternalSync(RsyncCopy):
             self._make_folder(peer, str(destination))
             self.rsync(options, system_files, f"{peer.node}:{destination}/")
             return ""
+        own = self._service_files()
+        extra = self._driver_files()
+        newer_files = NewerFiles(self, peer, [path for path in own if path.endswith(DIR_EXTS)])
+        kept = [] if self.context.force else newer_files.on_peer(options)
+        if kept:
+            self._warn_of(kept, peer.node)
         peer_root = peer.top.rstrip("/")
         backup = f"{peer_root}/{remote.BACKUP_FOLDER}"
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
         options += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
         options += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported
-        own = self._service_files()
-        extra = self._driver_files()
-        newer_scripts = [] if self.context.force else self._newer_scripts(peer, f"{peer_root}/")
         if not self.top and not peer_root:
-            result = self.rsync_without(newer_scripts, options, [*own, *extra], f"{peer.node}:/")
+            result = self.rsync_without(kept, options, [*own, *extra], f"{peer.node}:/")
         else:
-            result = self.rsync_without(newer_scripts, options, own, f"{peer.node}:{peer_root}/")
+            result = self.rsync_without(kept, options, own, f"{peer.node}:{peer_root}/")
             if extra:
                 self.rsync(options, extra, f"{peer.node}:/")
-        with contextlib.suppress(ActionError):  # the copy is made, and the next one can record it
-            self._judge_by_records(peer, f"{peer_root}/")
+        newer_files.record_equal_ones()
         return _backup_note(peer.node, backup, suffix, result)
 
-    def _script_folders(self) -> list[str]:
-        return [path for path in self._service_files() if path.endswith(DIR_EXTS)]
-
-    def _files_on(self, peer: Peer, peer_root: str) -> PeerFiles:
-        from ._peer_files import PeerFiles  # imported late for speed: a status does not need it
-
-        return PeerFiles(self.context, self.rid, peer, peer_root, self.transfer_limit_s)
-
-    def _judge_by_records(self, peer: Peer, peer_root: str) -> dict[bytes, bool]:
-        """Record the equal scripts; tell for the others, if a record knows them, whether the peer's stay."""
-        folder_names = [Path(folder).name for folder in self._script_folders()]
-        if not folder_names:
-            return {}
-        record, digests = self._files_on(peer, peer_root).script_versions(folder_names)
-        must_stay = peer.judge_scripts(f"{self.top}/", record, digests)
-        return {os.fsencode(f"etc/opensvc/{name}"): stays for name, stays in must_stay.items()}
-
-    def _newer_scripts(self, peer: Peer, peer_root: str) -> list[bytes]:
-        """Return the scripts that may be newer on a peer, and warn. Times count only without a record."""
-        folders = self._script_folders()
-        if not folders:
-            return []
-        must_stay = self._judge_by_records(peer, peer_root)
-        options = (*RELATIVE_FLAGS, *self.options["options"])
-        unrecorded = self.files_not_older(options, folders, f"{peer.node}:{peer_root}") - must_stay.keys()
-        for name, file in self._files_on(peer, peer_root).describe(sorted(unrecorded)).items():
-            must_stay[name] = not self._was_deleted_after(name, file.changed_at)
-        newer = sorted(name for name, stays in must_stay.items() if stays)
-        if newer:
-            names = ", ".join(f"/{name.decode(errors='replace')}" for name in newer)
-            self.context.warning(
-                f"{peer.node} keeps {names}, which may be newer there. --force replaces or removes that. "
-                f"To fetch it: hbmgr sync {self.context.svcname} --fetch-from {peer.node}"
-            )
-        return newer
-
-    def _was_deleted_after(self, name: bytes, moment: float) -> bool:
-        """If this node has deleted a file, the directory above it has changed since."""
-        path = Path(f"{self.top}/{os.fsdecode(name)}")
-        if os.path.lexists(path):
-            return False
-        return next(folder for folder in path.parents if folder.exists()).stat().st_mtime > moment
+    def _warn_of(self, kept: Sequence[bytes], node: str) -> None:
+        names = ", ".join(f"/{name.decode(errors='replace')}" for name in kept)
+        self.context.warning(
+            f"{node} keeps {names}, which may be newer there. --force replaces or removes that. "
+            f"To fetch it: hbmgr sync {self.context.svcname} --fetch-from {node}"
+        )
 
     def _service_files(self) -> list[str]:
         """Return the service's files as rsync sources; the part after `/./` is the peer's path."""

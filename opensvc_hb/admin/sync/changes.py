@@ -20,7 +20,13 @@ from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image
 from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, requirement_command
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.resource import ActionError, Fact
-from opensvc_hb.agent.support.last_equal import (
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.clients import DockerClient
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.file_trees import files_in, holds_settings
+from opensvc_hb.linux.tracking.last_equal import (
     MISSING,
     LastEqual,
     has_changed,
@@ -29,12 +35,6 @@ from opensvc_hb.agent.support.last_equal import (
     newer_of,
     read_last_equal,
 )
-from opensvc_hb.errors import HbError
-from opensvc_hb.linux.containers.clients import DockerClient
-from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
-from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
-from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.linux.tracking.file_trees import files_in, holds_settings
 from opensvc_hb.node.finding.checks import fetch_fix
 from opensvc_hb.node.paths import Root
 

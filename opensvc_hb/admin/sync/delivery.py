@@ -12,8 +12,8 @@ from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Offer
 from opensvc_hb.admin.sync.offer import MakeOffer
 from opensvc_hb.admin.sync.requests import Remember
-from opensvc_hb.agent.support.last_equal import image_name
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.tracking.last_equal import image_name
 from opensvc_hb.node.finding.checks import fetch_fix
 
 

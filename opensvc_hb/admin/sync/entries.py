@@ -13,10 +13,10 @@ from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.admin.sync.messages import Entry, FileType
 from opensvc_hb.agent.service.exclusions import is_accepted
-from opensvc_hb.agent.support.last_equal import file_name
 from opensvc_hb.linux.safe_paths import owner_name, pinned_entry
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.file_trees import IGNORED_FILE, is_node_identity
+from opensvc_hb.linux.tracking.last_equal import file_name
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import sanitize
 

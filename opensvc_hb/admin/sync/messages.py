@@ -10,7 +10,7 @@ import hashlib
 from dataclasses import dataclass, field, replace
 from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.agent.support.last_equal import LastEqual, Newer, link_version
+from opensvc_hb.linux.tracking.last_equal import LastEqual, Newer, link_version
 from opensvc_hb.node.comparison_records import DescribedFact
 
 _EMPTY_DIGEST = hashlib.sha256().hexdigest()

@@ -18,12 +18,12 @@ from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN, TREE_KIND
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
-from opensvc_hb.agent.support.last_equal import read_last_equal
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.safe_paths import other_writer, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.last_equal import read_last_equal
 from opensvc_hb.node.comparison_records import DescribedFact
 from opensvc_hb.node.paths import Root
 

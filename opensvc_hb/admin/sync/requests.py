@@ -23,7 +23,6 @@ from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.daemon_link import compare_nodes
-from opensvc_hb.agent.support.last_equal import LastEqual, remember
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.client import DaemonDown
@@ -33,6 +32,7 @@ from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.safe_paths import made_directory, pinned
 from opensvc_hb.linux.tracking import used_places
+from opensvc_hb.linux.tracking.last_equal import LastEqual, remember
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_status
 from opensvc_hb.node.paths import Root

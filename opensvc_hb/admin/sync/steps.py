@@ -17,12 +17,12 @@ from opensvc_hb.admin.sync.messages import Change, Image
 from opensvc_hb.admin.sync.requests import FetchLibrary, FindImage, Install, Prepare, SendContents
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
-from opensvc_hb.agent.support.last_equal import MISSING
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
+from opensvc_hb.linux.tracking.last_equal import MISSING
 from opensvc_hb.parsing.printable import size_text
 
 _PULL_LIMIT_S = 3600.0

@@ -645,6 +645,20 @@ def test_only_a_forced_copy_replaces_or_removes_a_script_that_the_other_node_has
     }
 
 
+@pytest.mark.parametrize("editor", ["n1", "n2"])
+def test_edit_of_the_file_of_a_service_outlasts_a_scheduled_copy_whatever_its_time(pair, editor):
+    pair.n1.service("svc", BASE + "sync_schedule = @121\n" + FS)
+    assert pair.sync()[0] == 0
+    file = getattr(pair, editor).root.etc / "svc.env"
+    file.write_text(file.read_text() + "# edited\n")
+    os.utime(file, (1, 1))
+    (pair.n1.root.var / last_sent_name("svc", "sync#i0")).unlink()
+    code, lines = pair.sync("syncnodes")
+    assert code == 0
+    assert (pair.n2.root.etc / "svc.env").read_text().endswith("# edited\n")
+    assert any("--fetch-from n2" in line for line in lines) == (editor == "n2")
+
+
 def test_missed_file_is_sent_later_unless_it_was_edited_again(pair):
     pair.n1.service("svc", BASE + FS + "[hb#0]\ntype = OpenHA\n")
     file = pair.n1.root.etc / "svc.env"

@@ -14,7 +14,8 @@ from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.last_equal import (
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.tracking.last_equal import (
     LastEqual,
     Newer,
     file_name,
@@ -25,7 +26,6 @@ from opensvc_hb.agent.support.last_equal import (
     read_last_equal,
     small_file_versions,
 )
-from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.node.comparison_records import Age, DescribedFact
 from opensvc_hb.node.paths import Root
 

@@ -21,13 +21,13 @@ from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
 from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
-from opensvc_hb.agent.support.last_equal import Newer, file_name, remember
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings
+from opensvc_hb.linux.tracking.last_equal import Newer, file_name, remember
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.comparison_records import (
     START_FAILS,

@@ -16,12 +16,12 @@ from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND
 from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.support.last_equal import SMALL_BYTES_MAX
 from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.docker_engine import SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.safe_paths import open_regular
+from opensvc_hb.linux.tracking.last_equal import SMALL_BYTES_MAX
 
 
 def _file_head(*paths: str) -> bytes:

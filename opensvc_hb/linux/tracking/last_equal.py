@@ -4,7 +4,7 @@ Each node keeps a record for each peer. A record names only versions that both n
 record causes a question, and never the loss of a version that only one node has written.
 
 A file's name is its path, relative if it lies in `etc/opensvc`. Called by the comparison, `hbmgr sync` and
-`peer_scripts`.
+the copy of a service's own files.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Iterable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
@@ -28,6 +29,7 @@ from opensvc_hb.node.paths import Root
 MISSING = ""  # the version of a file or an image that does not exist
 SMALL_BYTES_MAX = 1 << 20  # the comparison reads only so much of a file
 _LOCK_WAIT_S = 5.0
+_LOCK_POLL_S = 0.05
 
 
 class Newer(enum.Enum):
@@ -133,7 +135,9 @@ def decode_last_equal(content: bytes) -> LastEqual:
 def remember(root: Root, peer: str, equal: LastEqual) -> None:
     """Add what is equal now to the record; raises HbError and OSError."""
     path = _record_path(root, peer)
-    with service_lock(root, "hb.last-equal", _LOCK_WAIT_S):
+    with os.fdopen(open_lock_in_new_folder(f"{root.locks}/hb.last-equal"), "rb") as lock:
+        if not lock_within(lock.fileno(), _LOCK_WAIT_S, _LOCK_POLL_S):
+            raise HbError(f"another process has been writing {path} for {_LOCK_WAIT_S:g} s")
         former = read_last_equal(root, peer)
         versions = dict(equal.versions)
         for name in former.versions.keys() - versions.keys():
@@ -144,3 +148,25 @@ def remember(root: Root, peer: str, equal: LastEqual) -> None:
         if record != former:
             path.parent.mkdir(0o700, parents=True, exist_ok=True)
             replace_file(path, json.dumps(record, default=to_json_value).encode())
+
+
+def compare_with_peer(
+    top: Path, peer: str, their_record: bytes, theirs: Mapping[str, str]
+) -> dict[str, Newer]:
+    """Record the equal files, and judge each other one that a record knows. This node is the source.
+
+    `top` is this node's root directory. `theirs` has the peer's versions, by name.
+    """
+    root = Root(top)
+    records = [read_last_equal(root, peer), decode_last_equal(their_record) if their_record else LastEqual()]
+    ours = {name: MISSING for name in theirs if not os.path.lexists(root.etc / name)}
+    ours.update(small_file_versions(root.etc, (root.etc / name for name in theirs)))
+    equal = {name: version for name, version in ours.items() if version == theirs[name]}
+    with contextlib.suppress(HbError, OSError):  # an outdated record loses nothing
+        remember(root, peer, LastEqual(equal))
+    verdicts = {}
+    for name in ours.keys() - equal.keys():
+        have_they_changed = has_changed(records, name, theirs[name])
+        if have_they_changed is not None:
+            verdicts[name] = newer_of(has_changed(records, name, ours[name]), have_they_changed, None, None)
+    return verdicts
