@@ -13,6 +13,7 @@ from opensvc_hb.admin.cluster.files import (
     File,
     SharedNet,
 )
+from opensvc_hb.admin.cluster.fill import fill_step, stop_step
 from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.judging import judge_files, witness_test
 from opensvc_hb.admin.cluster.requests import (
@@ -34,7 +35,6 @@ from opensvc_hb.admin.cluster.watchdog import (
 from opensvc_hb.admin.cluster.witness import etcd_urls, files_with_witness, plan_witness
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import On, Step
-from opensvc_hb.admin.sync.fill import fill_step, stop_step
 
 
 class ExistingCluster:
