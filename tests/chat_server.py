@@ -34,22 +34,23 @@ class _MailHandler(socketserver.StreamRequestHandler):
             self.wfile.write(b"250 ok\r\n")
 
 
+@contextlib.contextmanager
 def chat_server(address="127.0.0.1", port=0):
-    """Run a server with `url`, with `messages` (title, message, type), and with the `status` it answers."""
+    """Yield a server with `url`, with `messages` (title, message, type), and with the `status` it answers."""
     server = ThreadingHTTPServer((address, port), _Handler)
     server.status = 200
     server.url = f"json://{address}:{server.server_port}/{SECRET}"
-    return _serving(server)
+    yield from _serving(server)
 
 
+@contextlib.contextmanager
 def mail_server():
     server = socketserver.TCPServer(("127.0.0.1", 0), _MailHandler)
     port = server.server_address[1]
     server.url = f"mailto://127.0.0.1:{port}?smtp=127.0.0.1&from=hb@example.com&to=ops@example.com"
-    return _serving(server)
+    yield from _serving(server)
 
 
-@contextlib.contextmanager
 def _serving(server):
     with server:
         server.messages = []
