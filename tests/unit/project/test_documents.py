@@ -19,6 +19,8 @@ from tests.documented import PAGES, TOP, sections
 ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/**/*.md")]
 MOVED = runpy.run_path(str(TOP / "packaging/moved_pages.py"))
 MOVED_PAGES = MOVED["MOVED_PAGES"]
+# After a change of these, an upgrade would ask about each edited hb.conf, and rewrite each unit's drop-in.
+FILES_WITH_OLD_ADDRESSES = ("conf.d/hb.conf", "opensvc_hb/linux/managers/unit_drop_ins.py")
 
 
 def test_every_link_to_a_heading_points_to_existing_heading():
@@ -47,6 +49,8 @@ def test_every_guide_mentioned_in_message_or_manual_page_exists():
     """These references are plain text, so no check of links sees them."""
     gone = {guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()}
     assert gone <= {f"docs/{name}" for name in MOVED_PAGES}
+    kept_text = "".join((TOP / path).read_text(encoding="utf-8") for path in FILES_WITH_OLD_ADDRESSES)
+    assert [guide for guide in gone if guide not in kept_text] == []
 
 
 @pytest.mark.parametrize("commit", released.RELEASES)
@@ -71,6 +75,15 @@ def test_every_page_and_heading_of_the_last_release_keeps_its_address(source_of,
 def test_no_two_headings_of_a_chapter_have_one_address():
     for page in PAGES:
         assert len(re.findall(r"(?m)^#+ ", page.read_text(encoding="utf-8"))) == len(sections(page)), page
+
+
+def test_list_at_the_top_of_a_chapter_has_each_section():
+    texts = [page.read_text(encoding="utf-8") for page in PAGES]
+    chapters = [text.partition("In this chapter:\n\n")[2] for text in texts if "In this chapter:" in text]
+    assert chapters
+    for text in chapters:
+        listed = re.findall(r"\[(.+)\]\(#", text.partition("\n\n")[0])
+        assert listed == re.findall(r"(?m)^## (.+)", text)
 
 
 def test_wheel_gets_each_folder_of_the_manual():
