@@ -123,7 +123,10 @@ def show_steps(session: Session, steps: Sequence[Step]) -> None:
         if numbered and impact is not None:
             lines += [impact.value, *numbered]
         elif numbered:
-            lines += ["The other steps:" if lines else "This will:", *numbered]
+            lines += [
+                "The other steps (all run in the order of their numbers):" if lines else "This will:",
+                *numbered,
+            ]
     session.report("\n".join(lines))
 
 

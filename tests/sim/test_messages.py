@@ -162,6 +162,7 @@ def test_incident_sends_two_messages_at_most(event, site):
     cluster = Cluster(**SITES[site])
     cluster.play(f"{script}; 130")
     assert cluster.kinds == kinds, cluster.messages
+    assert "alarm" not in cluster.messages[-1].title
     [node] = cluster.world.nodes_running("web")
     assert f"web runs on {node}." in cluster.messages[-1].body
     bodies = "".join(message.body for message in cluster.messages)

@@ -245,6 +245,8 @@ class Rsync(RsyncCopy):
                 yield CopyNote("data-not-copied/kept", {"peer": node, "files": files_text(kept)})
             elif writes.is_silent and self._may_be_newer(node, writes):
                 yield CopyNote("data-not-copied/away", {"peer": node, "age": self._age_at_start()})
+            elif self._may_be_newer(node, writes) and not self._has_failed(node):
+                yield CopyNote("data-not-copied/back", {"peer": node, "age": self._age_at_start()})
             yield from writes.notes("gaps")
             for note in writes.notes("conflicts"):
                 if abs(self.wall_clock() - writes.path("conflicts").stat().st_mtime) < CONFLICT_SHOWN_S:

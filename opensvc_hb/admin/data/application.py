@@ -80,7 +80,7 @@ class JudgeService(Request[Judgement]):
     def _driver_findings(self, service: NewService) -> tuple[list[str], list[str]]:
         """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
         ignored_kinds = of_application_kinds(lambda kind: kind.ignored_findings(service, self.starts))
-        ignored = {finding_kind.value for finding_kind in ignored_kinds}
+        ignored = {finding_kind.value for finding_kind in (*ignored_kinds, FindingKind.PASSED)}
         # Untracked work, or a tie to another unit, does not prevent a start.
         undeclared = [finding for finding in _dangers(service) if finding.kind is FindingKind.UNDECLARED]
         harmless_causes = {finding.cause for finding in (*undeclared, *self._settled_by_add(service))}

@@ -391,7 +391,8 @@ class _ServiceChecker:
         for rid, status, detail in run_checks(self._service.checks):
             severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
             cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
-            located = _located(self._config, rid, DriverFinding(cause, "", severity, "check"))
+            kind = FindingKind.PASSED if status == "up" else None
+            located = _located(self._config, rid, DriverFinding(cause, "", severity, "check", kind=kind))
             yield as_advice(located, is_hint=True) if status == "down" else located
 
 

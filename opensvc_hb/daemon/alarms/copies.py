@@ -23,7 +23,10 @@ def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Findi
         return
     findings: dict[tuple[str, ...], Finding] = {}  # several nodes may lack the same
     needed_rids = {copy.rid for copy in status.late_copies if copy.needed}
+    late_rids = {copy.rid for copy in status.late_copies}
     for report in status.copy_reports:
+        if report.kind == "data-not-copied/back" and report.rid not in late_rids:
+            continue  # this note only explains a copy's warning
         fix = _fix(svcname, report)
         finding_id, _, variant = report.kind.partition("/")
         finding = COPY_FINDINGS[finding_id]._replace(
@@ -45,7 +48,7 @@ def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Findi
 def with_possible_fix(alarm: Finding, state: NodeState) -> Finding:
     """Advise no copy while a node is away, because that command would fail."""
     away = [peer.node for peer in listed_peers(state, alarm.service) if peer.liveness is not Liveness.ALIVE]
-    if alarm.id != "data-not-copied" or alarm.variant or not away:
+    if alarm.id != "data-not-copied" or alarm.variant not in ("", "back") or not away:
         return alarm
     return alarm._replace(variant="unheard", fix=None).with_facts(peer=" and ".join(away))
 
@@ -54,6 +57,8 @@ def _fix(svcname: str, report: CopyReport) -> Optional[Fix]:
     """A choice that gives up files has no command to paste."""
     if report.kind == "data-not-copied/kept":
         return command("hbmgr", "sync", svcname)
+    if report.kind == "data-not-copied/back":
+        return command("svcmgr", "-s", svcname, "syncnodes", "--force")
     if report.kind == "copy-incomplete":
         return command("svcmgr", "-s", svcname, "edit", "config")
     return None

@@ -6,7 +6,7 @@ from typing import Container, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
 from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
-from opensvc_hb.node.finding.causes import ABSENCE_IDS, Causes
+from opensvc_hb.node.finding.causes import ABSENCE_IDS, LINK_IDS, PATHS, Causes
 from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 
@@ -58,10 +58,6 @@ class Situation(NamedTuple):
         return any(finding.id in _DANGER_IDS for finding in self.findings)
 
     @property
-    def is_healing(self) -> bool:
-        return all(wait_s == HEALING_S for wait_s in self.waits_s.values())
-
-    @property
     def grave_events(self) -> set[str]:
         return {key for key, finding in self.past_events.items() if finding.id in _GRAVE_PAST_IDS}
 
@@ -99,6 +95,8 @@ def starting_services(status: NodeStatus) -> set[str]:
 def _key(finding: Finding) -> str:
     if finding.id in ABSENCE_IDS:
         return f"absent {finding.subject}"
+    if finding.id in LINK_IDS and PATHS in finding.facts:  # its subject changes with the links' errors
+        return f"path {finding.facts[PATHS]}"
     if finding.id in (*DIFFERENCE_IDS, "resource-failed"):  # each move or restart changes the subject
         return f"{finding.id} {finding.service}"
     return f"{finding.id} {finding.service or finding.node} {finding.subject}"

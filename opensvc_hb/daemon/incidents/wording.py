@@ -11,10 +11,13 @@ from opensvc_hb.daemon.incidents.situation import Interruption, Situation, start
 from opensvc_hb.linux.apprise import Message, Tone
 from opensvc_hb.node.finding.briefs.choice import brief_of, with_details
 from opensvc_hb.node.finding.entries import Entry, make_entries, names_text
+from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.findings import WELL
 from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 from opensvc_hb.parsing.printable import duration_text, printable
 
 TITLE_CHARS_MAX = 120
+CAUSE_CHARS_MAX = 80  # in a title; a longer cause loses its details
 LINE_CHARS_MAX = 300
 NAMES_MAX = 4
 ITEMS_MAX = 3  # of outages, and of alarms; Telegram and ntfy take 4 kB
@@ -49,6 +52,8 @@ def compose(
     else:
         tone = Tone.WARNING if has_grave_event else Tone.SUCCESS
         title = f"OVER: {_good_news(status, interruptions, memory.notice)}"
+        if has_grave_event:
+            title += ", but you must look at an event"
     return Message(
         printable(f"{cluster_label([status['node'], *status['peers']])} {title}", TITLE_CHARS_MAX),
         "\n".join(printable(line, LINE_CHARS_MAX) for line in lines),
@@ -89,13 +94,16 @@ def _bad_news(situation: Situation, interruptions: Sequence[Interruption], entri
     if situation.unserved:
         return _subject(situation.unserved, "may be down", "may be down")
     cause = brief_of(entries[0])[0].wrong.rstrip(".:")
+    if len(cause) > CAUSE_CHARS_MAX:
+        cause = cause.partition(": ")[0]
     if interruptions:
         return f"{_subject((each.service for each in interruptions), 'runs', 'run')} again. {cause}"
     return cause
 
 
 def _good_news(status: NodeStatus, interruptions: Sequence[Interruption], last: Notice) -> str:
-    verdict = status["verdict"]["text"]
+    is_well = status["verdict"]["level"] == WELL
+    verdict = status["verdict"]["text"] if is_well else "the incident has ended"
     if last.is_open or not interruptions:
         return verdict
     return f"{_subject((each.service for each in interruptions), 'was', 'were')} interrupted; now {verdict}"
@@ -157,10 +165,16 @@ def _duty_line(situation: Situation, notice: Notice, has_grave_event: bool) -> s
         return "You must act if no message follows within a few minutes."
     if has_grave_event:
         return "You must look at the event below."
-    if notice.is_open and situation.is_healing:
-        return "The cluster is repairing the rest. A message follows when that is done."
+    if notice.is_open and all(_is_passing(entry.roots[0]) for entry in make_entries(situation.findings, "")):
+        return "The rest usually ends by itself. Act if no message says that it is over."
     if notice.is_open:
         return "You must repair the cause below, unless a message says that it is over."
     if notice.standing:
         return "You need not act on this incident. The older findings below remain."
     return "You need not act."
+
+
+def _is_passing(cause: Finding) -> bool:
+    """Tell whether a cause is usual after a node's return."""
+    is_copy_due = (cause.id, cause.variant) == ("data-not-copied", "back")
+    return cause.is_healing or is_copy_due or cause.id in ("protection-unknown", "node-not-reporting")

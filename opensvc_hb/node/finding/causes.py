@@ -174,7 +174,11 @@ class Causes:
             if finding.id in peer_ids and finding.subject == spare_node:
                 return finding
         for finding in self._by_service[""]:
-            if conclusion.id == "not-protected" and is_of_guard(finding) and finding.node == spare_node:
+            if (
+                conclusion.id != "unprotected-by-choice"
+                and is_of_guard(finding)
+                and finding.node == spare_node
+            ):
                 return finding
         return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import Hashable, Iterable, NamedTuple, Sequence
 
-from opensvc_hb.node.finding.causes import DEVICES, TIES, Causes
+from opensvc_hb.node.finding.causes import DEVICES, GUARD, TIES, Causes, is_of_guard
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS
 from opensvc_hb.node.finding.record import ERROR, Finding, Severity
 from opensvc_hb.node.finding.texts import EFFECTS, ONE_SERVICE_EFFECTS
@@ -69,13 +69,17 @@ def make_entries(findings: Sequence[Finding], own_node: str, in_detail: bool = F
     nodes_by_cause: dict[Hashable, set[str]] = {}
     for finding in findings:
         root = causes.root_of(finding)
-        likeness = _likeness(root)
-        rooted.append((finding, root, likeness))
-        nodes_by_cause.setdefault((likeness, root.service, root.subject), set()).add(root.node)
+        likeness = _likeness(root, in_detail)
+        cause: Hashable = (likeness, root.service, root.subject)
+        if is_of_guard(root) and not in_detail:  # each link of each node may get another error
+            likeness = root.facts[GUARD]
+            cause = likeness
+        rooted.append((finding, root, likeness, cause))
+        nodes_by_cause.setdefault(cause, set()).add(root.node)
     # Services share an entry only if the same nodes have found the cause for each of them.
     groups: dict[Hashable, list[tuple[Finding, Finding]]] = {}
-    for finding, root, likeness in rooted:
-        nodes = frozenset(nodes_by_cause[likeness, root.service, root.subject])
+    for finding, root, likeness, cause in rooted:
+        nodes = frozenset(nodes_by_cause[cause])
         groups.setdefault((likeness, nodes), []).append((finding, root))
     entries = [_entry(group, own_node, in_detail) for group in groups.values()]
     return sorted(entries, key=lambda entry: min(map(_rank, entry.findings)))
@@ -121,14 +125,15 @@ def _has_service_as_subject(finding: Finding) -> bool:
     return finding.id == "configuration-error" and bool(finding.variant)
 
 
-def _likeness(finding: Finding) -> Hashable:
+def _likeness(finding: Finding, in_detail: bool) -> Hashable:
     """Return a value that is equal for findings that differ only in their service or their node."""
     facts = {name: value for name, value in finding.facts.items() if name not in _INCIDENTAL_FACTS}
     quoted = "" if facts else finding.cause  # an older release sends no facts
     if finding.id == "peer-lacks-service":
         facts.pop("file", None)
-    if finding.id == "data-not-copied" and finding.variant in ("", "away", "kept", "unheard"):
-        return _kind(finding), facts.get("peer"), facts.get("reason"), facts.get("files")  # of any [sync#N]
+    if finding.id == "data-not-copied" and finding.variant in ("", "away", "back", "kept", "unheard"):
+        reason = facts.get("reason") if in_detail else None  # it has the age of each copy
+        return _kind(finding), facts.get("peer"), reason, facts.get("files")  # of any [sync#N]
     subject = "" if _has_service_as_subject(finding) else finding.subject
     return _kind(finding), finding.severity, bool(finding.service), subject, frozenset(facts.items()), quoted
 

@@ -340,6 +340,10 @@ _SERVICES = {
     "data-not-copied/away": (
         "{subject}: {peer} is not heard, and may have newer files; {age}. Boot {peer}: no copy removes them"
     ),
+    "data-not-copied/back": (
+        "{subject}: {peer} made no last copy, so it may have newer files; {age}. The next copy looks for "
+        "them; to run it now:"
+    ),
     "data-not-copied/unheard": (
         "{subject}: its data were not copied in time< ({reason})>; the copies continue when {peer} is back"
     ),

@@ -63,7 +63,9 @@ def _proposal(service: str, programs: Sequence[Programs]) -> Optional[Programs]:
 
 
 def _parse_choice(candidates: Sequence[Programs], answer: str) -> list[Programs]:
-    words = answer.replace(",", " ").split() or [""]
+    words = answer.replace(",", " ").split()
+    if not words:
+        raise ValueError("type a number, or several such as: 2 1")
     chosen = [candidates[questions.parse_number(len(candidates), word) - 1] for word in words]
     if len(chosen) > 1 and not all(each.kind is chosen[0].kind and each.kind.is_repeated for each in chosen):
         raise ValueError("only systemd units can be combined, or only compose files")
@@ -99,7 +101,7 @@ class AddDialogue:
         print(
             "\nAll nodes see these disks, and nobody uses them:"
             if disks
-            else "\nThe nodes share no free disk."
+            else "\nThe nodes share no free disk. Press Enter, unless you know of one."
         )
         name_width = max(map(len, disks), default=0)
         for name, disk in disks.items():

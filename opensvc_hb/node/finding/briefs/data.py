@@ -33,6 +33,11 @@ DATA_BRIEFS = {
         "Clients miss those files until {peer} is back.",
         "Boot {peer}. No copy removes its files.",
     ),
+    "data-not-copied/back": Brief(
+        "{peer} may have files of {service} that were not copied before the takeover.",
+        "The next copy looks for them by itself, and removes none.",
+        "To run it now:",
+    ),
     "data-not-copied/doubted": Brief(
         "{peer} has other data of {service} than {own}: {files}.",
         "No planned move goes there until you choose whose data count.",

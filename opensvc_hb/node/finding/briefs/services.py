@@ -162,6 +162,7 @@ SERVICE_BRIEFS = {
         "{subject} cannot take over.",
         "To see which check fails:",
     ),
+    "protection-unknown": Brief("{service} [runs|run], but a takeover may fail: {reasons}."),
     "relation-ignored/awaited": Brief(
         "{service} [needs|need] {subject}, but no node has such a service.",
         "A takeover would wait for it.",

@@ -109,6 +109,22 @@ def test_missing_protection_stands_below_the_witness_that_causes_it():
     assert lines_of(witness, risk)[1].strip() == "web runs, but no node could take over."
 
 
+def test_witness_is_one_alarm_whatever_error_each_link_gets():
+    findings = [
+        finding_of("link-unusable", link, node, "", error).with_facts(paths=WITNESS)
+        for node, link, error in (("n1", "a, b", "timed out"), ("n2", "a", "no route"), ("n2", "b", "reset"))
+    ]
+    risk = Finding.of("protection-unknown", WARNING, service="web", reasons="no lease", spares="n2")
+    assert lines_of(*findings, risk)[0] == f"ALARM n1 and n2 cannot reach {WITNESS}."
+    assert len(make_entries(findings, "n1", in_detail=True)) == 3
+
+
+@pytest.mark.parametrize("kind", ["data-not-copied", "data-not-copied/back"])
+def test_copies_of_different_ages_are_one_alarm(kind):
+    findings = [finding_of(kind, f"sync#{age}").with_facts(reason=age, age=age) for age in "123"]
+    assert lines_of(*findings) == lines_of(findings[0])
+
+
 def test_equal_alarms_of_this_node_and_a_peer_count_once():
     own = Finding.of("frozen-everywhere", ERROR, FIX, service="web")._replace(node="n1")
     assert headline([own, own._replace(node="n2", quoted=own.cause)]) == "1 alarm"
