@@ -2,7 +2,9 @@
 
 import pytest
 
-from tests.sim.schedules import owners
+from opensvc_hb.sim.scenarios.script import ScriptLine
+from tests.conversation import parse_spec
+from tests.sim.schedules import owners, play
 
 SCENE = "copy_limit_s=600 wait_for_peer_s=60"
 ALL_OFF_AFTER_TAKEOVER = "10 kill deb1 \n 25 kill deb2 \n"
@@ -31,6 +33,24 @@ def test_node_that_boots_alone_waits_for_its_peer_or_an_order(then, expected):
 @pytest.mark.parametrize(("node", "expected"), [("deb1", ["deb1"]), ("deb2", [])])
 def test_only_the_last_node_starts_alone_at_once_after_a_blackout_of_an_idle_cluster(node, expected):
     assert owners(f"20 kill deb1 \n 20 kill deb2 \n 30 boot {node}", scene=SCENE)[-1] == expected
+
+
+@pytest.mark.parametrize(
+    ("faults", "rule_id"),
+    [
+        ({}, "R17"),
+        ({8: "disk all fails", 11: "leave deb2", 21: "disk all works"}, "U22"),
+        ({31: "disk deb2 fails"}, "U13"),
+    ],
+    ids=["only old data", "a pledge", "no witness"],
+)
+def test_node_that_boots_alone_advises_force_only_if_that_would_start_the_service(faults, rule_id):
+    lines = {0: "boot deb1", 1: "boot deb2", 3: "on svc1 on deb1", 14: "kill deb2", 20: "kill deb1"}
+    schedule = [ScriptLine(at, line) for at, line in sorted({**lines, 30: "boot deb2", **faults}.items())]
+    spec = parse_spec(f"links=net:5,dio:5 restart_within_s=60 {SCENE}".split())
+    world, _ = play(spec, schedule, rest_s=20)
+    assert world.hosts["deb2"].core.instances["svc1"].holding_rule_id == rule_id
+    assert world.nodes_running("svc1") == []
 
 
 @pytest.mark.parametrize(("links", "meeting"), [("net:5,dio:5", ""), ("net:5", "55 boot deb1")])

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.core.lease import claim, renewal, self_fencing, start_pace
+from opensvc_hb.core.lease import claim, renewal, self_fencing, start_pace, waiver
 from opensvc_hb.core.model.config import Config, Service, TakeoverPolicy
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
@@ -22,6 +22,7 @@ from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
 from opensvc_hb.core.queries.owners import lists_same_nodes, rivals
 from opensvc_hb.core.queries.relations import unmet_preferences
+from opensvc_hb.core.queries.silence_times import slot_problem
 from opensvc_hb.core.queries.standby import no_peer_can_run
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal
@@ -234,7 +235,9 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
         return rule
     block_rule = relation_rule(state, instance, now)
     if block_rule is not None:
-        return block_rule
+        # That row advises --force, which cannot replace a claim. A refused claim names the real obstacle.
+        is_futile = rule.verdict is Verdict.CLAIM and _would_refuse_claim(state, block_rule.peer)
+        return rule if is_futile else block_rule
     if instance.state in IDLE:
         prior_peer = start_order.preceding_peer(state, instance, now)
         if prior_peer is not None:
@@ -251,6 +254,14 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
                 return replace(rule, statement=sentence)
             return _with_node_name(rule, prior_peer.node)
     return rule
+
+
+def _would_refuse_claim(state: NodeState, node: str) -> bool:
+    """Tell whether a node was not heard since our start, and its lease cannot be claimed now."""
+    peer = state.peers.get(node)
+    if peer is None or peer.liveness is not Liveness.WAITING or state.config.fenced:
+        return False
+    return waiver.is_waived(state, peer) or bool(slot_problem(peer))
 
 
 def _with_node_name(rule: Rule, node: str) -> Rule:
