@@ -16,6 +16,7 @@ from opensvc_hb.admin.data.disk import DiskSurvey
 from opensvc_hb.admin.data.judging import DataChoice, judge_data, measure_on_nodes
 from opensvc_hb.admin.kinds.copies import RequireCopyTools, database_file, database_text
 from opensvc_hb.admin.session import Session
+from opensvc_hb.linux.storage.databases import Database
 
 _UNLIMITED_BYTES = 1 << 62
 
@@ -26,6 +27,12 @@ def judge_copies(session: Session, change: ServiceChange) -> DataChoice:
     database = database_file(change.synced)
     if database is not None:
         session.report(f"warning: {database_text(database)}")
+    sqlite_file = database_file(change.synced, Database.SQLITE)
+    if sqlite_file is not None:
+        session.report(
+            f"{sqlite_file} is copied as a SQLite snapshot. The rows that a takeover misses are kept aside, "
+            "but not merged."
+        )
     as_moved = replace(change, directories=change.synced, device="a service without a disk")
     contents = measure_on_nodes(session, as_moved)
     no_disk = DiskSurvey(dict.fromkeys(change.synced, DirStats()), _UNLIMITED_BYTES)

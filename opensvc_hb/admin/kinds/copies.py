@@ -46,11 +46,11 @@ def copy_sections(folders: Sequence[str]) -> list[str]:
     return sections
 
 
-def database_file(folders: Sequence[str]) -> Optional[str]:
-    """Return a file of a database that cannot be copied while it runs; None if none is found."""
+def database_file(folders: Sequence[str], kind: Database = Database.OTHER) -> Optional[str]:
+    """Return a file of a database, by default of one that cannot be copied while it runs; else None."""
     for folder in folders:
         for path in islice(_regular_files(folder), _FILES_MAX):
-            if database_of(path) is Database.OTHER:
+            if database_of(path) is kind:
                 return path
     return None
 

@@ -82,6 +82,12 @@ def test_enter_accepts_copies_except_for_a_database(cluster, tmp_path, monkeypat
     assert f"warning: {folder}/{name} belongs to a database" in output
 
 
+def test_add_names_a_sqlite_file_among_the_copied_ones(cluster, tmp_path):
+    data.fill(tmp_path / "site", {"lists": "SQLite format 3\0"})
+    _, output = cluster.add("--script", cluster.script, "--copy", tmp_path / "site", "--dry-run")
+    assert f"{tmp_path}/site/lists is copied as a SQLite snapshot" in output
+
+
 def test_copied_directory_may_have_a_blank_and_be_a_volume(cluster, tmp_path, monkeypatch):
     folder = tmp_path / "my site"
     data.fill(folder, ROWS)
