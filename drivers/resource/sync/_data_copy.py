@@ -40,6 +40,7 @@ from ._snapshots import Snapshots
 from ._survey import Sources, Survey, has_option
 
 KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
+LOGGED_FILES_MAX = 50
 FETCH_BYTES = 256 << 20  # so much passes through /var at a time
 _CROSSES_MOUNTS = ("--no-x", "--no-one-file-system")
 # The section's options that also apply to a list of files.
@@ -192,18 +193,31 @@ class DataCopy:
         ]
         if removed:
             self._context.info(f"deleted as on {node}, and kept in {backup}: {files_text(removed)}")
-        conflicts = {*merge.conflicts, *merge.fetched} - fetched
-        if conflicts:
-            files = files_text(conflicts)
-            folder = self._set_aside(conflicts)
-            self._context.warning(
-                f"the running version of {files} stays; the other one is in {node}:{folder}"
-            )
-            note = CopyNote("copy-conflict", {"files": files, "peer": node, "folder": folder})
-            self._writes.store_notes("conflicts", [note])
+        self._name_conflicts(
+            {*merge.conflicts, *merge.fetched} - fetched, {*merge.undeleted, *merge.removed} - set(removed)
+        )
         if fetched or removed:
             self._flush()
             self._survey = self._make_survey()
+
+    def _name_conflicts(self, written: set[bytes], deleted: set[bytes]) -> None:
+        """The other node has written or deleted these files, but the running versions stay."""
+        node = self._peer.node
+        if deleted:
+            names = ", ".join(files_text([name]) for name in sorted(deleted)[:LOGGED_FILES_MAX])
+            rest = ", ..." if len(deleted) > LOGGED_FILES_MAX else ""
+            self._context.warning(f"deleted on {node}, but the running service keeps: {names}{rest}")
+        facts = {"peer": node, "deleted": files_text(deleted) if deleted else ""}
+        if written:
+            files = files_text(written)
+            folder = self._set_aside(written)
+            self._context.warning(
+                f"the running version of {files} stays; the other one is in {node}:{folder}"
+            )
+            facts.update(files=files, folder=folder)
+        if written or deleted:
+            key = "copy-conflict" if written else "copy-conflict/deleted"
+            self._writes.store_notes("conflicts", [CopyNote(key, facts)])
 
     def _fetch(
         self, live: LiveFiles, names: Sequence[bytes], theirs: Mapping[bytes, Version]

@@ -18,6 +18,7 @@ class Merge(NamedTuple):
     fetched: list[bytes]
     removed: list[bytes]
     conflicts: list[bytes]  # the other node's versions are kept aside
+    undeleted: Collection[bytes] = ()  # the other node has deleted these, but they stay
 
 
 class Trees(NamedTuple):
@@ -63,11 +64,16 @@ def plan_merge(trees: Trees, written: Collection[bytes]) -> Merge:
             conflicts.add(name)
         else:
             fetched.append(name)
-    return Merge(fetched, _deleted_there(trees), sorted(conflicts))
-
-
-def _deleted_there(trees: Trees) -> list[bytes]:
     gone = [name for name in trees.absent if name in trees.common]
+    removed = _removable(trees, gone)
+    # SQLite's side files come and go by themselves, and no snapshot has them.
+    undeleted = [
+        name for name in set(gone) - set(removed) if main_file(name, trees.databases) in (None, name)
+    ]
+    return Merge(fetched, removed, sorted(conflicts), undeleted)
+
+
+def _removable(trees: Trees, gone: Collection[bytes]) -> list[bytes]:
     # If most files are gone, that node may have lost its disk.
     if trees.databases or 2 * len(gone) > len(trees.common):
         return []

@@ -23,6 +23,7 @@ from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
+from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
@@ -95,19 +96,19 @@ def full_status(sources: Sources, state: NodeState) -> NodeStatus:
         if status_doc["node"] in runs_on(service):
             service["instances"][status_doc["node"]]["origin"] = sources.origins().get(name)
     if state.config.has_copies:
-        _add_copy_ages(status_doc, sources.statuses())
+        _add_copy_ages(status_doc, state, sources.statuses())
     return status_doc
 
 
-def _add_copy_ages(status_doc: NodeStatus, statuses: Mapping[str, FreshStatus]) -> None:
-    """The running node knows the copies of all spare nodes, and any other node only its own."""
+def _add_copy_ages(status_doc: NodeStatus, state: NodeState, statuses: Mapping[str, FreshStatus]) -> None:
+    """The node with the newest data knows the copies of all spare nodes, and any other node only its own."""
     own_node = status_doc["node"]
-    for service in status_doc["services"].values():
+    for name, service in status_doc["services"].items():
         status = statuses.get(service["service"])
         copied_at = {} if status is None else status.document.get("copied_at", {})
-        runs_here = own_node in runs_on(service)
+        is_source = own_node in runs_on(service) or (name in state.instances and has_newest_data(state, name))
         for node, moment in copied_at.items():
-            if (node != own_node) if runs_here else (node == own_node):
+            if (node != own_node) if is_source else (node == own_node):
                 age_s = None if moment is None else round(max(0.0, time.time() - moment), 1)
                 service["copy_age_s"][node] = age_s
 

@@ -358,7 +358,10 @@ _SERVICES = {
     ),
     "copy-conflict": (
         "{subject}: the nodes had different versions of {files}. The running one stays; the other one is "
-        "kept on {peer} in {folder}"
+        "kept on {peer} in {folder}<. That node had also deleted {deleted}, which the service keeps>"
+    ),
+    "copy-conflict/deleted": (
+        "{subject}: {peer} had deleted {deleted}, which the service keeps; {svcname}.log has the names"
     ),
     "copy-incomplete": (
         "{subject}: the copy lacks {part} {path}, so a takeover would lack that. Add {options} to the "

@@ -127,6 +127,18 @@ def test_old_node_that_has_lost_most_files_deletes_none(pair):
     pair.run_on("deb2")
     pair.copy("deb2")
     assert pair.files("deb1") == dict.fromkeys("abc", "0")
+    assert findings(pair, "deb2") == [("copy-conflict", "deleted")]
+
+
+def test_deleted_file_that_stays_for_a_database_is_named(pair):
+    pair.write("deb1", dict.fromkeys("abcd", "0"))
+    with writing(pair.data("deb1") / "lists", "pragma journal_mode = wal"):
+        pair.copy("deb1")
+    (pair.data("deb1") / "a").unlink()
+    pair.run_on("deb2")
+    pair.copy("deb2")
+    assert "a" in pair.files("deb2")
+    assert [facts["deleted"] for facts in pair.notes("deb2").values()] == ["'a'"]
 
 
 @pytest.mark.parametrize("policy", [POLICY, ""])

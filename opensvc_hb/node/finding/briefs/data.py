@@ -8,6 +8,11 @@ DATA_BRIEFS = {
         "The running version stays.",
         "Compare it with {folder} on {peer}.",
     ),
+    "copy-conflict/deleted": Brief(
+        "{peer} had deleted files of {service} before the takeover: {deleted}.",
+        "The running service still has them.",
+        "If they must go, delete them again.",
+    ),
     "copy-incomplete": Brief(
         "The copy of {service} lacks {part} {path}.",
         "That would be missing after a takeover.",
