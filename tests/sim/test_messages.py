@@ -169,6 +169,19 @@ def test_incident_sends_two_messages_at_most(event, site):
     assert ("Clients could not use web" in bodies) is (event != "the spare is dead")
 
 
+def test_outage_after_a_stopped_daemon_has_its_cause_and_only_an_upper_limit():
+    cluster = Cluster()
+    cluster.play("daemon-stop deb1; 90; daemon-start deb1; 60")
+    assert "web for up to " in cluster.messages[-1].body
+    assert "the daemon of deb1 had ended" in cluster.messages[-1].body
+
+
+def test_service_that_does_not_return_after_a_clean_shutdown_is_reported():
+    cluster = Cluster(**SITES["copies"])
+    cluster.play("kill deb2; 20; leave deb1; 10; kill deb1; disk all fails; boot deb1; 42")
+    assert cluster.kinds == ["ALARM"]
+
+
 def test_further_crashes_share_one_message():
     cluster = Cluster()
     for _ in range(3):

@@ -263,6 +263,13 @@ class _ServiceTrack:
         if run is not None and run.end is not None:
             self.closed.append(run._replace(end=run.end._replace(latest_s=latest_s)))
 
+    def blame_daemon(self, node: str) -> None:
+        """Record that a silent node has not booted. So its service ran on until the guardian stopped it."""
+        run = self.unsure_runs.get(node)
+        if run is not None and run.end is not None and run.down_since == _exact_time(run.end.at_s):
+            cause = Cause(f"the daemon of {node} had ended or hung", is_node_loss=True)
+            self.unsure_runs[node] = run._replace(down_since=None, cause=cause)
+
     def on_node_leave(self, node: str, at_s: float) -> None:
         """Explain the stop just before a clean leave; the node's own entry arrives only when it is back."""
         run = self.closed[-1] if self.closed else None
@@ -502,7 +509,8 @@ class HistoryBuilder:
             return
         cause = Cause("it had ended while no daemon ran there", is_node_loss=True)
         service.close_run(node, Moment(since_s, since_s, at_s), cause)
-        service.confirm_run_ended(node, at_s)  # the guardian stopped the service, after the node's last beat
+        service.blame_daemon(node)
+        service.confirm_run_ended(node, at_s)
 
     def _on_resource(self, service: _ServiceTrack, at_s: float, record: JournalRecord, facts: Facts) -> None:
         """Record that a monitored resource went down or came back up."""

@@ -1,4 +1,4 @@
-"""What is wrong with the copies of a service's data? Only the node that runs the service reports it. Pure."""
+"""What is wrong with the copies of a service's data? The node that runs the service reports it. Pure."""
 
 from __future__ import annotations
 
@@ -19,8 +19,12 @@ COPY_FINDINGS = {kind.id: kind for kind in _KINDS}
 
 
 def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
-    if status.is_idle:
-        return
+    for finding in _all_alarms(name, svcname, status):
+        if finding.id == "copy-conflict" or not status.is_idle:  # only the node that has merged knows of it
+            yield finding
+
+
+def _all_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
     findings: dict[tuple[str, ...], Finding] = {}  # several nodes may lack the same
     needed_rids = {copy.rid for copy in status.late_copies if copy.needed}
     late_rids = {copy.rid for copy in status.late_copies}

@@ -152,7 +152,9 @@ def _pledge_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Finding]:
 
 def _link_down(peer: Peer, link: PeerLink, now: float) -> bool:
     """Tell whether a link is down, not counting one that still waits for its first heartbeat."""
-    beat_was_due = link.heard_at is not None or now >= peer.heard_since + link.timeout_s
+    # After a return, the heartbeat on a disk comes later than that on a network.
+    was_heard = link.heard_at is not None and link.heard_at >= peer.heard_since
+    beat_was_due = was_heard or now >= peer.heard_since + link.timeout_s
     return not link.up and (beat_was_due or bool(link.error))
 
 

@@ -303,7 +303,7 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
         instance = inputs.state.instances.get(alarm.service)
         # A running service has its own alarms for resources that are down. After a boot, they need time.
         is_idle = instance is not None and instance.state in _STOPPED_STATES and instance.action is None
-        if alarm.id in COPY_FINDINGS:
+        if alarm.id in COPY_FINDINGS and alarm.id != "copy-conflict":
             if instance is not None and instance.state in UP:  # only this node can send
                 yield with_possible_fix(alarm, inputs.state)
         elif alarm.id != "standby-down" or (

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Container, Mapping, NamedTuple, Sequence
 
+from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
 from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
 from opensvc_hb.node.finding.causes import ABSENCE_IDS, LINK_IDS, PATHS, Causes
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 # How long a cause must last before a person is told.
 URGENT_S = 30.0  # clients or data suffer; most takeovers and restarts are over by then
@@ -16,6 +17,7 @@ STARTING_S = 90.0  # clients suffer, but the service is starting, so a person co
 RISK_S = 300.0  # all services run; a switch, a witness or a server reboots in this time
 HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that catches up
 
+_MOVING_STATES = {state.name for state in TRANSITIONAL}
 _UNSERVED_IDS = ("service-down", "resource-failed", "clients-not-accepted", "replica-writes-wait")
 _DANGER_IDS = (
     "duplicate-node",
@@ -74,6 +76,7 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
     interruptions = _interruptions(status, histories)
     unserved = {finding.service for finding in lasting if _is_unserved(finding)}
     unserved.update(each.service for each in interruptions if each.outage.end is None)
+    unserved.update(name for name in _stranded_services(status, histories) if name not in in_work)
     starting = starting_services(status)
     waits_s = {unserved_key(name): STARTING_S if name in starting else URGENT_S for name in unserved}
     causes = Causes(lasting, "", folds_alarms=True)
@@ -97,6 +100,8 @@ def _key(finding: Finding) -> str:
         return f"absent {finding.subject}"
     if finding.id in LINK_IDS and PATHS in finding.facts:  # its subject changes with the links' errors
         return f"path {finding.facts[PATHS]}"
+    if finding.id == "copy-conflict" and "folder" in finding.facts:  # each conflict has its own
+        return f"{finding.id} {finding.facts['folder']}"
     if finding.id in (*DIFFERENCE_IDS, "resource-failed"):  # each move or restart changes the subject
         return f"{finding.id} {finding.service}"
     return f"{finding.id} {finding.service or finding.node} {finding.subject}"
@@ -115,12 +120,24 @@ def _wait_s(cause: Finding, in_work: Container[str]) -> float:
 def _interruptions(status: NodeStatus, histories: Mapping[str, History]) -> list[Interruption]:
     found = []
     for name, service in status["services"].items():
-        # The status is newer than the journals, so it decides whether an outage goes on.
-        is_missed = not runs_on(service) and service["protection"] not in ("off", "chosen")
         for outage in histories[name].outages if name in histories else ():
-            if not _is_routine(outage) and (outage.end is not None or is_missed):
+            if not _is_routine(outage) and (outage.end is not None or _is_missed(service)):
                 found.append(Interruption(name, outage))
     return found
+
+
+def _stranded_services(status: NodeStatus, histories: Mapping[str, History]) -> list[str]:
+    """Return the wanted services that nothing is starting, even if their stop was planned."""
+    services = status["services"]
+    if any(_MOVING_STATES.intersection(states_of(service).values()) for service in services.values()):
+        return []  # a move is under way, and the others may wait for it
+    stopped = [name for name, history in histories.items() if history.outages and not history.outages[-1].end]
+    return [name for name in stopped if name in services and _is_missed(services[name])]
+
+
+def _is_missed(service: ServiceStatus) -> bool:
+    """The status is newer than the journals, so it decides whether an outage goes on."""
+    return not runs_on(service) and service["protection"] not in ("off", "chosen")
 
 
 def _is_routine(outage: Outage) -> bool:

@@ -33,7 +33,8 @@ def compose(
     status = situation.status
     events = [each for key, each in situation.past_events.items() if key not in memory.notice.past_events]
     entries = make_entries([*situation.findings, *events], "")
-    has_grave_event = not situation.grave_events.issubset(memory.notice.past_events)
+    grave_keys = sorted(situation.grave_events.difference(memory.notice.past_events))
+    has_grave_event = bool(grave_keys)
     lines = [
         *_client_lines(situation, interruptions, memory.notice),
         *_place_lines(status),
@@ -49,11 +50,13 @@ def compose(
     if notice.is_open or (has_grave_event and not (interruptions or memory.notice.is_open)):
         tone = Tone.FAILURE if situation.unserved else Tone.WARNING
         title = f"ALARM: {_bad_news(situation, interruptions, entries)}"
+    elif has_grave_event:
+        tone = Tone.WARNING
+        [event] = make_entries([situation.past_events[grave_keys[0]]], "")
+        title = f"OVER: one thing is left. {_title_of(event)}"
     else:
-        tone = Tone.WARNING if has_grave_event else Tone.SUCCESS
+        tone = Tone.SUCCESS
         title = f"OVER: {_good_news(status, interruptions, memory.notice)}"
-        if has_grave_event:
-            title += ", but you must look at an event"
     return Message(
         printable(f"{cluster_label([status['node'], *status['peers']])} {title}", TITLE_CHARS_MAX),
         "\n".join(printable(line, LINE_CHARS_MAX) for line in lines),
@@ -87,15 +90,18 @@ def _unseen_services(situation: Situation) -> set[str]:
     return {each.service for each in situation.findings if each.variant == "unseen"} & situation.unserved
 
 
+def _title_of(entry: Entry) -> str:
+    text = brief_of(entry)[0].wrong.rstrip(".:")
+    return text if len(text) <= CAUSE_CHARS_MAX else text.partition(": ")[0]
+
+
 def _bad_news(situation: Situation, interruptions: Sequence[Interruption], entries: Sequence[Entry]) -> str:
     down = situation.unserved - _unseen_services(situation)
     if down:
         return _subject(down, "is down", "are down")
     if situation.unserved:
         return _subject(situation.unserved, "may be down", "may be down")
-    cause = brief_of(entries[0])[0].wrong.rstrip(".:")
-    if len(cause) > CAUSE_CHARS_MAX:
-        cause = cause.partition(": ")[0]
+    cause = _title_of(entries[0])
     if interruptions:
         return f"{_subject((each.service for each in interruptions), 'runs', 'run')} again. {cause}"
     return cause
@@ -131,15 +137,20 @@ def _cause_text(outage: Outage) -> str:
     return outage.cause.why if template is None else template.format(node=outage.source)
 
 
+def _is_exact(outage: Outage) -> bool:
+    """A silent node may have served its clients for a part of the time."""
+    has_exact_end = outage.end is not None and outage.end.is_exact
+    return outage.begin.is_exact and has_exact_end and not outage.cause.is_node_loss
+
+
 def _outage_line(group: Sequence[Interruption], why: str) -> str:
     services = sorted({each.service for each in group})
-    longest = max(group, key=lambda each: each.outage.away_s(each.ended_at_s))
-    length = duration_text(longest.outage.away_s(longest.ended_at_s))
-    if len(group) > 1 or not longest.outage.begin.is_exact:
+    length = duration_text(max(each.outage.duration_range(each.ended_at_s)[1] for each in group))
+    if len(group) > 1 or not _is_exact(group[0].outage):
         length = f"up to {length}"
     if len(group) > len(services):
         length += " at a time"
-    began = clock_text(min(each.outage.begin.at_s for each in group))
+    began = clock_text(min(each.outage.begin.earliest_s for each in group))
     text = f"Clients could not use {names_text(services, NAMES_MAX)} for {length}, from {began}."
     return f"{text} Cause: {why}." if why else text
 

@@ -115,6 +115,9 @@ class Causes:
     def _cause_of(self, finding: Finding) -> Optional[Finding]:
         if finding.id == "service-down":
             causes = self._found(finding.service, _DOWN_CAUSE_IDS)
+            if not causes and finding.variant == "unseen" and self._folds_alarms:
+                absences = self._found("", ABSENCE_IDS)
+                return absences[0] if len({each.subject for each in absences}) == 1 else None
             return min(causes, key=lambda cause: _DOWN_CAUSE_IDS.index(cause.id), default=None)
         if finding.id in _SPARE_CAUSE_IDS:
             obstacles = [self._obstacle(finding, node) for node in finding.facts.get(SPARES, "").split()]

@@ -82,7 +82,7 @@ def make_entries(findings: Sequence[Finding], own_node: str, in_detail: bool = F
         nodes = frozenset(nodes_by_cause[cause])
         groups.setdefault((likeness, nodes), []).append((finding, root))
     entries = [_entry(group, own_node, in_detail) for group in groups.values()]
-    return sorted(entries, key=lambda entry: min(map(_rank, entry.findings)))
+    return sorted(entries, key=lambda entry: (not entry.is_alarm, min(map(_rank, entry.findings))))
 
 
 def names_text(names: Iterable[str], limit: int = NAMES_SHOWN_MAX) -> str:

@@ -10,6 +10,7 @@ from opensvc_hb.node.finding.record import Finding, Severity
 
 _NAMES_MAX = 3
 _RISK_TEXTS = {
+    "unseen": "not known to run",
     "not-protected": "not protected",
     "protection-unknown": "not known to be protected",
     "unprotected-by-choice": "not protected by choice",
@@ -40,8 +41,12 @@ def outage_texts(findings: Sequence[Finding]) -> list[str]:
 
 
 def risk_texts(findings: Sequence[Finding]) -> list[str]:
-    counts = Counter(finding.id for finding in findings)
+    counts = Counter(map(_risk_of, findings))
     return [services_text(counts[kind], text) for kind, text in _RISK_TEXTS.items() if counts[kind]]
+
+
+def _risk_of(finding: Finding) -> str:
+    return "unseen" if (finding.id, finding.variant) == ("protection-unknown", "unseen") else finding.id
 
 
 def services_text(count: int, condition: str) -> str:

@@ -48,8 +48,8 @@ def pair(tmp_path, monkeypatch):
     return CopiedPair(tmp_path, monkeypatch)
 
 
-def findings(pair, node):
-    document = {"resources": {}, **copy_fields(pair.loader(node).service("svc"))}
+def findings(pair, node, **fields):
+    document = {"resources": {}, **copy_fields(pair.loader(node).service("svc")), **fields}
     found = list(copy_alarms("svc", "svc", read_status(document)))
     assert all(finding.cause for finding in found)
     return [(finding.id, finding.variant) for finding in found]
@@ -75,6 +75,7 @@ def test_changes_of_the_old_node_come_back_and_the_running_version_wins(pair):
     assert pair.aside("deb1") == {("both", "on 1"), ("twin", "on 1"), ("emptied", "")}
     assert len(list(pair.sites["deb1"].root.var.glob("replaced/*.own/*"))) == 1
     assert findings(pair, "deb2") == [("copy-conflict", "")]
+    assert findings(pair, "deb2", lacks="") == [("copy-conflict", "")], "also after a move"
 
 
 def test_sync_merges_for_a_file_without_the_line_and_can_be_repeated(tmp_path, monkeypatch):
@@ -104,6 +105,8 @@ def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
     (site.root.run / "svc.started").touch()
     assert findings(pair, "deb2") == [("data-not-copied", "away")]
     assert pair.notes("deb2")["data-not-copied/away"]["age"].endswith(" old")
+    site.answers["instance"] = {"epochs": {"deb1": 2, "deb2": 3}, "nodes": {"deb1": "STOPPED"}}
+    assert findings(pair, "deb2", resources={"sync#1": {"status": "warn"}}) == [("data-not-copied", "back")]
 
 
 def test_merge_follows_no_link_and_spares_a_file_that_is_open_for_writing(pair):

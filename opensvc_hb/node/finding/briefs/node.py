@@ -51,9 +51,9 @@ NODE_BRIEFS = {
         "Unless a snapshot explains it, check its memory. To end this alarm:",
     ),
     "node-was-reset": Brief(
-        "{node} has reset itself to protect the data: {reason}.",
-        "Its services ended at that moment.",
-        "Read hbmgr events. To end this alarm:",
+        "{node} has rebooted itself: it could not stop its services in time.",
+        "That kept them from running on two nodes.",
+        "The cause is in hbmgr events. To end this alarm:",
     ),
     "notify-fails": Brief(
         "The program of notify fails on {node}: {reason}.",

@@ -101,8 +101,12 @@ PEER_BRIEFS = {
     ),
     "link-unusable/guard": Brief(
         "{node} cannot reach {guard}.",
-        "Services run while the nodes hear each other, but no takeover can use it.",
+        "Without it, a service can run only while the nodes hear each other.",
         "Repair {guard} or its connection. For the error:",
+    ),
+    **dict.fromkeys(
+        ("node-in-standby", "node-in-standby/reason"),
+        Brief("{subject} is in standby by {who} since {when}<: {reason}>.", "", "To end the standby:"),
     ),
     "peer-dead": Brief(
         "{subject} is off: it was fenced, or confirmed dead.",

@@ -125,6 +125,14 @@ def test_copies_of_different_ages_are_one_alarm(kind):
     assert lines_of(*findings) == lines_of(findings[0])
 
 
+def test_service_that_is_not_seen_stands_below_the_absent_node():
+    down = Finding.of("service-down/unseen", ERROR, FIX, service="web")
+    assert (
+        lines_of(finding_of("peer-silent", "n2", service=""), down)[1].strip() == "web is not known to run."
+    )
+    assert "not known to run" in headline([Finding.of("protection-unknown/unseen", WARNING, service="web")])
+
+
 def test_equal_alarms_of_this_node_and_a_peer_count_once():
     own = Finding.of("frozen-everywhere", ERROR, FIX, service="web")._replace(node="n1")
     assert headline([own, own._replace(node="n2", quoted=own.cause)]) == "1 alarm"

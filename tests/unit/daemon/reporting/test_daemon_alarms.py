@@ -415,7 +415,9 @@ def test_alarm_about_openha_peer_suggests_forced_reload_that_drops_lease(links, 
         (1.0, {"heard_at": None}, False),
         (TIMEOUT_S, {"heard_at": None}, True),
         (1.0, {"heard_at": None, "error": "No such file or directory"}, True),
-        (1.0, {"heard_at": NOW - TIMEOUT_S}, True),
+        (1.0, {"heard_at": NOW - TIMEOUT_S}, False),  # the peer has just returned
+        (TIMEOUT_S, {"heard_at": NOW - 2 * TIMEOUT_S}, True),
+        (2 * TIMEOUT_S, {"heard_at": NOW - TIMEOUT_S}, True),
     ],
 )
 def test_link_is_reported_missing_only_once_its_first_heartbeat_is_overdue(since_s, link, is_reported):
