@@ -218,6 +218,8 @@ class DataCopy:
         if written or deleted:
             key = "copy-conflict" if written else "copy-conflict/deleted"
             self._writes.store_notes("conflicts", [CopyNote(key, facts)])
+            # This node may die before a person has read that.
+            self._files.share_record(self._writes.path("conflicts"))
 
     def _fetch(
         self, live: LiveFiles, names: Sequence[bytes], theirs: Mapping[bytes, Version]

@@ -144,6 +144,11 @@ class PeerFiles:
         paths = [self._listing_path, self._dst, *listing.head.mounts.get(self._node, ())]
         self._run(_STORE_SCRIPT, paths, listing.encode(), "the list of the copied files cannot be stored")
 
+    def share_record(self, record: Path) -> None:
+        """Give that node one of our records about it, as its record about this node."""
+        path = self._var / "sync" / self._context.node / record.name
+        self._run(_STORE_SCRIPT, [str(path)], record.read_bytes(), f"{path} cannot be written")
+
     def set_aside(self, names: Iterable[bytes], folder: str) -> str:
         """Copy all of these files into a new directory whose path begins with `folder`; return that path."""
         failure = f"its own files cannot be kept in {folder}"

@@ -35,6 +35,7 @@ class PeerWrites:
         state = instance.get("nodes", {}).get(node)
         self.is_watched = node in context.nodes and (has_heartbeat or "epochs" in instance)
         self.epoch: Optional[int] = instance.get("epochs", {}).get(node)  # of its last run; 0 for none
+        self._slot_epoch: Optional[int] = instance.get("slot_epochs", {}).get(node)
         self.is_silent = state == "UNKNOWN"
         self.is_active = state in _ACTIVE_STATES
 
@@ -64,9 +65,17 @@ class PeerWrites:
         """Tell whether the node is known to have run the service since this node last looked at its files."""
         return bool(self.epoch) and str(self.epoch) != text_of(self.path("examined")).strip()
 
+    def may_have_run_unheard(self) -> bool:
+        """Only for a warning: the slot of a node that was never heard may be outdated."""
+        settled_epochs = ("0", text_of(self.path("examined")).strip(), self._last_copy_epoch())
+        return self.epoch is None and self.is_silent and str(self._slot_epoch) not in settled_epochs
+
     def has_sent_last_copy(self) -> bool:
+        return self._last_copy_epoch() == str(self.epoch)
+
+    def _last_copy_epoch(self) -> str:
         path = Path(self._context.var, synchronize.last_copy_name(self._node, self._context.svcname))
-        return text_of(path).strip() == str(self.epoch)
+        return text_of(path).strip()
 
     def is_unsettled(self) -> bool:
         """Tell whether the node may have files of a run that this node lacks."""

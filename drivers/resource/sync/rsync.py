@@ -220,8 +220,7 @@ class Rsync(RsyncCopy):
 
     def _may_be_newer(self, node: str, writes: PeerWrites) -> bool:
         has_run = writes.has_unexamined_run() and not writes.has_sent_last_copy()
-        is_unheard = writes.epoch is None and writes.is_silent
-        return (has_run or is_unheard) and self.is_first_since_start(node)
+        return (has_run or writes.may_have_run_unheard()) and self.is_first_since_start(node)
 
     def _age_at_start(self) -> str:
         copied_s = self.last_sync_s(self.context.node)

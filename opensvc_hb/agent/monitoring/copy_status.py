@@ -20,6 +20,9 @@ def copy_fields(service: Service) -> DaemonKeys:
     for copy in copies:
         reports += [CopyReport(copy.rid, note.key, note.facts) for note in copy.notes()]
     copied_at: dict[str, Optional[float]] = {}
+    # A node that may have newer files has more than an old copy.
+    ahead = {report.facts.get("peer") for report in reports if report.kind.startswith("data-not-copied/")}
     for node in service.nodes:
-        copied_at[node] = min(copy.last_sync_s(node) or 0.0 for copy in copies) or None
+        if node not in ahead:
+            copied_at[node] = min(copy.last_sync_s(node) or 0.0 for copy in copies) or None
     return {"copy_reports": reports, "copied_at": copied_at}

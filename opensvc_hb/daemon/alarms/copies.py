@@ -20,7 +20,7 @@ COPY_FINDINGS = {kind.id: kind for kind in _KINDS}
 
 def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
     for finding in _all_alarms(name, svcname, status):
-        if finding.id == "copy-conflict" or not status.is_idle:  # only the node that has merged knows of it
+        if finding.id == "copy-conflict" or not status.is_idle:  # a conflict outlasts a stop
             yield finding
 
 

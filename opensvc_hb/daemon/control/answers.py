@@ -100,6 +100,21 @@ def full_status(sources: Sources, state: NodeState) -> NodeStatus:
     return status_doc
 
 
+def _copy_facts(state: NodeState, name: str) -> dict[str, Any]:
+    """Return what the status of a [sync#N] needs. A status asks for all instances at once."""
+    service = state.config.services[name]
+    if not service.copy_limit_s:
+        return {}
+    return {
+        "nodes": {node: shown_state(state, state.instances[name], node).name for node in service.nodes},
+        "slot_epochs": {
+            node: peer.found_table[name].epoch
+            for node, peer in state.peers.items()
+            if name in peer.found_table
+        },
+    }
+
+
 def _add_copy_ages(status_doc: NodeStatus, state: NodeState, statuses: Mapping[str, FreshStatus]) -> None:
     """The node with the newest data knows the copies of all spare nodes, and any other node only its own."""
     own_node = status_doc["node"]
@@ -203,6 +218,7 @@ class RequestHandler:
             name: {
                 **instance_document(state, state.instances[name], verdicts.get(name), links_down),
                 "epochs": epochs_by_node(state, name),
+                **_copy_facts(state, name),
             }
             for name in names
         }

@@ -69,7 +69,7 @@ def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_n
     n1.kill()
     wait_for_takeover(lab, TIMEOUT_S)
     n2.shell("cd /srv/up; echo 2 | tee c both; rm gone").check()
-    lab.wait(lambda: "may have newer files" in " ".join(alarms(n2)), "n2 says how old its data are")
+    lab.wait(lambda: "runs on a copy" in n2.hbmgr("status").out, "n2 says how old its data are")
     n2.kill()
     site.boot(n1)
     lab.wait(lambda: n1.status()["services"]["web"]["rule"]["id"] == "R17", "n1 waits for newer data")

@@ -74,7 +74,7 @@ def test_changes_of_the_old_node_come_back_and_the_running_version_wins(pair):
     assert (pair.data("deb2") / "new").stat().st_mode & 0o777 == 0o751
     assert pair.aside("deb1") == {("both", "on 1"), ("twin", "on 1"), ("emptied", "")}
     assert len(list(pair.sites["deb1"].root.var.glob("replaced/*.own/*"))) == 1
-    assert findings(pair, "deb2") == [("copy-conflict", "")]
+    assert findings(pair, "deb2") == findings(pair, "deb1") == [("copy-conflict", "")]
     assert findings(pair, "deb2", lacks="") == [("copy-conflict", "")], "also after a move"
 
 
@@ -105,6 +105,10 @@ def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
     (site.root.run / "svc.started").touch()
     assert findings(pair, "deb2") == [("data-not-copied", "away")]
     assert pair.notes("deb2")["data-not-copied/away"]["age"].endswith(" old")
+    assert list(copy_fields(pair.loader("deb2").service("svc"))["copied_at"]) == ["deb2"]
+    for slot_epoch, expected in ((0, []), (2, [("data-not-copied", "away")])):
+        site.answers["instance"]["slot_epochs"] = {"deb1": slot_epoch}
+        assert findings(pair, "deb2") == expected
     site.answers["instance"] = {"epochs": {"deb1": 2, "deb2": 3}, "nodes": {"deb1": "STOPPED"}}
     assert findings(pair, "deb2", resources={"sync#1": {"status": "warn"}}) == [("data-not-copied", "back")]
 

@@ -46,6 +46,17 @@ def test_query_finds_services_by_cluster_name_or_agent_name_and_skips_unknown_na
     assert replies[0]["instances"].keys() == expected
 
 
+def test_query_for_all_instances_tells_the_copies_which_node_is_silent():
+    config = make_config(services=("svc1",))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], copy_limit_s=600.0)})
+    state = make_node(config, [make_instance(State.STARTED, "svc1")])
+    replies = []
+    RequestHandler(None, Sources(lambda: state, None, None, None, None, None)).handle(
+        {"request": "instances"}, PeerCredentials(1, 0, 0), replies.append
+    )
+    assert replies[0]["instances"]["svc1"]["nodes"] == {"deb1": "STARTED", "deb2": "UNKNOWN"}
+
+
 def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
     """A timer that is started here makes up for what was due since then, and for nothing else."""
     changes = [("n1", "STARTED", "01"), ("n1", "STOPPING", "04"), ("n1", "STOPPED", "06")]
