@@ -182,6 +182,12 @@ def test_service_that_does_not_return_after_a_clean_shutdown_is_reported():
     assert cluster.kinds == ["ALARM"]
 
 
+def test_second_outage_is_reported_although_the_end_of_the_first_one_was_not():
+    cluster = Cluster()
+    cluster.play("kill deb2; 20; disk all fails; 60; disk all works; 70; disk all fails; 60")
+    assert [message.tone.value for message in cluster.messages] == ["failure", "failure"]
+
+
 def test_further_crashes_share_one_message():
     cluster = Cluster()
     for _ in range(3):

@@ -33,7 +33,7 @@ from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.copies import COPY_FINDINGS, copy_alarms, with_possible_fix
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND
-from opensvc_hb.node.finding.edge import failure_cause
+from opensvc_hb.node.finding.edge import failure_cause, split_driver_message
 from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 
@@ -331,7 +331,13 @@ def prerequisite_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             continue
         prerequisite = instance.health.missing_prerequisite
         if prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
-            yield Finding.of("cannot-start/status", ERROR, service=name, reason=prerequisite)
+            reason, line = split_driver_message(prerequisite)
+            if line:
+                yield Finding.of(
+                    "cannot-start/status-with-fix", ERROR, command(*line.split()), service=name, reason=reason
+                )
+            else:
+                yield Finding.of("cannot-start/status", ERROR, service=name, reason=reason)
 
 
 def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Finding]:

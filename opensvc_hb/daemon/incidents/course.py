@@ -13,7 +13,7 @@ from opensvc_hb.daemon.incidents.situation import RISK_S, Interruption, Situatio
 
 SETTLE_S = 15.0  # after an outage, the other services and the nodes' reports get this time
 CALM_S = 30.0  # a cause is over if it stays away for this long
-RECOVERY_S = 180.0  # the calm before "it runs again", if the incident goes on
+RECOVERY_S = 180.0  # "it runs again" waits this long for the end of the incident
 UPDATE_S = 300.0  # the least time between two messages of one incident, unless clients are newly affected
 
 
@@ -41,6 +41,7 @@ class Memory:
     reported_until_s: float = 0.0  # the outages that had ended by then were reported
     closed_until_s: float = 0.0  # the outages that had ended by then belong to earlier incidents
     undelivered: str = ""  # the time and the title of the first alarm that could not be sent
+    recovered: tuple[str, ...] = ()  # the services that were reported as down, and have run since
 
 
 class _Seen(NamedTuple):
@@ -56,6 +57,7 @@ class Course:
         self._seen: dict[str, _Seen] = {}
         self._causes: frozenset[str] = frozenset()
         self._changed_at = now  # when a cause last began or ended
+        self._served_since: dict[str, float] = {}  # for the services that were reported as down
         self._news: object = None
         self._news_at = now  # when the unreported outages and events last changed
         self._sent_at = now
@@ -94,10 +96,17 @@ class Course:
         if news != self._news:
             self._news = news
             self._news_at = now
+        self._follow_recoveries(situation, now)
+
+    def _follow_recoveries(self, situation: Situation, now: float) -> None:
+        """A second outage is news, even if the end of the first one was not reported yet."""
+        served = filter(situation.is_served, self.memory.notice.unserved)
+        self._served_since = {service: self._served_since.get(service, now) for service in served}
+        recovered = {service for service, since in self._served_since.items() if now >= since + CALM_S}
+        self.memory = replace(self.memory, recovered=tuple(sorted(recovered.union(self.memory.recovered))))
 
     def is_due(self, situation: Situation, now: float, wall_s: float) -> bool:
-        last = self.memory.notice
-        unreported = self._causes.difference(last.causes)
+        unreported = self._causes - self._reported_causes()
         ripe = {key for key in unreported if now >= self._seen[key].first_at + situation.waits_s[key]}
         if any(situation.waits_s[key] < RISK_S for key in ripe):
             return True
@@ -110,7 +119,9 @@ class Course:
     def is_pending(self, situation: Situation, wall_s: float) -> bool:
         """Tell whether time alone could make a message due."""
         has_news = self._unreported_services(situation, wall_s) or self._unreported_events(situation)
-        return bool(has_news or self.memory.undelivered) or self._causes != set(self.memory.notice.causes)
+        return bool(has_news or self.memory.undelivered or self.memory.recovered) or self._causes != set(
+            self.memory.notice.causes
+        )
 
     def next_notice(self, situation: Situation, now: float, wall_s: float) -> Notice:
         last = self.memory.notice
@@ -132,6 +143,9 @@ class Course:
         """Return the outages of this incident that have ended."""
         since_s = self.memory.closed_until_s
         return [each for each in situation.interruptions if since_s < each.ended_at_s <= wall_s]
+
+    def _reported_causes(self) -> set[str]:
+        return set(self.memory.notice.causes).difference(map(unserved_key, self.memory.recovered))
 
     def _is_news_due(self, situation: Situation, now: float, wall_s: float) -> bool:
         """Tell whether outages and events that are over need a message of their own."""
@@ -167,8 +181,8 @@ class Course:
             return False
         if self._causes.issubset(last.standing):
             return calm_s >= CALM_S
-        if not situation.unserved.issuperset(last.unserved):
-            return calm_s >= RECOVERY_S
+        if self._served_since:
+            return now >= min(self._served_since.values()) + RECOVERY_S
         return calm_s >= UPDATE_S and self._causes.issubset(last.causes)
 
     def _is_incident_young(self, now: float) -> bool:

@@ -6,6 +6,7 @@ from typing import Container, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
+from opensvc_hb.core.rules.related import RELATION_RULES
 from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
 from opensvc_hb.node.finding.causes import ABSENCE_IDS, LINK_IDS, PATHS, Causes
 from opensvc_hb.node.finding.record import ERROR, Finding
@@ -18,6 +19,7 @@ RISK_S = 300.0  # all services run; a switch, a witness or a server reboots in t
 HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that catches up
 
 _MOVING_STATES = {state.name for state in TRANSITIONAL}
+_PASSING_RULES = {rule.id for rule in RELATION_RULES if rule.is_passing}
 _UNSERVED_IDS = ("service-down", "resource-failed", "clients-not-accepted", "replica-writes-wait")
 _DANGER_IDS = (
     "duplicate-node",
@@ -54,6 +56,10 @@ class Situation(NamedTuple):
     unserved: frozenset[str]  # the services that clients cannot use now
     past_events: Mapping[str, Finding]  # by key
     interruptions: Sequence[Interruption]
+
+    def is_served(self, name: str) -> bool:
+        service = self.status["services"].get(name)
+        return service is not None and bool(runs_on(service)) and name not in self.unserved
 
     @property
     def has_danger(self) -> bool:
@@ -92,12 +98,20 @@ def unserved_key(service: str) -> str:
 
 
 def starting_services(status: NodeStatus) -> set[str]:
-    return {name for name, service in status["services"].items() if "STARTING" in states_of(service).values()}
+    """Return the services whose start runs, or follows by itself after a wait."""
+    starting = set()
+    for name, service in status["services"].items():
+        is_waiting = "rule" in service and service["rule"]["id"] in _PASSING_RULES
+        if is_waiting or "STARTING" in states_of(service).values():
+            starting.add(name)
+    return starting
 
 
 def _key(finding: Finding) -> str:
     if finding.id in ABSENCE_IDS:
         return f"absent {finding.subject}"
+    if (finding.id, finding.variant) == ("data-not-copied", "away"):
+        return f"absent {finding.facts.get('peer')}"
     if finding.id in LINK_IDS and PATHS in finding.facts:  # its subject changes with the links' errors
         return f"path {finding.facts[PATHS]}"
     if finding.id == "copy-conflict" and "folder" in finding.facts:  # each conflict has its own

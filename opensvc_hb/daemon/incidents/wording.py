@@ -173,7 +173,7 @@ def _duty_line(situation: Situation, notice: Notice, has_grave_event: bool) -> s
     if situation.unserved - starting_services(situation.status) or situation.has_danger:
         return "You must act now."
     if situation.unserved:
-        return "You must act if no message follows within a few minutes."
+        return "The start needs no order. You must act if no message follows within a few minutes."
     if has_grave_event:
         return "You must look at the event below."
     if notice.is_open and all(_is_passing(entry.roots[0]) for entry in make_entries(situation.findings, "")):

@@ -14,6 +14,7 @@ from typing import Optional
 from opensvc_hb.core.model.edge import RESET_NOTICE, RESET_WARNING, announced_reset, ends_announced_reset
 from opensvc_hb.core.model.events import GuardianActed
 from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE
+from opensvc_hb.core.model.journal_entry import BOOTED
 from opensvc_hb.daemon.journal.format import decode_record
 from opensvc_hb.daemon.journal.reader import tail_lines
 
@@ -30,6 +31,8 @@ def last_reset(journal_path: Path, guardian_log: Path, timeout_s: float) -> Opti
 def _reset_in_journal(journal_path: Path, timeout_s: float) -> Optional[str]:
     records = [record for record in map(decode_record, tail_lines(journal_path)) if record is not None]
     for record in reversed(records):
+        if record.kind == "node" and record.facts.after == BOOTED:
+            break  # an earlier notice is of another boot, which had another clock
         reason = announced_reset(record.text, RESET_NOTICE)
         if reason is not None:
             has_lived_on = records[-1].at_s - record.at_s > (1.0 - NOTICE_SHARE) * timeout_s

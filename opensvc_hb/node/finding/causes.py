@@ -176,12 +176,10 @@ class Causes:
                 return finding
             if finding.id in peer_ids and finding.subject == spare_node:
                 return finding
-        for finding in self._by_service[""]:
-            if (
-                conclusion.id != "unprotected-by-choice"
-                and is_of_guard(finding)
-                and finding.node == spare_node
-            ):
+        if conclusion.id == "unprotected-by-choice":
+            return None
+        for finding in self._found("", LINK_IDS):  # a disk that hangs gives no error, only a silent link
+            if finding.node == spare_node and _is_path_of_guard(finding):
                 return finding
         return None
 
@@ -201,8 +199,11 @@ def waits_for_peer(finding: Finding) -> bool:
 
 def is_of_guard(finding: Finding) -> bool:
     """Tell whether a finding says that its node cannot reach the witness or the heartbeat disk."""
-    facts = finding.facts
-    return finding.id == "link-unusable" and GUARD in facts and facts.get(PATHS) == facts[GUARD]
+    return finding.id == "link-unusable" and _is_path_of_guard(finding)
+
+
+def _is_path_of_guard(finding: Finding) -> bool:
+    return GUARD in finding.facts and finding.facts.get(PATHS) == finding.facts[GUARD]
 
 
 def degraded_node(finding: Finding) -> Optional[str]:

@@ -298,6 +298,7 @@ _SERVICES = {
         "({subject}_timeout)>; to end it now:"
     ),
     "cannot-start/status": "it could not start here: {reason}",
+    "cannot-start/status-with-fix": "it could not start here: {reason}:",
     "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",
     "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then run here:",
     "frozen-by-monitor": (

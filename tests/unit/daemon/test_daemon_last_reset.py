@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from opensvc_hb.core.model.edge import RESET_NOTICE
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, NOTICE_SHARE, GuardOrder
+from opensvc_hb.core.model.journal_entry import BOOTED, Facts
 from opensvc_hb.daemon.journal.format import encode_record
 from opensvc_hb.daemon.journal.last_reset import last_reset
 from opensvc_hb.daemon.journal.writer import JournalRecord
@@ -35,6 +38,13 @@ def test_journal_ending_with_reset_warning_shows_that_node_was_reset(tmp_path, l
     if found is not None:
         assert found.text == f"this node was reset by its guardian at 2026-12-21T07:50:56.815Z: {WHY}"
         assert (found.services, found.alarm) == ((), True), "nothing is ended for it"
+
+
+def test_reset_is_not_reported_again_after_a_later_short_boot(tmp_path):
+    boot = replace(entry(20.0, "daemon started"), kind="node", facts=Facts(after=BOOTED))
+    journal = tmp_path / "hb.journal"
+    journal.write_bytes(encode_record(entry(50.0, f"{RESET_NOTICE}: {WHY}")) + encode_record(boot))
+    assert last_reset(journal, tmp_path / "guardian.log", T) is None
 
 
 def test_missing_or_empty_journal_is_not_taken_for_node_reset(tmp_path):

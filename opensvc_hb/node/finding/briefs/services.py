@@ -8,7 +8,10 @@ SERVICE_BRIEFS = {
         "Clients wait.< It is ended in {left_s} s.>",
         "If it hangs, end it now:",
     ),
-    "cannot-start/status": Brief("{node} cannot start {service}: {reason}."),
+    **dict.fromkeys(
+        ("cannot-start/status", "cannot-start/status-with-fix"),
+        Brief("{node} cannot start {service}: {reason}."),
+    ),
     **dict.fromkeys(
         ("cannot-start/check", "cannot-start/check-with-fix"),
         Brief("{node} cannot start {service}: <{subject}: >{reason}."),

@@ -531,3 +531,12 @@ def test_alarm_of_a_failed_start_that_cannot_be_stopped_gives_the_reason_of_the_
     [alarm] = [alarm for alarm in alarms(AlarmInput(state, NOW)) if alarm.id == "stop-failed"]
     assert alarm.facts["detail"] == "vg#1 is up"
     assert state.instances["svc1"].health.detail == "mount failed"
+
+
+def test_missing_prerequisite_has_its_command_before_the_next_thorough_check():
+    state = pair(State.STOPPED)
+    instance = state.instances["svc1"]
+    health = replace(instance.health, missing_prerequisite="app#1: it is masked: systemctl unmask a.service")
+    state = replace(state, instances={"svc1": replace(instance, health=health)})
+    commands = {alarm.id: alarm.command for alarm in alarms(AlarmInput(state, NOW, DaemonProblems()))}
+    assert commands["cannot-start"] == "systemctl unmask a.service"
