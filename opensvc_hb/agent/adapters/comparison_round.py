@@ -141,9 +141,9 @@ class _Round:
         section = self._loader.settings_section
         accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
         return [
-            check_finding(svcname, path, Severity.WARNING, text)._replace(is_advisory=True)
-            for path, text in troubles
-            if not is_accepted(path, accepted)
+            check_finding(svcname, subject, Severity.WARNING, text)._replace(is_advisory=True)
+            for subject, text in troubles
+            if not is_accepted(subject, accepted)
         ]
 
     def describe(self, svcname: str) -> Description:

@@ -42,7 +42,7 @@ _NEVER_COVERED = ("/", "/etc")  # no process sees a mount on its root, and files
 class Trouble(NamedTuple):
     """Something about a mount point that a person should know."""
 
-    path: str  # its word in `accept_differences`
+    subject: str  # its word in `accept_differences`
     text: str
 
 
@@ -77,7 +77,7 @@ class MountPoints:
         try:
             self._stand_ins.remove_unused()
         except OSError as error:
-            troubles.append(Trouble("guard_jobs", f"a stand-in was not unmounted: {error.strerror}"))
+            troubles.append(Trouble("stand-in", f"a stand-in was not unmounted: {error.strerror}"))
         for path in self._unused():
             try:
                 with pinned_entry(path) as entry:
@@ -100,7 +100,10 @@ class MountPoints:
             # An action that has the lock tidies at its end.
             with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
                 troubles += self.tidy()
-        return troubles + [self._covered(mount.mount_point) for mount in self._stand_ins.mounts()]
+        covered = ", ".join(mount.mount_point for mount in self._stand_ins.mounts())
+        if covered:
+            troubles.append(self._covered(covered))
+        return troubles
 
     def staying(self, of_others: Collection[str]) -> list[str]:
         """Return those that no stand-in could replace, unless a job without a guard would find them empty."""
@@ -148,9 +151,9 @@ class MountPoints:
             return Trouble(str(folder), f"{problem}: {error.strerror}")
         return self._covered(str(folder))
 
-    def _covered(self, folder: str) -> Trouble:
-        problem = f"{folder} took no mount point, so a stand-in covers it and refuses new entries"
-        return Trouble(folder, f"{problem}: free or repair its disk, then move {self._name} away")
+    def _covered(self, folders: str) -> Trouble:
+        problem = f"its own disk took no mount point, so a stand-in covers {folders}"
+        return Trouble("stand-in", f"{problem}: free or repair that disk, then move {self._name} away")
 
     def _write_rules(self, paths: list[str]) -> Iterator[Trouble]:
         file = self._rules_file

@@ -17,7 +17,7 @@ from opensvc_hb.node.paths import Root
 mount_points.busy_packager = str
 loader = Loader(Root(pathlib.Path(os.environ["OSVC_ROOT"])), "n1")
 assert not [each for each in round_findings(loader, "db") if each.prevents]
-print(*(each.path for each in mount_points.MountPoints(loader, loader.service("db")).review([])))
+print(*(each.subject for each in mount_points.MountPoints(loader, loader.service("db")).review([])))
 """
 SCRIPT = """
 svc() { "$PYTHON" -m opensvc_hb.cli.svcmgr -s db "$@"; }
@@ -56,7 +56,7 @@ grep row disk/lib/files/rows
 grep kept disk/link
 echo kept >disk/lib/backup/copy
 if touch disk/lost-at-boot; then exit 1; fi
-test "$(review)" = "$PWD/disk $PWD/disk/lib"
+test "$(review)" = stand-in
 svc stop
 diff before /proc/self/mountinfo
 grep kept disk/lib/backup/copy
