@@ -1,5 +1,7 @@
 """The events of a week on simulated nodes: an incident is two messages at most, and a harmless event none."""
 
+import re
+
 import pytest
 
 from opensvc_hb.core.reporting.history import History, Moment, Outage, histories
@@ -36,7 +38,8 @@ class Cluster:
     """The service web runs on deb1. The nodes' wall clocks differ by a minute."""
 
     def __init__(self, nodes=2, **settings):
-        settings.update(monitor="switch", restarts=1, is_supervised=True, rates=",".join(["1.0"] * nodes))
+        settings.setdefault("restarts", 1)
+        settings.update(monitor="switch", is_supervised=True, rates=",".join(["1.0"] * nodes))
         spec = Spec(1, nodes, "net:15,dio:15", services="web", **settings)
         self.nodes = spec.node_names
         self.world, network = spec.world()
@@ -186,6 +189,13 @@ def test_second_outage_is_reported_although_the_end_of_the_first_one_was_not():
     cluster = Cluster()
     cluster.play("kill deb2; 20; disk all fails; 60; disk all works; 70; disk all fails; 60")
     assert [message.tone.value for message in cluster.messages] == ["failure", "failure"]
+
+
+def test_move_after_a_fault_names_the_resource():
+    cluster = Cluster(restarts=0)
+    cluster.play("resource web down on deb1; 50")
+    [message] = cluster.messages
+    assert re.search(r"Cause: on deb1, \S+ is down.*\nweb runs on deb2", message.body), message.body
 
 
 def test_further_crashes_share_one_message():

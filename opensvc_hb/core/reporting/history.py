@@ -86,6 +86,7 @@ class UpPeriod(NamedTuple):
     down_since: Optional[Moment] = None
     start: Start = Start()
     cause: Cause = Cause()
+    fault: str = ""  # the journal's words about a resource that was down at the end
 
 
 class Failure(NamedTuple):
@@ -111,6 +112,7 @@ class Outage(NamedTuple):
     start: Start = Start()  # the start that ended the outage, or the last attempt to start
     resource: str = ""  # the one resource that was down; "" if the whole service was down
     failures: tuple[Failure, ...] = ()  # starts and stops that failed during the outage
+    fault: str = ""  # that of the run which ended
 
     @property
     def is_takeover(self) -> bool:
@@ -236,7 +238,8 @@ class _ServiceTrack:
         if failure is not None and cause.is_planned:
             # The outage began with the failed resource, so the operator's order is not its cause.
             cause = Cause(f"{failure.resource} was down, then {cause.why}", cause.rule)
-        self.closed.append(self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause))
+        run = self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause)
+        self.closed.append(run if failure is None else run._replace(fault=failure.cause.why))
 
     def prolong_run(self, node: str, until_s: float) -> None:
         """Record that a stop has only copied data so far, while the service still served."""
@@ -581,4 +584,14 @@ def _outage_between(service: _ServiceTrack, earlier_run: UpPeriod, later: Option
     start_attempts = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
     start, target = max(start_attempts, default=(Start(), "")) if later is None else (later.start, later.node)
     cause = earlier_run.cause._replace(is_planned=earlier_run.cause.is_planned and not failures)
-    return Outage(begin_time, later and later.begin, earlier_run.node, target, cause, start, "", failures)
+    return Outage(
+        begin_time,
+        later and later.begin,
+        earlier_run.node,
+        target,
+        cause,
+        start,
+        "",
+        failures,
+        earlier_run.fault,
+    )

@@ -134,7 +134,11 @@ def _client_lines(situation: Situation, interruptions: Sequence[Interruption], l
 
 def _cause_text(outage: Outage) -> str:
     template = _PLAIN_CAUSES.get(outage.cause.rule)
-    return outage.cause.why if template is None else template.format(node=outage.source)
+    if template is not None:
+        return template.format(node=outage.source)
+    if outage.fault and not outage.cause.is_node_loss:
+        return f"on {outage.source}, {outage.fault}"
+    return outage.cause.why
 
 
 def _is_exact(outage: Outage) -> bool:
