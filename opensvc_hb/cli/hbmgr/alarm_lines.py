@@ -5,7 +5,7 @@ A command and its condition are never cut or wrapped, so only a command can exce
 
 from __future__ import annotations
 
-from typing import NamedTuple, Optional
+from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.wrapping import unbroken_words, wrap_sentence
 from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, with_details
@@ -15,6 +15,7 @@ from opensvc_hb.node.finding.entries import Entry, Remedy
 LINES_MAX = 4
 TEXT_COLUMNS = 74  # after the label
 COMMAND_COLUMNS = 70
+WORDS_MAX = LINES_MAX * TEXT_COLUMNS // 2
 CUT_MARK = "..."
 
 
@@ -38,15 +39,29 @@ def alarm_lines(entry: Entry, own_node: str) -> AlarmLines:
     joined = _arranged(brief, remedy, own_node, is_one_paragraph=True)
     if joined.fits:
         return joined
-    if brief.step in ("", NEXT_STEP):  # the cut may take the command's condition away
+    if not brief.step or brief.step.startswith(NEXT_STEP.removesuffix(":")):
+        # The cut may take the command's condition away.
         brief, remedy = with_details(entry, brief)
         lines = _arranged(brief._replace(wrong=brief.wrong.removesuffix(":")), remedy, own_node)
-    words = unbroken_words(brief.wrong)[: LINES_MAX * TEXT_COLUMNS // 2]
-    while len(words) > 1 and not lines.fits:
-        words.pop()
-        wrong = f"{''.join(words).rstrip(' ,;:.')} {CUT_MARK}"
-        lines = _arranged(brief._replace(wrong=wrong), remedy, own_node)
+    has_output = bool(entry.roots[0].facts.get("detail"))
+    is_crowded = has_output and len(_wrapped(f"{brief.follows} {brief.step}")) > 1
+    for wrong in _shorter_texts(brief.wrong, keeps_end=has_output):
+        if lines.fits:
+            break
+        lines = _arranged(brief._replace(wrong=wrong), remedy, own_node, is_crowded)
     return lines
+
+
+def _shorter_texts(text: str, keeps_end: bool) -> Iterator[str]:
+    """Yield ever shorter forms. The output of a failed program has its cause at its end."""
+    head, _, rest = text.partition(": ")
+    if keeps_end and rest:
+        resource, *output = rest.split()
+        for count in range(min(len(output) - 1, WORDS_MAX), 0, -1):
+            yield " ".join((f"{head}:", resource, CUT_MARK, *output[-count:]))
+    words = unbroken_words(text)[:WORDS_MAX]
+    for count in range(len(words) - 1, 0, -1):
+        yield f"{''.join(words[:count]).rstrip(' ,;:.')} {CUT_MARK}"
 
 
 def _arranged(

@@ -52,7 +52,15 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
         return with_details(entry, brief) if entry.is_alarm else (brief, None)
     if brief.wrong.endswith(":") and not brief.follows:  # a long text leads to its command
         return brief, remedy
-    return brief._replace(wrong=re.sub(":$", ".", brief.wrong), step=NEXT_STEP), remedy
+    return _with_next_step(brief), remedy
+
+
+def _with_next_step(brief: Brief) -> Brief:
+    """A driver's sentence may end with the purpose of its command, which belongs next to that command."""
+    match = re.fullmatch(r"(.+)[;.] [Tt]o ([^;.:]+)[.:]", brief.wrong)
+    if match is None:
+        return brief._replace(wrong=re.sub(":$", ".", brief.wrong), step=NEXT_STEP)
+    return brief._replace(wrong=f"{match[1]}.", step=f"{NEXT_STEP.removesuffix(':')}, to {match[2]}:")
 
 
 def with_details(entry: Entry, brief: Brief) -> tuple[Brief, Optional[Remedy]]:

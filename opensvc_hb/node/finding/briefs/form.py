@@ -10,7 +10,7 @@ from typing import NamedTuple
 class Brief(NamedTuple):
     """An alarm as it is read at night."""
 
-    wrong: str  # a screen may cut its end, so another program's words come last
+    wrong: str  # a screen may shorten it, so another program's words come last
     follows: str = ""  # replaced by a known consequence, such as a service that is down
     # If it ends in a colon, the finding's command follows. If it is empty, `wrong` has the only advice.
     step: str = ""

@@ -14,6 +14,7 @@ from opensvc_hb.daemon.alarms.copies import with_possible_fix
 from opensvc_hb.node.comparison_records import UNLIKE
 from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
 from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
+from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
@@ -131,6 +132,20 @@ def test_service_that_is_not_seen_stands_below_the_absent_node():
         lines_of(finding_of("peer-silent", "n2", service=""), down)[1].strip() == "web is not known to run."
     )
     assert "not known to run" in headline([Finding.of("protection-unknown/unseen", WARNING, service="web")])
+
+
+@pytest.mark.parametrize("kind", ["start-retried", "start-failed-earlier"])
+def test_cut_keeps_the_resource_and_the_last_words_of_its_program(kind):
+    output = f"app#2: systemctl start nginx.service: {'it failed, ' * 20}host not found in upstream"
+    risk = Finding.of("not-protected", WARNING, service="stacks", reasons="failed", spares="n1")
+    lines = lines_of(finding_of(kind, "", service="stacks", free_text=output), risk)
+    assert re.search(r"app#2: \.\.\. .*host not found in upstream", " ".join(map(str.strip, lines)))
+    assert len(lines) == 4
+
+
+def test_purpose_of_a_command_stands_before_that_command():
+    finding = check_finding("web", "fs#1", WARNING, "it is full; to see its use", "df")._replace(node="n1")
+    assert [line.strip() for line in lines_of(finding)[-2:]] == ["Next step, to see its use:", "df"]
 
 
 def test_equal_alarms_of_this_node_and_a_peer_count_once():
