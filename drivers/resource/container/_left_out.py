@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
 from pathlib import Path
 from typing import Iterator
 
@@ -11,18 +9,9 @@ from opensvc_hb.agent.resource import Fact, Finding, ResourceContext, Severity
 from opensvc_hb.linux.containers.declared import is_one_off, service_of
 from opensvc_hb.linux.containers.node_engine import engine_folders
 from opensvc_hb.linux.containers.stored_containers import stored_container
-from opensvc_hb.linux.kernel_files import text_of
 
-from .._path_mounts import locate
-from ._needs import hardware_facts
+from ._needs import files_elsewhere, hardware_facts
 from ._project import Project
-
-# Compose resolves `env_file`, `extends` and `include`, and does not tell which files it has read for them.
-# With a colon after it, a path is the source of a mount.
-_FILE_ELSEWHERE = re.compile(
-    r"""(?<![^\s"'\[,])(\.\./[^\s"',:\]]+|/[^\s"',:\]]*\.(?:env|ya?ml))(?![^\s"',\]])"""
-)
-_COMMENT = re.compile(r"(?m)(^|\s)#.*")
 
 
 def outside_facts(project: Project, context: ResourceContext) -> Iterator[Fact]:
@@ -32,10 +21,8 @@ def outside_facts(project: Project, context: ResourceContext) -> Iterator[Fact]:
         return
     compose = project.compose
     for file in compose.files:
-        for name in _FILE_ELSEWHERE.findall(_COMMENT.sub("", text_of(file))):
-            path = os.path.normpath(compose.folder / name)
-            if os.path.isfile(path) and not locate(context, path).mount_points:  # noqa: PTH113 - any text
-                yield Fact("file", path, fix=f"{Path(file).name} of {project.name} needs it", must_exist=True)
+        for path in files_elsewhere(context, str(file), str(compose.folder)):
+            yield Fact("file", path, fix=f"{Path(file).name} of {project.name} needs it", must_exist=True)
     data_dir = engine_folders().data
     stored = [stored_container(data_dir, container.id) for container in running]
     yield from hardware_facts(context, list(filter(None, stored)))

@@ -20,8 +20,9 @@ from opensvc_hb.linux.network.addresses import all_records, read_network
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
 from opensvc_hb.linux.tracking.file_trees import holds_settings
 from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts, may_be_the_nodes
+from opensvc_hb.linux.tracking.settings import small_text
 
-from .._path_mounts import fs_mounts
+from .._path_mounts import fs_mounts, locate
 
 # A start of the engine makes these, or a boot empties them; so does a cleaner of logs and caches.
 _MADE_ANEW = re.compile(r"/(var/)?(tmp|log|cache)(/|$)|/dev/shm(/|$)|/(var/)?run/(docker|containerd)")
@@ -29,6 +30,31 @@ _GONE_AFTER_BOOT = re.compile(r"/(var/)?run/")
 _ENGINE_INTERFACE = re.compile(r"docker0|br-[0-9a-f]{12}")
 # Where the link that stands for a missing path leads. Nobody can make a directory there.
 _NOWHERE = "/proc/missing-on-this-node/opensvc-hb-keeps-docker-from-creating-it"
+# Compose resolves `env_file`, `extends` and `include`, and does not tell which files it has read for them.
+# With a colon after it, a path is the source of a mount.
+_FILE_ELSEWHERE = re.compile(
+    r"""(?<![^\s"'\[,])(\.\./[^\s"',:\]]+|/[^\s"',:\]]*\.(?:env|ya?ml))(?![^\s"',\]])"""
+)
+_COMMENT = re.compile(r"(?m)(^|\s)#.*")
+
+
+def files_elsewhere(context: ResourceContext, compose_file: str, folder: str) -> Iterator[str]:
+    """Yield the further files that a compose file names outside the service's disk."""
+    for name in _FILE_ELSEWHERE.findall(_COMMENT.sub("", small_text(Path(compose_file)) or "")):
+        path = os.path.normpath(Path(folder, name))
+        if os.path.isfile(path) and not locate(context, path).mount_points:  # noqa: PTH113 - any text
+            yield path
+
+
+def compose_facts(context: ResourceContext, containers: Sequence[StoredContainer]) -> Iterator[Fact]:
+    """Yield those files for all stacks. Docker starts a container without them, but compose does not."""
+    folder_by_file: dict[str, str] = {}
+    for stored in containers:
+        if stored.stack_folder is not None:
+            folder_by_file.update(dict.fromkeys(stored.stack_files, stored.stack_folder))
+    for file, folder in folder_by_file.items():
+        for path in files_elsewhere(context, file, folder):
+            yield Fact("file", path, fix=f"{file} needs it")
 
 
 def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) -> Iterator[Fact]:

@@ -47,7 +47,7 @@ from .._keywords import CHECK, TIMEOUT_KEYWORD
 from .._path_mounts import locate
 from ._daemon import NODE_PID_FILE, program_path
 from ._lan_addresses import announce_containers
-from ._needs import hardware_facts, path_facts
+from ._needs import compose_facts, hardware_facts, path_facts
 from ._node_engine import NodeEngine
 from ._troubles import container_troubles, lasting_troubles
 
@@ -230,6 +230,8 @@ class DockerHost(ExternallyManagedResource):
             containers = stored_containers(self.managed.folders.data)
             facts += path_facts(self.context, containers)
             facts += hardware_facts(self.context, containers)
+            if self.context.default("find_settings"):
+                facts += compose_facts(self.context, containers)
             for network, parent in self._lan_parents().items():
                 advice = f"the network {network} needs it: give the interface this name"
                 facts.append(Fact("interface", parent.partition(".")[0], fix=advice))

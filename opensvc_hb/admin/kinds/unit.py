@@ -54,11 +54,10 @@ class UnitKind(ApplicationKind):
         return {"script": unit_name(name), **SEQUENCE_KEYWORDS, **sequence}
 
     def stop_commands(self, service: NewService) -> list[Sequence[str]]:
-        running = [unit for unit in service.units if Unit(unit, run).query().state is not ReportedState.DOWN]
-        return [("systemctl", "stop", unit) for unit in running]
+        return [("systemctl", "stop", unit) for unit in _running(service.units)]
 
     def restart_commands(self, service: NewService) -> list[Sequence[str]]:
-        return [("systemctl", "start", unit) for unit in service.units]
+        return [("systemctl", "start", unit) for unit in _running(service.units)]
 
     def steps(self, change: ServiceChange, nodes: Sequence[str], still_running: Container[str]) -> list[Step]:
         triggers = list(chain.from_iterable(change.triggers.values()))
@@ -75,3 +74,7 @@ class UnitKind(ApplicationKind):
         names = " and ".join(sorted({trigger.name for trigger in triggers}))
         text = f"on {' and '.join(nodes)}, let {names} start with the service, not at boot"
         return [Step(text, InOrder(binding), InOrder(undoing))]
+
+
+def _running(units: Sequence[str]) -> list[str]:
+    return [unit for unit in units if Unit(unit, run).query().state is not ReportedState.DOWN]

@@ -336,7 +336,9 @@ class AddCommand:
         draft = self._draft
         draft.complete(self._questions)
         known, definition = draft.existing_settings
-        called = known.get("project") or " and ".join(draft.programs) or ServiceChange.called
+        called = (
+            known.get("project") or " and ".join([*draft.programs, *draft.companions]) or ServiceChange.called
+        )
         change = ServiceChange(
             self._name,
             text=draft.render(),

@@ -57,6 +57,7 @@ class ServiceDraft:
         self.stacks: Sequence[Keywords] = ()  # empty for a single stack, which has the disk to itself
         self.kind = NO_APPLICATION
         self.programs: list[str] = []
+        self.companions: list[str] = []  # the units that move with an application of another kind
         for option, names in wanted.programs.items():
             self._choose(APPLICATION_KINDS[option], names)
         self.disk = wanted.disk or ""
@@ -334,6 +335,7 @@ class ServiceDraft:
         if self.kind is unit_kind:
             self.programs.append(unit)
             return
+        self.companions.append(unit)
         taken = sections_of(self.render(), "app")
         number = next(number for number in itertools.count(1) if f"app#{number}" not in taken)
         for keyword, value in unit_kind.section(unit, Position(number, number, ""), {}).items():

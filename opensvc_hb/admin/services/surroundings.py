@@ -28,6 +28,7 @@ from opensvc_hb.agent.service.local_data import excluded_paths, read_paths
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import unit_text
+from opensvc_hb.linux.network.hosts_file import further_names
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.file_trees import differs_by_host
 from opensvc_hb.linux.tracking.settings import small_text, without_comments
@@ -78,6 +79,7 @@ class _Lister:
     def __init__(self, service: NewService) -> None:
         config = service.config
         self._svcname = service.name
+        self._nodes = config.nodes
         self._top = service.loader.root.top
         self._names = ServiceNames.of(config, service.declared_holdings())
         self._accepted = [
@@ -90,7 +92,7 @@ class _Lister:
         self._jobs = node_jobs(self._top)
 
     def surroundings(self) -> Surroundings:
-        entries = (*self._units(), *self._job_entries(), *self._files())
+        entries = (*self._units(), *self._job_entries(), *self._files(), *self._host_names())
         unguarded = unguarded_jobs(self._top, self._svcname, self._names)
         return Surroundings(
             tuple(entry for entry in entries if not is_accepted(entry.name, self._accepted)),
@@ -137,6 +139,11 @@ class _Lister:
                     yield Entry(
                         FILE, str(path), self._digest(text), self._names.in_settings(without_comments(text))
                     )
+
+    def _host_names(self) -> Iterator[Entry]:
+        """The file differs between any two hosts, but a proxy needs the further names on each node."""
+        file = self._top / "etc/hosts"
+        return (Entry(FILE, str(file), name) for name in further_names(file, self._nodes))
 
     def _walk(self, folder: Path, skipped: set[str]) -> Iterator[Path]:
         for path in sorted(folder.iterdir()):
@@ -201,14 +208,16 @@ def difference_lines(lacking: Sequence[Entry], source: str, node: str) -> list[s
 
 def _short_names(entries: Sequence[Entry]) -> list[str]:
     """Return the names; a directory of /etc stands for several of its files."""
-    folders = {entry: str(Path(*Path(entry.name).parts[:3])) for entry in entries if entry.kind == FILE}
+    files = [entry.name for entry in entries if entry.kind == FILE]
+    folders = {file: str(Path(*Path(file).parts[:3])) for file in files}
     counts = Counter(folders.values())
     names = []
     for entry in entries:
         if entry.kind == UNIT:
             names.append(f"{entry.name} ({entry.value})")
-        elif entry in folders and counts[folders[entry]] > 2:
-            names.append(f"{folders[entry]} ({counts[folders[entry]]} files)")
+        elif entry.name in folders and counts[folders[entry.name]] > 2:
+            folder = folders[entry.name]
+            names.append(f"{folder} ({counts[folder]} files)")
         else:
             names.append(entry.name)
     return list(dict.fromkeys(names))

@@ -25,6 +25,7 @@ from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.linux.safe_paths import other_writer
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import contains, is_below
+from opensvc_hb.linux.tracking.file_trees import is_node_identity
 from opensvc_hb.linux.tracking.jobs import Job, JobKind, scheduled_jobs
 from opensvc_hb.linux.tracking.settings import paths_in, small_text, without_comments
 from opensvc_hb.linux.tracking.used_files import UsedFiles, is_system_file
@@ -34,6 +35,8 @@ _JOBS_CACHE_S = 2.0  # how long one reading is reused for further services
 # `hbmgr health` has to print || as //. A line that was copied from there guards nothing.
 _OUR_GUARD = re.compile(r"hbmgr status (?:(\S+) --here(?! //)|--here ([\w.,-]+))")
 _OTHER_GUARD = re.compile(r"\b(mountpoint|findmnt|is-active|ConditionPathIsMountPoint)\b")
+_HOME = re.compile(r"""(?<![^\s=])~([\w.-]*)(?![^/\s;])|\$HOME\b"?|\$\{HOME\}"?""")
+_SOURCED = re.compile(r"""(?m)(?:^|[;&|]|\bthen)\s*(?:\.|source)\s+["']?(/[\w./@+-]+)""")
 _DOCKER_CALL = re.compile(r"(?:(?<![\w./-])|bin/)docker(-compose)?\s")
 
 
@@ -107,20 +110,33 @@ def _read_jobs(top: Path, _period: int) -> Sequence[NodeJob]:
     for job in scheduled_jobs(top):
         own_files = [file for file in job.files if not is_system_file(file)]
         is_of_package = all(packages.is_as_shipped(file, bytes_of(file)) for file in own_files)
-        scripts = {} if is_of_package else _scripts_in(job.command)
-        jobs.append(NodeJob(job, list(scripts), "\n".join([job.command, *scripts.values()]), is_of_package))
+        scripts = {} if is_of_package else _scripts_in(_with_homes(job.command, job.user))
+        text = _with_homes("\n".join([job.command, *scripts.values()]), job.user)
+        jobs.append(NodeJob(job, list(scripts), text, is_of_package))
     return jobs
 
 
+def _with_homes(text: str, user: str) -> str:
+    """Replace ~ and $HOME as the job's shell would."""
+    return _HOME.sub(lambda match: os.path.expanduser(f"~{match[1] or user}"), text)  # noqa: PTH111 - no error
+
+
 def _scripts_in(command: str) -> dict[str, str]:
-    """Return the text of each script of the site that a command names, if it is on the node's own disks."""
-    finder = UsedFiles(read_mounts(), lambda path: not is_system_file(path))
+    """Return the text of each script that a command names or sources, if it is on the node's own disks."""
+    finder = UsedFiles(read_mounts(), lambda path: not (is_system_file(path) or is_node_identity(path)))
     scripts = {}
+    sourced = _SOURCED.findall(command)
     for path in filter(finder.is_reachable, paths_in(command)):
         text = small_text(Path(path)) or ""
         is_script = text.startswith("#!") or (text and path.endswith(".sh"))
         if is_script and Path(path).name != "hbmgr":
             scripts[path] = without_comments(text)
+            if other_writer(path) is None:  # a user could name any file, and a sync would send it
+                sourced += _SOURCED.findall(scripts[path])
+    for path in filter(finder.is_reachable, map(os.path.normpath, sourced)):
+        content = small_text(Path(path))
+        if content is not None:
+            scripts[path] = without_comments(content)
     return scripts
 
 

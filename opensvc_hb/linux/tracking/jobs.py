@@ -49,6 +49,14 @@ class Job(NamedTuple):
     unit: str = ""  # the unit that a timer starts
     files: tuple[str, ...] = ()  # the files that define it
 
+    @property
+    def user(self) -> str:
+        """The user of a crontab's line; root for any other job."""
+        if self.kind is not JobKind.LINE:
+            return "root"
+        folder, _, name = self.name.rpartition("/")
+        return name if folder.endswith(_USER_FOLDERS) else self.schedule.split()[-1]
+
 
 def scheduled_jobs(top: Path) -> list[Job]:
     """Return the jobs of the node whose root directory is `top`, except the timers of services."""

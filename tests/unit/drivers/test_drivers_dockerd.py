@@ -172,6 +172,16 @@ def test_written_directory_in_etc_moves_unless_a_package_has_made_it(data_dir, m
     ]
 
 
+def test_file_of_variables_outside_a_stack_is_compared(tmp_path, data_dir):
+    put(tmp_path / "secrets.env", b"A=1")
+    put(tmp_path / "wiki/compose.yaml", f"services: {{web: {{env_file: [{tmp_path}/secrets.env]}}}}".encode())
+    store_container(data_dir, "web", stack=tmp_path / "wiki")
+    facts = module("container._needs").compose_facts(
+        context(tmp_path, Recorder()), stored_containers(str(data_dir))
+    )
+    assert [(fact.kind, fact.name) for fact in facts] == [("file", f"{tmp_path}/secrets.env")]
+
+
 def test_docker_cannot_make_a_missing_source_during_the_start(tmp_path, data_dir):
     source = tmp_path / "pool/photos"
     store_container(data_dir, "web", mounts=[bind(source), bind(tmp_path)])

@@ -39,6 +39,7 @@ from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.network.hosts_file import HOSTS, further_names
 from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mounts import read_mounts
@@ -51,6 +52,7 @@ from opensvc_hb.linux.tracking.settings import (
     find_settings,
     login_users,
     required_settings,
+    settings_texts,
 )
 from opensvc_hb.linux.tracking.used_files import UsedFiles
 from opensvc_hb.node.comparison_records import (
@@ -203,7 +205,7 @@ class ServiceFacts:
         settings = _Found(
             [*self._tree_facts(paths), *self._read_only_facts()], [*self._tree_facts(guessed_paths)]
         )
-        known = list(settings.known)
+        known = [*settings.known, *self._host_name_facts(paths)]
         for user in login_users(list(filter(self._is_compared, [*paths, *guessed_paths]))):
             known += [Fact("uid of", user), Fact("groups of", user)]
         used = self._used_file_facts(settings, root_pids, user_pids)
@@ -211,6 +213,16 @@ class ServiceFacts:
             known=[*known, *used.known, *process_facts(root_pids)],
             guessed=[*settings.guessed, *used.guessed, *process_facts(user_pids)],
         )
+
+    def _host_name_facts(self, config_paths: Sequence[str]) -> list[Fact]:
+        """Return the names of the hosts file that the settings use: a proxy does not start without them."""
+        names = further_names(HOSTS, self.config.nodes)
+        if not (names and self._finds_settings):
+            return []
+        words: set[str] = set()
+        for _, text in settings_texts(filter(self._is_compared, config_paths)):
+            words.update(re.findall(r"[\w.-]+", text.lower()))
+        return [Fact("host name", name, fix=f"add its line to {HOSTS}") for name in names if name in words]
 
     def _without_made_folders(self, facts: Sequence[Fact]) -> list[Fact]:
         return [

@@ -20,6 +20,7 @@ from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.docker_engine import SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.network.hosts_file import HOSTS, further_names
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.last_equal import SMALL_BYTES_MAX
 
@@ -116,6 +117,7 @@ KINDS: Mapping[str, Callable[[str], object]] = {
     "device": os.path.exists,
     "interface": lambda name: read_network().interface(name) is not None,
     "own address": lambda name: bool(read_network().entries_of(ipaddress.ip_address(name))),
+    "host name": lambda name: name in further_names(HOSTS),
     "user": lambda name: bool(pwd.getpwnam(name)),
     "group": lambda name: bool(grp.getgrnam(name)),
     "uid of": lambda name: str(pwd.getpwnam(name).pw_uid),

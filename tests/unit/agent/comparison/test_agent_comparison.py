@@ -472,6 +472,18 @@ def test_mount_that_may_be_each_nodes_own_is_compared_only_with_the_keyword(node
     assert sorted({fact.name for fact in found} & set(mounted)) == (mounted if has_keyword else mounted[:1])
 
 
+def test_name_of_the_hosts_file_is_compared_if_the_settings_use_it(nodes, monkeypatch):
+    hosts = nodes.write("hosts", "127.0.0.1 localhost wiki.internal\n\n192.0.2.9 printer\n192.0.2.1 n1")
+    patch_comparison(monkeypatch, "HOSTS", hosts)
+    site = nodes.write("site", "server_name n1; proxy_pass http://wiki.internal:8002/;")
+    nodes.configure(f"find_settings = true\nconfig_paths = {site}")
+    nodes.describe()
+    hosts.write_text("127.0.0.1 wiki.internal")
+    assert nodes.compare() == {}
+    hosts.write_text("")
+    assert "host name wiki.internal is missing" in nodes.compare()["warnings"]
+
+
 def test_instance_has_the_settings_that_its_unit_requires(monkeypatch):
     graph = SimpleNamespace(values_of=lambda *_: ["/etc/postgresql/17/main", "/var/lib/postgresql/17/main"])
     monkeypatch.setattr(Path, "is_dir", lambda _: True)

@@ -1,6 +1,7 @@
 """A job runs where its service runs: its warning, its guard, its comparison, and the missing mount point."""
 
 import hashlib
+import pwd
 from types import SimpleNamespace
 
 import pytest
@@ -80,6 +81,25 @@ def test_script_of_a_timer_is_read(nodes):
     (warning,) = warnings(nodes)
     nodes.write("node/etc/systemd/system/copy.service.d/override.conf", warning.split("  ")[1])
     assert warnings(nodes) == []
+
+
+@pytest.mark.parametrize("source", ["~/photos/", "~daemon/photos", '"$HOME"/photos', "${HOME}/photos", "~"])
+@pytest.mark.parametrize(
+    ("file", "user"), [("var/spool/cron/crontabs/daemon", ""), ("etc/crontab", "daemon")]
+)
+def test_job_names_a_directory_by_its_users_home(nodes, file, user, source):
+    nodes.write(f"node/{file}", f"@daily {user} rsync -a {source} nas:")
+    names = ServiceNames([f"{pwd.getpwnam('daemon').pw_dir}/photos"], [], has_engine=False)
+    assert len(list(jobs.unguarded_jobs(nodes.root.top, "db", names))) == 1
+
+
+@pytest.mark.parametrize(("mode", "is_sent"), [(0o755, True), (0o777, False)])
+def test_file_that_a_script_sources_is_sent_unless_a_user_could_have_named_it(nodes, mode, is_sent):
+    settings = nodes.write("backup.conf", "TARGET=nas:")
+    script = nodes.write("backup", f"#!/bin/sh\n. {settings}\n")
+    script.chmod(mode)
+    nodes.write("node/etc/cron.d/backup", f"@daily root {GUARD} || exit 0; {script}")
+    assert (str(settings) in [fact.name for fact in jobs.job_facts(nodes.root.top, "db")]) == is_sent
 
 
 def test_job_of_a_package_is_no_warning_until_somebody_changes_it(nodes):

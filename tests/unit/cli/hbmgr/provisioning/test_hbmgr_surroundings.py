@@ -10,6 +10,7 @@ from opensvc_hb.admin.change import Bystanders, ServiceChange
 from opensvc_hb.admin.data import bystanders
 from opensvc_hb.admin.data.parents import MakeParents, parents_of
 from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.kinds import unit as unit_kind
 from opensvc_hb.admin.plan import Plan, Step, StepsFailed, run_plan
 from opensvc_hb.admin.services import add, docker_back, surroundings
 from opensvc_hb.admin.session import Session
@@ -82,6 +83,21 @@ def test_link_that_enables_a_site_counts_and_one_that_enables_the_services_unit_
         link.symlink_to("../shop.service")
     reply = surroundings.ListSurroundings("db").answer(nodes.root, "n1")
     assert [entry.name for entry in reply.entries] == [str(links[0])]
+
+
+def test_hosts_file_differs_only_by_a_name_that_is_no_nodes(lacking):
+    theirs = {"hosts": "127.0.1.1 n2\n"}
+    assert lacking({"hosts": "192.0.2.1 n1.example.com first\n::1 ip6-loopback"}, theirs) == []
+    assert [entry.name for entry in lacking({"hosts": "127.0.0.1 localhost wiki"}, theirs)] == ["/etc/hosts"]
+
+
+def test_undoing_of_a_stop_starts_only_the_units_that_ran(monkeypatch):
+    def unit_of(name, _run):
+        return SimpleNamespace(query=lambda: SimpleNamespace(state=unit_kind.ReportedState[name]))
+
+    monkeypatch.setattr(unit_kind, "Unit", unit_of)
+    service = SimpleNamespace(units=["UP", "DOWN"])
+    assert unit_kind.UnitKind().restart_commands(service) == [("systemctl", "start", "UP")]
 
 
 def test_accepted_difference_is_left_out(nodes, lacking):
