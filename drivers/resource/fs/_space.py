@@ -7,7 +7,7 @@ import os
 import shlex
 from typing import Iterator, Optional
 
-from opensvc_hb.agent.resource import Finding, ResourceContext, Severity
+from opensvc_hb.agent.resource import Finding, FindingKind, ResourceContext, Severity
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.mounts import Mount
@@ -47,9 +47,11 @@ class FullDiskNote:
     def findings(self, mount_point: str) -> Iterator[Finding]:
         resource = text_of(self._path)
         if resource:
-            cause = f"{mount_point} had no {resource} left at its unmount. Mount it, and delete files"
+            cause = (
+                f"{mount_point} had no {resource} left at its unmount. Mount it on one node, and delete files"
+            )
             fix = f"hbmgr off {self._svcname} && hbmgr mount {self._svcname}"
-            yield Finding(cause, fix, Severity.WARNING, "space", is_advisory=True)
+            yield Finding(cause, fix, Severity.WARNING, "space", is_advisory=True, kind=FindingKind.WAS_FULL)
 
 
 def _lacking(mount: Mount, percent: int) -> Optional[str]:
@@ -77,4 +79,4 @@ def _finding(mount_point: str, resource: str, df_option: str) -> Finding:
         "so writes may soon fail. Delete files, or enlarge it; to see its use"
     )
     fix = shlex.join(["df", df_option, mount_point])
-    return Finding(cause, fix, Severity.WARNING, "space", is_advisory=True)
+    return Finding(cause, fix, Severity.WARNING, "space", is_advisory=True, kind=FindingKind.LOW_SPACE)

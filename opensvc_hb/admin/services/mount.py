@@ -11,6 +11,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
+from opensvc_hb.agent.support.daemon_link import ask_daemon
 
 
 def mount_disks(session: Session, name: str) -> None:
@@ -23,6 +24,7 @@ def mount_disks(session: Session, name: str) -> None:
         maintenance = MaintenanceSteps(name, existing.session.nodes.names, existing.holder)
         if not _run(existing, "mount", [maintenance.claim(), maintenance.mount()]):
             return
+    ask_daemon(session.root, {"request": "compare", "wait": False})  # an alarm may have advised this command
     session.operator.changed = existing.holder is None
     session.report(f"mounted on {session.node}: {' '.join(existing.mount_points)}")
     session.report(f"No node starts {name} until you type: hbmgr unmount {name}")

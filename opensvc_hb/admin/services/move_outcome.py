@@ -28,6 +28,10 @@ def is_bad_compose_file(finding: FindingStatus) -> bool:
     return finding.get("facts", {}).get("kind") == FindingKind.COMPOSE_FILE.value
 
 
+def is_low_space(finding: FindingStatus) -> bool:
+    return finding.get("facts", {}).get("kind") == FindingKind.LOW_SPACE.value
+
+
 def is_under_way(service: ServiceStatus) -> bool:
     return not _UNDER_WAY.isdisjoint(states_of(service).values())
 

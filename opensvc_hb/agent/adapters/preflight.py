@@ -47,6 +47,7 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.comparison_records import DescribedFact
 from opensvc_hb.node.finding.checks import HINT, JOB_KIND, as_advice, as_sendable, check_finding
@@ -313,6 +314,8 @@ class _ServiceChecker:
             located = _located(self._config, member.rid, finding)
             if finding.severity is Severity.DANGER and member.standby:
                 continue
+            if finding.kind is FindingKind.WAS_FULL and mounting_node(self._loader.root, self._service.name):
+                continue  # somebody has followed its advice
             if finding.keyword == "monitor":
                 if not (member.monitor or member.restarts_in_place) and self._service.of_group("hb"):
                     yield as_advice(located, is_hint=True)

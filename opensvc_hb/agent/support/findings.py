@@ -34,6 +34,8 @@ class FindingKind(enum.Enum):
     UNDECLARED = "undeclared"  # work, or a tie to another unit, that the service's file does not declare
     SETTLED_BY_ADD = "settled-by-add"  # the steps of that command repair it
     COMPOSE_FILE = "compose-file"  # compose cannot use its file
+    LOW_SPACE = "low-space"  # a disk is nearly full, so a new start may fail on each node
+    WAS_FULL = "was-full"  # an unmounted disk was full
     PASSED = "passed"  # a [check#N] passes, which only `hbmgr check --all` mentions
     TIMED_OUT = "timed-out"  # a tool was too slow; the next check may succeed, so nobody should accept this
 

@@ -8,6 +8,7 @@ from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, Severity, command
 
 HINT = "hint"  # the ID of advice that `hbmgr check` shows even without --all
+WAS_FULL_KIND = "was-full"  # the fact `kind` of an unmounted disk that was full; any one node can mount it
 JOB_KIND = "job"  # the fact `kind` of a scheduled job that has no guard
 SYNC_VARIANT = "check-with-sync"
 CHECK_VARIANTS = ("check", "check-with-fix", SYNC_VARIANT)

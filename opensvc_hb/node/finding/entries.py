@@ -6,7 +6,7 @@ import contextlib
 from typing import Hashable, Iterable, NamedTuple, Sequence
 
 from opensvc_hb.node.finding.causes import DEVICES, GUARD, TIES, Causes, is_of_guard
-from opensvc_hb.node.finding.checks import CHECK_VARIANTS
+from opensvc_hb.node.finding.checks import CHECK_VARIANTS, WAS_FULL_KIND
 from opensvc_hb.node.finding.record import ERROR, Finding, Severity
 from opensvc_hb.node.finding.texts import EFFECTS, ONE_SERVICE_EFFECTS
 
@@ -178,6 +178,8 @@ def _remedies(roots: Sequence[Finding]) -> list[Remedy]:
 def _node_of_fix(finding: Finding) -> str:
     fix = finding.fix
     if fix is None or finding.id in _UNPLACED_KINDS or _kind(finding) in _UNPLACED_KINDS:
+        return ""
+    if finding.facts.get("kind") == WAS_FULL_KIND:
         return ""
     # A finished line may be from an older release, whose text says "there".
     is_for_finder = bool(fix.words) or finding.variant in CHECK_VARIANTS

@@ -40,7 +40,7 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
 
 
 def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
-    """Print the differences between the nodes, the data that would stay behind, and bad compose files.
+    """Print the differences between the nodes, data that would stay behind, bad compose files, full disks.
 
     Users deploy and prune compose stacks without the cluster, so the nodes of a stack are compared anew.
     """
@@ -65,10 +65,11 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
 
 def _matters_after_move(finding: FindingStatus) -> bool:
-    from opensvc_hb.admin.services.move_outcome import is_bad_compose_file
+    from opensvc_hb.admin.services.move_outcome import is_bad_compose_file, is_low_space
 
     is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
-    return is_local_data or is_bad_compose_file(finding) or finding["id"] == "node-unlike"
+    may_start_nowhere = is_bad_compose_file(finding) or is_low_space(finding)
+    return is_local_data or may_start_nowhere or finding["id"] == "node-unlike"
 
 
 def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:

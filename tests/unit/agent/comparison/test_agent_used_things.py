@@ -10,6 +10,7 @@ import pytest
 
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
+from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.drivers.resource.fs._space import FullDiskNote, space_findings
 from opensvc_hb.linux.containers.docker_engine import parse_entry
 from opensvc_hb.linux.network.listeners import Listener, read_listeners
@@ -17,6 +18,8 @@ from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import recent_writes, used_files
 from opensvc_hb.linux.tracking.named_data import NamedDataFinder
 from opensvc_hb.linux.tracking.used_files import UsedFiles
+from opensvc_hb.node.finding.checks import check_finding
+from opensvc_hb.node.finding.entries import make_entries
 from tests.unit.agent.comparison.test_agent_comparison import Nodes, patch_comparison
 
 ADDRESS = "192.0.2.5"
@@ -201,6 +204,20 @@ def test_data_disk_that_is_nearly_full_is_an_advisory_warning(monkeypatch, optio
     monkeypatch.setattr(os, "statvfs", lambda _path: SimpleNamespace(**(roomy | no_inodes | usage)))
     findings = space_findings(Mount(1, 0, "8:1", "/", "/srv", frozenset([option]), "ext4", "/dev/sda1"))
     assert [(finding.fix, finding.is_advisory) for finding in findings] == [(fix, True) for fix in fixes]
+
+
+def test_full_disk_warns_before_a_move_and_is_mounted_on_only_one_node(tmp_path, monkeypatch):
+    usage = SimpleNamespace(f_blocks=100, f_bfree=0, f_bavail=0, f_frsize=4096)
+    monkeypatch.setattr(os, "statvfs", lambda _path: usage)
+    mount = Mount(1, 0, "8:1", "/", "/srv", frozenset(["rw"]), "ext4", "/dev/sda1")
+    (mounted,) = space_findings(mount)
+    assert orders._matters_after_move({"id": "needs-repair", "facts": {"kind": mounted.kind.value}})
+    note = FullDiskNote(SimpleNamespace(runtime=tmp_path, svcname="db"), "fs#1")
+    note.renew(mount)
+    (noted,) = note.findings("/srv")
+    finding = check_finding("db", "fs#1.space", noted.severity, noted.cause, noted.fix, kind=noted.kind.value)
+    (entry,) = make_entries([finding._replace(node=node) for node in ("n1", "n2")], "n1")
+    assert entry.remedies == [(noted.fix, ())]
 
 
 def test_disk_that_was_full_at_its_last_unmount_has_the_commands_that_mount_it(tmp_path, monkeypatch):
