@@ -21,6 +21,7 @@ from opensvc_hb.admin.data.maintenance import MaintenanceSteps, MountDisks
 from opensvc_hb.admin.data.work import copy_to_draft, delete_draft, use_draft
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
+from opensvc_hb.admin.host.units import unit_properties
 from opensvc_hb.admin.plan import GiveOrder, On, Step, stored_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
@@ -28,7 +29,7 @@ from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.containers.interrupted import Interrupted
-from opensvc_hb.linux.containers.node_engine import UNITS, engine_folders, installed_units
+from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT, UNITS, engine_folders, installed_units
 from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
@@ -196,3 +197,17 @@ class StartDocker:
                 session.report(f"warning: {stored.name} has not started: docker start {stored.name}")
         for unit in self.units:
             run_ok("systemctl", "start", "--", unit)
+        self._advise_on_boot(session)
+
+    def _advise_on_boot(self, session: Session) -> None:
+        """The cluster has started the units whether they were enabled or not."""
+        units = (DOCKER_UNIT, *self.units)
+        disabled = " ".join(
+            unit for unit in units if unit_properties("UnitFileState", unit).strip() == "disabled"
+        )
+        if disabled:
+            session.report(
+                f"warning: a boot of {session.node} does not start all: systemctl enable {disabled}"
+            )
+        if self.units:
+            session.report(f"The other nodes have no data. There: systemctl disable {' '.join(self.units)}")

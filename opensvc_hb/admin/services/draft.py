@@ -243,7 +243,7 @@ class ServiceDraft:
         warnings = command_warnings(self._ip_command)
         if not (self.programs or self.disk or self._has_own_sections):
             problem = f"{self._name} has no application: after a move, none answers at its address"
-            warnings.append(f"warning: {problem}. To name one, use an option such as --unit")
+            warnings.append(f"warning: {problem}. To name one, use an option such as --unit or --docker")
         return warnings
 
     def _state_price(self) -> None:

@@ -22,6 +22,7 @@ from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.agent.service.jobs import guarded_jobs
 from opensvc_hb.core.model.edge import DRILL_REASON
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
@@ -125,6 +126,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         session.report(_UNCHANGED_TEXT)
         return
     run_plan(session, Plan(["remove", name], [name], steps))
+    _warn_of_guarded_jobs(session, name)
     if not any(parts.is_loaded for parts in by_node.values()):
         session.report(
             f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs"
@@ -145,6 +147,19 @@ def _return_docker(session: Session, name: str, by_node: Mapping[str, Parts], ba
         if approve(session, steps, declined_text=_UNCHANGED_TEXT):
             run_change(session, Plan(["remove", name], [name], steps, back.start))
             session.report(back.summary)
+            _warn_of_guarded_jobs(session, name)
+
+
+def _warn_of_guarded_jobs(session: Session, name: str) -> None:
+    try:
+        jobs = ", ".join(guarded_jobs(session.root.top, name))
+    except HbError as error:
+        jobs = f"all with that guard (they cannot be listed: {error})"
+    if jobs:
+        session.report(f"warning: these jobs no longer run: {jobs}")
+        session.report(
+            f"On the node with the data, delete their guard:  hbmgr status {name} --here || exit 0"
+        )
 
 
 def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:

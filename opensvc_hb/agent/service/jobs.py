@@ -13,6 +13,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
@@ -30,6 +31,8 @@ from opensvc_hb.linux.tracking.jobs import Job, JobKind, scheduled_jobs
 from opensvc_hb.linux.tracking.settings import paths_in, small_text, without_comments
 from opensvc_hb.linux.tracking.used_files import UsedFiles, is_system_file
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import may_list, services_path
 
 _JOBS_CACHE_S = 2.0  # how long one reading is reused for further services
 # `hbmgr health` has to print || as //. A line that was copied from there guards nothing.
@@ -141,12 +144,32 @@ def _scripts_in(command: str) -> dict[str, str]:
 
 
 def unguarded_jobs(top: Path, svcname: str, names: ServiceNames) -> Iterator[tuple[str, str]]:
-    """Yield the name and the warning of each job that also runs while the service is on another node."""
+    """Yield the name and the warning of each job that uses a service, and has no guard that works."""
     for found in node_jobs(top):
-        used = None if found.is_of_package or found.is_guarded else names.in_commands(found.text)
-        if used is not None:
-            problem = f"the job {found.job.name} uses {used}, even if {svcname} is on another node"
-            yield found.job.name, f"{problem}. {_remedy(found.job, svcname)}"
+        used = None if found.is_of_package else names.in_commands(found.text)
+        if used is None or svcname in found.services:
+            continue
+        name = found.job.name
+        if not found.is_guarded:
+            problem = f"the job {name} uses {used}, even if {svcname} is on another node"
+            yield name, f"{problem}. {_remedy(found.job, svcname)}"
+        for unknown in _unknown_services(top, found.services):
+            problem = f"the job {name} never runs, because its guard names no service"
+            yield name, f"{problem}: write {svcname} in place of {unknown}"
+
+
+def _unknown_services(top: Path, words: Sequence[str]) -> list[str]:
+    """A variable or a quoted word may stand for any service."""
+    root = Root(top)
+    names = [word for word in words if re.fullmatch(r"[\w.-]+", word)]
+    return [
+        name for name in names if name not in list_services(root) and not may_list(services_path(root), name)
+    ]
+
+
+def guarded_jobs(top: Path, svcname: str) -> list[str]:
+    """Return the files and timers with a guard that names a service."""
+    return list(dict.fromkeys(found.job.name for found in node_jobs(top) if svcname in found.services))
 
 
 def _remedy(job: Job, svcname: str) -> str:
@@ -165,7 +188,7 @@ def job_facts(top: Path, svcname: str) -> Iterator[Fact]:
     `hbmgr sync` may send a file of root that has no other jobs. A crontab also has those of its node.
     """
     jobs = node_jobs(top)
-    for name in dict.fromkeys(found.job.name for found in jobs if svcname in found.services):
+    for name in guarded_jobs(top, svcname):
         of_file = [found for found in jobs if found.job.name == name]
         own = [found for found in of_file if svcname in found.services]
         lines = sorted(f"{found.job.schedule} {found.text}" for found in own)

@@ -17,7 +17,7 @@ from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.safe_paths import other_writer
 from opensvc_hb.linux.storage.mounts import Mount
-from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, is_node_folder
+from opensvc_hb.linux.tracking.data_paths import is_backup, is_below, is_disk_type, is_node_folder
 from opensvc_hb.linux.tracking.settings import paths_in, settings_texts
 
 MATCHES_MAX = 300  # the most files of one pattern or directory
@@ -27,6 +27,7 @@ _NODES_OWN = re.compile(
     r"|.*(/logs?/|/\.(ssh|cache)/|[._](log|pid|lock|cache|pyc|jsa)$|/locale-archive$)"
 )
 _CHANGING = re.compile(r"/tmp/|/var/(?!www/)")  # noqa: S108 - here only certificates and keys count
+_SITE_FOLDERS = ("/var/www", "/srv", "/opt", "/home", "/data")  # elsewhere, a start may make what it needs
 _CERTIFICATE = re.compile(r".*\.(pem|crt|cer|cert|key|p12|pfx|jks)$")
 _FURTHER_SETTINGS = re.compile(r"/etc/|.*\.(conf|cfg|cnf|ini|env|toml|ya?ml)$")
 # The node's packages bring or generate these files. The patch levels of the nodes may differ.
@@ -86,6 +87,12 @@ class UsedFiles:
                     if path not in sources and _FURTHER_SETTINGS.match(path) and not _CERTIFICATE.match(path):
                         sources.append(path)
         return list(found)
+
+    def data_folders_in(self, text: str) -> list[str]:
+        """Return the directories with the site's own files that a text names."""
+        paths = [path for path in paths_in(text) if is_below(path, _SITE_FOLDERS) and self.is_reachable(path)]
+        paths = [path for path in paths if not (is_node_folder(path) or is_backup(path))]
+        return [path for path in paths if not _NODES_OWN.match(f"{path}/") and names_in(path)]
 
     def mapped_by(self, pids: Iterable[int]) -> list[str]:
         """Return the programs, libraries and other files that processes have mapped, and do not change."""

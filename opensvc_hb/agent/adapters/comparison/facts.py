@@ -205,7 +205,7 @@ class ServiceFacts:
         settings = _Found(
             [*self._tree_facts(paths), *self._read_only_facts()], [*self._tree_facts(guessed_paths)]
         )
-        known = [*settings.known, *self._host_name_facts(paths)]
+        known = [*settings.known, *self._named_facts(paths)]
         for user in login_users(list(filter(self._is_compared, [*paths, *guessed_paths]))):
             known += [Fact("uid of", user), Fact("groups of", user)]
         used = self._used_file_facts(settings, root_pids, user_pids)
@@ -214,15 +214,21 @@ class ServiceFacts:
             guessed=[*settings.guessed, *used.guessed, *process_facts(user_pids)],
         )
 
-    def _host_name_facts(self, config_paths: Sequence[str]) -> list[Fact]:
-        """Return the names of the hosts file that the settings use: a proxy does not start without them."""
-        names = further_names(HOSTS, self.config.nodes)
-        if not (names and self._finds_settings):
-            return []
-        words: set[str] = set()
-        for _, text in settings_texts(filter(self._is_compared, config_paths)):
-            words.update(re.findall(r"[\w.-]+", text.lower()))
-        return [Fact("host name", name, fix=f"add its line to {HOSTS}") for name in names if name in words]
+    def _named_facts(self, config_paths: Sequence[str]) -> Iterator[Fact]:
+        """Yield the names of the hosts file and the directories that the settings use, as a new site does."""
+        if not self._finds_settings:
+            return
+        files = [fact.name for fact in self._tree_facts(config_paths) if fact.kind == "file"]
+        texts = settings_texts(file for file in files if self._is_followed(file) and Path(file).is_file())
+        text = "\n".join(text for file, text in texts if "-available/" not in file)
+        words = set(re.findall(r"[\w.-]+", text.lower()))
+        for name in further_names(HOSTS, self.config.nodes):
+            if name in words:
+                yield Fact("host name", name, fix=f"add its line to {HOSTS}")
+        for folder in UsedFiles(read_mounts(), self._is_followed).data_folders_in(text):
+            if not contains(folder, self._skipped_paths):
+                remedy = "hbmgr move-data" if self._mounts else "a section [sync#N]"
+                yield Fact("content of", folder, fix=f"the settings name it: let it move by {remedy}")
 
     def _without_made_folders(self, facts: Sequence[Fact]) -> list[Fact]:
         return [

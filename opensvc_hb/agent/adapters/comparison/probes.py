@@ -18,6 +18,7 @@ from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.docker_engine import SHORT_ID_DIGITS
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.network.hosts_file import HOSTS, further_names
@@ -117,6 +118,7 @@ KINDS: Mapping[str, Callable[[str], object]] = {
     "device": os.path.exists,
     "interface": lambda name: read_network().interface(name) is not None,
     "own address": lambda name: bool(read_network().entries_of(ipaddress.ip_address(name))),
+    "content of": lambda path: bool(names_in(path)),
     "host name": lambda name: name in further_names(HOSTS),
     "user": lambda name: bool(pwd.getpwnam(name)),
     "group": lambda name: bool(grp.getgrnam(name)),

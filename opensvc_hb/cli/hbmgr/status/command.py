@@ -136,7 +136,8 @@ def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> Node
     names.update((service["service"], name) for name, service in services.items() if service.get("service"))
     bad_names = [name for name in requested_names if name not in names]
     if bad_names:
-        raise NoSuchService(f"{', '.join(bad_names)}: no such service here (have {', '.join(sorted(names))})")
+        known_names = ", ".join(sorted(names)) or "none"
+        raise NoSuchService(f"{', '.join(bad_names)}: no such service here (have {known_names})")
     chosen_services = {names[name] for name in requested_names}
     matching_names = {name for name in names if names[name] in chosen_services}
 

@@ -84,7 +84,7 @@ SERVICE_BRIEFS = {
         Brief("{service} [needs|need] a repair on {node}: <{subject}: >{reason}."),
     ),
     "needs-repair/job": Brief(
-        "The job {subject} on {node} uses {service}, and has no guard.",
+        "The job {subject} on {node} uses {service}, and has no valid guard.",
         "After a move it runs without the data.",
         "For its new line: hbmgr status {name}",
     ),

@@ -484,6 +484,16 @@ def test_name_of_the_hosts_file_is_compared_if_the_settings_use_it(nodes, monkey
     assert "host name wiki.internal is missing" in nodes.compare()["warnings"]
 
 
+def test_directory_of_a_new_site_must_have_files_on_the_spare_node(nodes, monkeypatch):
+    monkeypatch.setattr("opensvc_hb.linux.tracking.used_files._SITE_FOLDERS", [f"{nodes.top}/www"])
+    monkeypatch.setattr(facts, "read_mounts", tuple)
+    page = nodes.write("www/new/index.html")
+    nodes.configure(f"find_settings = true\nconfig_paths = {nodes.write('site', f'root {page.parent};')}")
+    nodes.describe()
+    page.unlink()
+    assert f"content of {page.parent} is missing" in nodes.compare()["warnings"]
+
+
 def test_instance_has_the_settings_that_its_unit_requires(monkeypatch):
     graph = SimpleNamespace(values_of=lambda *_: ["/etc/postgresql/17/main", "/var/lib/postgresql/17/main"])
     monkeypatch.setattr(Path, "is_dir", lambda _: True)

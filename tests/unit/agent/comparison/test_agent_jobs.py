@@ -72,6 +72,13 @@ def test_line_that_the_warning_prints_ends_it(nodes, file, schedule):
     assert warnings(nodes) == []
 
 
+@pytest.mark.parametrize(("name", "count"), [("bd", 1), ("web", 0), ("$NAME", 0)])
+def test_guard_that_names_no_service_is_a_warning(nodes, name, count):
+    nodes.write("node/etc/opensvc/web.env")
+    nodes.write("node/etc/cron.d/backup", f"@daily root hbmgr status {name} --here || exit 0; {BACKUP}")
+    assert len(warnings(nodes)) == count
+
+
 def test_script_of_a_timer_is_read(nodes):
     script = nodes.write("backup", f"#!/bin/sh\n{BACKUP}")
     nodes.write("node/etc/systemd/system/backup.timer", "[Timer]\nUnit=copy.service")
