@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any, Mapping
 
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Avail, ProbeStatus
 from opensvc_hb.core.queries.health import (
     AgentStatus,
     ResourceProbe,
@@ -41,13 +41,15 @@ def decode_status(encoded_text: str) -> dict[str, Any]:
 
 def service_report(service: str, status: StatusRecord) -> ResourcesReported:
     health = health_of(status.probes)
+    # The probe after a stop does not look at what a start needs, so it must not end the alarm of a lost disk.
+    is_unchecked = health.avail is Avail.DOWN and not status.is_idle
     return ResourcesReported(
         service,
         health.avail,
         resource_reports(status),
         failed=None if status.is_in_action else health.failed,
         all_up=health.all_up,
-        missing=None if status.is_in_action else status.missing_prerequisite,
+        missing=None if status.is_in_action or is_unchecked else status.missing_prerequisite,
         checks=status.checks,
         has_lost_storage=has_lost_storage(status.probes),
         is_idle=status.is_idle,
