@@ -106,7 +106,7 @@ class DoTrialStep(Request[TrialAnswer]):
 def _reservable(service: NewService) -> tuple[Any, list[str]]:
     """Return the driver of a service's reservations, and the devices of all of them; raises ActionError."""
     if service.agent is not None:
-        raise ActionError(f"{service.agent.name} runs the service, and has its own keyword scsireserv")
+        raise ActionError(f"{service.agent.name} reserves it itself, if you write  scsireserv = true")
     if service.service is None:
         raise ActionError("the service's file is not valid")
     drivers: list[Any] = [member.resource for member in service.service.reservations]
