@@ -55,6 +55,7 @@ def mistake(name: str, on_active: str = ":", on_spare: str = ":") -> Callable[[B
     def act(week: BaseWeek) -> None:
         for node, script in ((week.spare, on_spare), (week.active, on_active)):
             type_on([node], script.format(service=week.services[0], unit=week.units[0]))
+        week.spare.shell("hbmgr check", LIMIT_S)  # the next regular comparison may be minutes away
         assert poll(lambda: any(map(advice_of, week.pair)), LIMIT_S, pause_s=2.0), week.report()
         assert follow_advice(week) == []
 

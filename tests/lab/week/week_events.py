@@ -117,7 +117,11 @@ printf '[Service]\\nLimitNOFILE=4096\\n' >/etc/systemd/system/{unit}.service.d/l
 systemctl daemon-reload
 """
 MISTAKES = (
-    Event("a freeze is forgotten", mistake("freeze_spare", on_spare="hbmgr freeze {service}"), Outcome.STAYS),
+    Event(
+        "a freeze is forgotten",
+        mistake("freeze_spare", on_spare="hbmgr freeze-stop {service}"),
+        Outcome.STAYS,
+    ),
     Event(
         "the spare's unit is masked", mistake("mask_unit", on_spare="systemctl mask {unit}"), Outcome.STAYS
     ),
