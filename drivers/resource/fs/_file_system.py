@@ -228,7 +228,7 @@ class FileSystem(Resource):
         yield from FullDiskNote(self.context, self.rid).findings(self.mnt)
         may_bind_file = self.type_to_mount() == "none" and not Path(self.dev).is_dir()
         if not (may_bind_file and Path(self.mnt).is_file()):
-            yield from _mount_point_findings(path_mounts.path, bool(self.context.default("guard_jobs")))
+            yield from _mount_point_findings(path_mounts.path)
 
     def begin(self) -> None:
         """Begin a start, without waiting for the mount."""
@@ -396,8 +396,8 @@ def _reraise(error: ActionError) -> None:
     raise error
 
 
-def _mount_point_findings(path: str, is_guarded: bool) -> Iterator[Finding]:
-    """Yield why a directory cannot be a mount point. The agent provides a guarded one on any disk."""
+def _mount_point_findings(path: str) -> Iterator[Finding]:
+    """Yield why a directory cannot be a mount point."""
     existing_dir = Path(path)
     if existing_dir.is_dir():
         return
@@ -406,6 +406,6 @@ def _mount_point_findings(path: str, is_guarded: bool) -> Iterator[Finding]:
     if not existing_dir.is_dir():
         cause = f"mount point {path}: {existing_dir} is no directory: move it away, or correct 'mnt'"
         yield Finding(cause, keyword="mnt")
-    elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY and not is_guarded:
+    elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY:
         cause = f"mount point {path} does not exist, and {existing_dir} is not writable: create it"
         yield Finding(cause, keyword="mnt")

@@ -181,14 +181,8 @@ class AddCommand:
         session = self._session
         loader = Loader(session.root, session.node)
         mount_points = MountPoints(loader, loader.service(self._name))
-        of_others = mount_points.of_other_services()
-        for trouble in mount_points.review(of_others):
+        for trouble in mount_points.review(mount_points.of_other_services()):
             session.report(f"warning: {trouble.text}")
-        staying = ", ".join(mount_points.staying(of_others))
-        if staying:
-            session.report(
-                f"note: on a spare node, a backup finds {staying} empty; see docs/4-operate/sync.md"
-            )
 
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name

@@ -1,15 +1,16 @@
 """How is a job kept from taking an empty mount point for a service's data? The directory is removed.
 
 A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So with
-`guard_jobs`, a mount point exists only while it is mounted. If a start cannot make it again, a stand-in
-covers its parent; where that is impossible, the mount point stays. Each round of the comparison writes this
-choice as rules for systemd-tmpfiles, and a stop follows the same rules.
+`guard_jobs`, a mount point exists only while it is mounted. Each round of the comparison writes that as rules
+for systemd-tmpfiles, and a stop follows the same rules. A full disk takes no new directory, so the round also
+keeps empty ones in reserve, which a start renames.
 No failure here fails an action. Runs in: the process of an action; a runner's worker.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import glob
 import os
 from pathlib import Path
@@ -17,7 +18,6 @@ from typing import Collection, Iterator, NamedTuple
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.holdings import file_holdings
-from opensvc_hb.agent.service.jobs import ServiceNames, unguarded_jobs
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.lock import service_lock
@@ -27,8 +27,7 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
-from opensvc_hb.linux.storage.stand_in import StandIns
-from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, volume_of
+from opensvc_hb.linux.tracking.data_paths import is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.ownership import HoldingKind, names_of
@@ -36,7 +35,6 @@ from opensvc_hb.node.paths import Root
 
 BOOT_RULES = "etc/tmpfiles.d/opensvc-hb-mounts-{}.conf"  # for each service
 _HEADER = b"# Made by opensvc-hb for guard_jobs: a boot removes these mount points if they are empty.\n"
-_NEVER_COVERED = ("/", "/etc")  # no process sees a mount on its root, and files of /etc are often replaced
 
 
 class Trouble(NamedTuple):
@@ -56,28 +54,23 @@ class MountPoints:
         self._is_guarded = bool(service.defaults["guard_jobs"])
         self._paths = _outermost(service) if self._is_guarded else []
         self._rules_file = rules_file(self._root, self._name)
-        self._stand_ins = StandIns(self._root.run, self._name)
+        self._reserve = self._root.var / "hb/mount-points" / self._name
 
     def provide(self) -> list[Trouble]:
         """Make the missing ones before a start mounts anything; the caller has the service's lock."""
-        refused: dict[Path, list[Path]] = {}
-        for path in map(Path, _unmounted(self._paths)):
+        troubles = []
+        for path in _unmounted(self._paths):
             try:
-                _make(path)
-            except OSError:
-                folder = next(parent for parent in path.parents if os.path.lexists(parent))
-                refused.setdefault(folder, []).append(path)
-        return [self._cover(folder, refused[folder]) for folder in sorted(refused)]
+                self._make(Path(path))
+            except OSError as error:
+                troubles.append(Trouble(path, f"the mount point {path} cannot be made: {error.strerror}"))
+        return troubles
 
     def tidy(self) -> list[Trouble]:
         """Remove the unused ones after an action; the caller has the service's lock."""
         if not self._is_guarded or is_started(self._root, self._name):
             return []
         troubles = []
-        try:
-            self._stand_ins.remove_unused()
-        except OSError as error:
-            troubles.append(Trouble("stand-in", f"a stand-in was not unmounted: {error.strerror}"))
         for path in self._unused():
             try:
                 with pinned_entry(path) as entry:
@@ -89,30 +82,13 @@ class MountPoints:
 
     def review(self, of_others: Collection[str]) -> list[Trouble]:
         """Renew the rules, and apply them: the guardian leaves a mount point, and a package may make one."""
-        troubles: list[Trouble] = []
-        if not self._stand_ins.mounts():
-            staying = self.staying(of_others)
-            troubles += self._write_rules([path for path in self._own(of_others) if path not in staying])
-            troubles += _keep(staying)
-            troubles += self._unmakeable(staying, of_others)
-        is_untidy = self._unused() or self._stand_ins.mounts()
-        if is_untidy and not (is_started(self._root, self._name) or busy_packager()):
+        paths = self._own(of_others)
+        troubles = [*self._fill_reserve(len(paths)), *self._write_rules(paths)]
+        if self._unused() and not (is_started(self._root, self._name) or busy_packager()):
             # An action that has the lock tidies at its end.
             with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
                 troubles += self.tidy()
-        covered = ", ".join(mount.mount_point for mount in self._stand_ins.mounts())
-        if covered:
-            troubles.append(self._covered(covered))
         return troubles
-
-    def staying(self, of_others: Collection[str]) -> list[str]:
-        """Return those that no stand-in could replace, unless a job without a guard would find them empty."""
-        staying = []
-        for path in self._own(of_others):
-            jobs = unguarded_jobs(self._root.top, self._name, ServiceNames([path], (), has_engine=False))
-            if not _can_cover(Path(path).parent, of_others) and not any(jobs):
-                staying.append(path)
-        return staying
 
     def of_other_services(self) -> list[str]:
         """Return their mount points by their files, which is slow."""
@@ -127,33 +103,29 @@ class MountPoints:
         paths = [path for path in self._paths if not is_below(path, of_others)]
         return [path for path in paths if _is_directory(path) or not os.path.lexists(path)]
 
-    def _unmakeable(self, staying: list[str], of_others: Collection[str]) -> Iterator[Trouble]:
-        """Name those that were removed for a job, and that a read-only disk does not take back."""
-        for path in self._own(of_others):
-            parent = Path(path).parent
-            needs_disk = not (path in staying or os.path.lexists(path) or _can_cover(parent, of_others))
-            if needs_disk and parent.exists() and not os.access(parent, os.W_OK):
-                yield Trouble(path, f"a start needs {path}, and {parent} is read-only: make it writable")
-
     def _unused(self) -> list[str]:
         rules = bytes_of(self._rules_file).splitlines(keepends=True)
         paths = [path for path in _unmounted(self._paths) if _rule(path) in rules]
         return [path for path in paths if _is_directory(path) and not names_in(path)]
 
-    def _cover(self, folder: Path, paths: list[Path]) -> Trouble:
-        in_use = {*self._paths, *self.of_other_services()} & _mounted()
-        problem = f"{folder} takes no mount point, and no stand-in"
-        if not _can_cover(folder, in_use):
-            return Trouble(str(folder), f"{problem}: it would hide what is in use")
+    def _make(self, path: Path) -> None:
+        if os.path.lexists(path):
+            return
         try:
-            self._stand_ins.cover(folder, paths)
+            path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            return Trouble(str(folder), f"{problem}: {error.strerror}")
-        return self._covered(str(folder))
+            names = names_in(self._reserve)
+            if error.errno != errno.ENOSPC or not names:
+                raise
+            (self._reserve / min(names)).rename(path)
 
-    def _covered(self, folders: str) -> Trouble:
-        problem = f"its own disk took no mount point, so a stand-in covers {folders}"
-        return Trouble("stand-in", f"{problem}: free or repair that disk, then move {self._name} away")
+    def _fill_reserve(self, count: int) -> Iterator[Trouble]:
+        try:
+            for number in range(count):
+                (self._reserve / str(number)).mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            problem = f"a start may lack a mount point, because {self._reserve} takes no directory"
+            yield Trouble(str(self._reserve), f"{problem} ({error.strerror}): free or repair its disk")
 
     def _write_rules(self, paths: list[str]) -> Iterator[Trouble]:
         file = self._rules_file
@@ -194,25 +166,6 @@ def _outermost(service: Service) -> list[str]:
     # An engine owns its volumes.
     paths = [path for path, moves in moves_by_path.items() if moves and not volume_of(path)]
     return [path for path in paths if moves_by_path.keys().isdisjoint(map(str, Path(path).parents))]
-
-
-def _can_cover(folder: Path, mount_points: Collection[str]) -> bool:
-    """A service could not unmount what a stand-in hides, or what it lies on."""
-    path = str(folder)
-    return not (path in _NEVER_COVERED or contains(path, mount_points) or is_below(path, mount_points))
-
-
-def _keep(paths: list[str]) -> Iterator[Trouble]:
-    for path in _unmounted(paths):
-        try:
-            _make(Path(path))
-        except OSError as error:
-            yield Trouble(path, f"a start needs {path}, which cannot be made ({error.strerror}): create it")
-
-
-def _make(path: Path) -> None:
-    if not os.path.lexists(path):
-        path.mkdir(parents=True, exist_ok=True)
 
 
 def _is_directory(path: str) -> bool:

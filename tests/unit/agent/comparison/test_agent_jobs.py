@@ -219,21 +219,6 @@ def test_boot_does_not_delete_a_file_that_is_a_mount_point(nodes):
     assert not mount_points.rules_file(nodes.root, "db").exists()
 
 
-def test_mount_point_next_to_that_of_another_service_stays_unless_a_job_would_read_it(nodes):
-    folder = nodes.top / "data"
-    points = configure_mount(nodes, folder)
-    of_others = [f"{nodes.top}/other"]
-    assert points.review(of_others) == points.tidy() == []
-    assert folder.is_dir()
-    nodes.write("node/etc/cron.d/backup", f"@daily root rsync -a --delete {folder}/ nas:")
-    assert points.review(of_others) == []
-    assert not folder.exists()
-
-
-def test_mount_point_in_the_root_directory_stays(nodes):
-    assert configure_mount(nodes, "/data-of-db").staying([]) == ["/data-of-db"]
-
-
 def test_rules_that_cannot_be_written_are_a_finding_of_the_round(nodes):
     configure_mount(nodes, nodes.top / "data")
     nodes.write("node/etc/tmpfiles.d")

@@ -1,4 +1,4 @@
-"""A service with `guard_jobs` starts although the node's own disk takes no mount point."""
+"""The mount points of a service with `guard_jobs`, if the node's own disk takes no new directory."""
 
 import os
 import subprocess
@@ -16,15 +16,15 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.paths import Root
 mount_points.busy_packager = str
 loader = Loader(Root(pathlib.Path(os.environ["OSVC_ROOT"])), "n1")
-assert not [each for each in round_findings(loader, "db") if each.prevents]
-print(*(each.subject for each in mount_points.MountPoints(loader, loader.service("db")).review([])))
+mount_points.MountPoints(loader, loader.service("db")).review([])
+print(sum(each.prevents for each in round_findings(loader, "db")))
 """
 SCRIPT = """
 svc() { "$PYTHON" -m opensvc_hb.cli.svcmgr -s db "$@"; }
-review() { "$PYTHON" -c "$REVIEW" || echo failed; }
+count_errors() { "$PYTHON" -c "$REVIEW"; }
 hostname n1
 mount --make-rshared /
-mkdir -p disk data/files node/etc/opensvc
+mkdir -p disk data/files node/etc/opensvc node/var/lib/opensvc/hb
 echo row >data/files/rows
 cat >node/etc/opensvc/db.env <<END
 [DEFAULT]
@@ -41,41 +41,28 @@ dev = $PWD/disk/db/files
 mnt = $PWD/disk/lib/files
 END
 mount -t tmpfs -o nr_inodes=20 disk disk
-mkdir -p disk/db disk/lib/files disk/lib/backup
-mount -t tmpfs backup disk/lib/backup
-echo kept >disk/note
-ln -s note disk/link
-test -z "$(review)"
+mkdir -p disk/db disk/lib/files disk/reserve
+ln -s "$PWD/disk/reserve" node/var/lib/opensvc/hb/mount-points
+test "$(count_errors)" = 0
 test ! -e disk/db
 
-eval "$SPOIL"
-test -z "$(review)"
-cat /proc/self/mountinfo >before
+if touch disk/{1..20} 2>/dev/null; then exit 1; fi
+test "$(count_errors)" = 0
 svc start
 grep row disk/lib/files/rows
-grep kept disk/link
-echo kept >disk/lib/backup/copy
-if touch disk/lost-at-boot; then exit 1; fi
-test "$(review)" = stand-in
 svc stop
-diff before /proc/self/mountinfo
-grep kept disk/lib/backup/copy
+test ! -e disk/db
 
-mount -o remount,rw,nr_inodes=99 disk
-mkdir disk/db
 mount -o remount,ro disk
-test "$(review)" = "$PWD/disk/db"
+test "$(count_errors)" -gt 0
 """
-SPOILS = {"full": "touch disk/{1..20} 2>/dev/null || true", "read-only": "mount -o remount,ro disk"}
 
 
-@pytest.mark.parametrize("disk", SPOILS)
-def test_start_needs_no_write_and_stop_leaves_the_mounts_of_the_node(tmp_path, needs_root, disk):
+def test_service_starts_with_a_full_disk_and_a_read_only_one_is_an_error(tmp_path, needs_root):
     variables = {
         "OSVC_ROOT": f"{tmp_path}/node",
         "PYTHON": sys.executable,
         "REVIEW": REVIEW,
-        "SPOIL": SPOILS[disk],
     }
     argv = ["unshare", "--mount", "--uts", "--propagation", "private", "bash", "-exc", SCRIPT]
     subprocess.run(argv, cwd=tmp_path, env={**os.environ, **variables}, check=True)
