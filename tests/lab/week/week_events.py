@@ -121,11 +121,20 @@ MISTAKES = (
         "a freeze is forgotten",
         mistake("freeze_spare", on_spare="hbmgr freeze-stop {service}"),
         Outcome.STAYS,
+        Trait.KERNELS,
     ),
     Event(
-        "the spare's unit is masked", mistake("mask_unit", on_spare="systemctl mask {unit}"), Outcome.STAYS
+        "the spare's unit is masked",
+        mistake("mask_unit", on_spare="systemctl mask {unit}"),
+        Outcome.STAYS,
+        Trait.KERNELS,
     ),
-    Event("only one node gets a setting", mistake("add_setting", on_active=ADD_SETTING), Outcome.STAYS),
+    Event(
+        "only one node gets a setting",
+        mistake("add_setting", on_active=ADD_SETTING),
+        Outcome.STAYS,
+        Trait.KERNELS,
+    ),
 )
 FAILURE_EVENTS = (
     Event("the database crashes", machines.crash_application, Outcome.STAYS),
