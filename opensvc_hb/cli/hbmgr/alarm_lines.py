@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.wrapping import unbroken_words, wrap_sentence
-from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, with_details
+from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, has_own_step, with_details
 from opensvc_hb.node.finding.briefs.form import Brief
 from opensvc_hb.node.finding.entries import Entry, Remedy
 
@@ -39,8 +39,7 @@ def alarm_lines(entry: Entry, own_node: str) -> AlarmLines:
     joined = _arranged(brief, remedy, own_node, is_one_paragraph=True)
     if joined.fits:
         return joined
-    if not brief.step or brief.step.startswith(NEXT_STEP.removesuffix(":")):
-        # The cut may take the command's condition away.
+    if not has_own_step(entry):  # the cut may take the command's condition away
         brief, remedy = with_details(entry, brief)
         lines = _arranged(brief._replace(wrong=brief.wrong.removesuffix(":")), remedy, own_node)
     has_output = bool(entry.roots[0].facts.get("detail"))

@@ -74,6 +74,12 @@ def split_driver_message(message: str) -> tuple[str, str]:
     return (str(message), "") if match is None else (match[1], match[2])
 
 
+def split_purpose(sentence: str) -> tuple[str, Optional[str]]:
+    """Return a driver's sentence without a last clause such as "; to see its use", and that purpose."""
+    match = re.fullmatch(r"(.+)[;.] [Tt]o ([^;.:]+)[.:]", sentence)
+    return (sentence, None) if match is None else (f"{match[1]}.", match[2])
+
+
 def failure_cause(detail_text: str, svcname: str) -> str:
     """Turn the detail of a failed action into a readable cause, with the resource first."""
     exit_match = re.fullmatch(_EXIT_STATUS, detail_text)

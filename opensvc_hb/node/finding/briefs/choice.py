@@ -13,6 +13,7 @@ from opensvc_hb.node.finding.briefs.rules import ANY_RULE, RULE_BRIEFS, RULE_STE
 from opensvc_hb.node.finding.briefs.services import SERVICE_BRIEFS
 from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard, waits_for_peer
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
+from opensvc_hb.node.finding.edge import split_purpose
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
 from opensvc_hb.node.finding.record import Finding, filled
 
@@ -52,15 +53,15 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
         return with_details(entry, brief) if entry.is_alarm else (brief, None)
     if brief.wrong.endswith(":") and not brief.follows:  # a long text leads to its command
         return brief, remedy
-    return _with_next_step(brief), remedy
+    wrong, purpose = split_purpose(re.sub(":$", ".", brief.wrong))
+    step = NEXT_STEP if purpose is None else f"To {purpose}:"
+    return brief._replace(wrong=wrong, step=step), remedy
 
 
-def _with_next_step(brief: Brief) -> Brief:
-    """A driver's sentence may end with the purpose of its command, which belongs next to that command."""
-    match = re.fullmatch(r"(.+)[;.] [Tt]o ([^;.:]+)[.:]", brief.wrong)
-    if match is None:
-        return brief._replace(wrong=re.sub(":$", ".", brief.wrong), step=NEXT_STEP)
-    return brief._replace(wrong=f"{match[1]}.", step=f"{NEXT_STEP.removesuffix(':')}, to {match[2]}:")
+def has_own_step(entry: Entry) -> bool:
+    """Tell whether an entry's step is complete without the text of its cause."""
+    brief = _own_words(entry)
+    return brief is not None and bool(brief.step)
 
 
 def with_details(entry: Entry, brief: Brief) -> tuple[Brief, Optional[Remedy]]:

@@ -145,7 +145,7 @@ def test_cut_keeps_the_resource_and_the_last_words_of_its_program(kind):
 
 def test_purpose_of_a_command_stands_before_that_command():
     finding = check_finding("web", "fs#1", WARNING, "it is full; to see its use", "df")._replace(node="n1")
-    assert [line.strip() for line in lines_of(finding)[-2:]] == ["Next step, to see its use:", "df"]
+    assert [line.strip() for line in lines_of(finding)[-2:]] == ["To see its use:", "df"]
 
 
 def test_equal_alarms_of_this_node_and_a_peer_count_once():
