@@ -41,7 +41,7 @@ from opensvc_hb.core.queries.file_versions import awaits_file
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.ranking import choose_node, nodes_before
-from opensvc_hb.core.queries.relations import nodes_in
+from opensvc_hb.core.queries.relations import nodes_in, states_by_node
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import (
@@ -339,6 +339,13 @@ def _has_just_joined_move(turn: Turn, instance: Instance) -> bool:
     return has_just_begun_stop and instance.switchover.rule_id == related_moves.GROUP_MOVE_RULE
 
 
+def _why_no_owner(turn: Turn, name: str) -> str:
+    for node, state in states_by_node(turn.current(), name).items():
+        if state in TRANSITIONAL:
+            return f"it is {state.name} on {node}: try again when that has ended"
+    return "it runs on no node that is heard"
+
+
 def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `giveback`: switch the service's group to its best node, wherever it runs."""
     name = instance.service
@@ -349,7 +356,7 @@ def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> Non
     peer = remote_switch.running_peer(turn, name)
     owner = turn.config.node if instance.state in UP else "" if peer is None else peer.node
     if not owner:
-        turn.reply(event.command_id, ExitCode.DONE, f"{name}: it runs on no node that is heard")
+        turn.reply(event.command_id, ExitCode.DONE, f"{name}: {_why_no_owner(turn, name)}")
         return
     state = turn.current()
     group = running_group(state, name, owner, with_leaders=False)

@@ -729,6 +729,12 @@ def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
     assert bool(state.instances["svc1"].health.missing_prerequisite) is (cause is Cause.DISK_LOST)
 
 
+def test_giveback_names_a_stop_that_is_under_way():
+    state, _ = command(running_node(watched_config()), Verb.STOP)
+    (reply,) = only(command(state, Verb.GIVEBACK)[1], fx.Reply)
+    assert "STOPPING on deb1" in reply.text
+
+
 def test_planned_stop_keeps_its_whole_time_until_an_operator_forces_it():
     state, effects = command(running_node(watched_config()), Verb.STOP)
     assert graces(effects) == [None]
