@@ -208,6 +208,8 @@ class InstalledAdapter(Agent):
                 removed = installed_recovery.removed_resources(loader.running(svcname))
         installed_recovery.stop_removed_programs(removed, times)
         service = self._readable_service(svcname)
+        if service is not None:
+            installed_recovery.end_silent_engine(service, times)
         exit_code = self._calls.stop(svcname, service, times)
         service = service or loader.service(svcname)
         members = moving(service.members)

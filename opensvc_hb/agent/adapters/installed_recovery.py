@@ -31,6 +31,7 @@ KILL_AGAIN_S = 2.0  # a stop command that begins after the first kill may hang t
 AGENT_WAIT_S = 20.0  # how long an agent may go on after the programs' time is over
 AGENT_EXIT_S = 1.0
 ENGINE_WAIT_S = 8.0  # how long a service's own engine may go on after its containers' time is over
+ENGINE_SILENCE_S = 30.0  # how long a planned stop waits for the first answer of that engine
 _BELOW_FILE_SYSTEMS = STOP_ORDER[STOP_ORDER.index("fs") + 1 :]
 
 
@@ -88,12 +89,16 @@ def _engine_keeper(members: Sequence[ServiceResource]) -> Optional[OwnEngineCont
     return None
 
 
-def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bool:
-    """Tell whether an agent's failed stop may be a decision, or has left a program that needs its storage."""
+def _has_stop_condition(service: Service) -> bool:
     sections = service.config.file.sections
     if has_trigger(service.config, sections, "blocking_pre_stop"):
         return True
-    if any(value_of(service.config, section, "stop_requires") for section in sections):
+    return any(value_of(service.config, section, "stop_requires") for section in sections)
+
+
+def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bool:
+    """Tell whether an agent's failed stop may be a decision, or has left a program that needs its storage."""
+    if _has_stop_condition(service):
         return True
     for member in members:
         program = member.resource
@@ -168,6 +173,20 @@ def end_own_engine(members: Sequence[ServiceResource], times: StopTimes) -> bool
         keeper.context.error(str(error))
         return False
     return True
+
+
+def end_silent_engine(service: Service, times: StopTimes) -> None:
+    """Before a planned stop, end an engine for which the agent would wait until the stop's time is over."""
+    members = moving(service.members)
+    keeper = _engine_keeper(members)
+    if keeper is None or not times.is_planned:
+        return
+    # The agent may yet refuse the stop, and an application may need the containers for its own stop.
+    if _has_stop_condition(service) or any(member.rid.startswith("app#") for member in members):
+        return
+    if keeper.private_engine.is_silent_for(ENGINE_SILENCE_S):
+        keeper.context.warning(f"the service's docker daemon does not answer within {ENGINE_SILENCE_S:g} s")
+        end_own_engine(members, times)
 
 
 def _engine_deadline(keeper: OwnEngineContainer, times: StopTimes) -> float:

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Optional, Sequence
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.containers.declared import processes_of
 from opensvc_hb.linux.containers.direct_stop import end_containers
+from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 from opensvc_hb.linux.containers.engine_files import container_id_of
 from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
@@ -72,6 +73,20 @@ class PrivateEngine:
         data_dir = option_value(command_line(process.pid), "--data-root", "-g")
         return data_dir is not None and os.path.normpath(data_dir) == self._data_dir
 
+    def _apis(self) -> Iterator[Engine]:
+        for daemon in filter(self._is_daemon, self.daemon_processes()):
+            address = option_value(command_line(daemon.pid), "-H") or ""
+            yield Engine(address.removeprefix("unix://"), ANSWER_LIMIT_S)
+
+    def is_silent_for(self, limit_s: float) -> bool:
+        """Tell whether the daemon runs, and gives no answer within this time."""
+        try:
+            for api in self._apis():
+                api.ping(limit_s)
+        except ActionError as error:
+            return isinstance(error, EngineTimeout)
+        return False
+
     def end(self, deadline: float, log: LogLine) -> None:
         """End the containers by `deadline`, and then the daemon; raises ActionError if a process survives."""
         containers = self._running_containers()
@@ -88,11 +103,9 @@ class PrivateEngine:
         """Only the daemon knows their stop signals; without its answer they get the usual one."""
         ids = self.container_ids()
         described: dict[str, Container] = {}
-        for daemon in filter(self._is_daemon, self.daemon_processes()):
-            address = option_value(command_line(daemon.pid), "-H") or ""
+        for api in self._apis():
             with contextlib.suppress(ActionError):
-                snapshot = Engine(address.removeprefix("unix://"), ANSWER_LIMIT_S).query()
-                described = {container.id: container for container in snapshot.containers}
+                described = {container.id: container for container in api.query().containers}
         return [described.get(each) or Container(each, "", "", "running") for each in ids]
 
 

@@ -251,6 +251,26 @@ def test_own_engine_ends_before_the_unmount_if_the_agents_stop_fails(node, monke
     assert steps == (["engine", "unmount", "engine"] if ends_engine else ["unmount"])
 
 
+@pytest.mark.parametrize(
+    ("is_silent", "more", "first"),
+    [
+        (True, "", "engine"),
+        (False, "", "stop"),
+        (True, "blocking_pre_stop = /bin/true\n", "stop"),
+        (True, UNIT_SECTION, "stop"),
+    ],
+    ids=["silent", "answers", "trigger", "application"],
+)
+def test_planned_stop_ends_a_silent_engine_before_the_agent_waits(node, monkeypatch, is_silent, more, first):
+    node.write(CONTAINER + more, default="docker_data_dir = /nowhere/web/docker")
+    steps = []
+    monkeypatch.setattr(PrivateEngine, "is_silent_for", lambda *_: is_silent)
+    monkeypatch.setattr(PrivateEngine, "end", lambda *_: steps.append("engine"))
+    node.act = lambda verb: steps.append(verb) or 0
+    node.adapter.stop("web")
+    assert steps[0] == first
+
+
 def test_containers_of_an_own_engine_count_as_the_services(node, monkeypatch):
     node.write(CONTAINER, default="docker_data_dir = /nowhere/web/docker")
     monkeypatch.setattr(PrivateEngine, "container_ids", lambda _self: {"a" * 64})
