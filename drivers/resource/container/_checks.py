@@ -51,6 +51,7 @@ def container_findings(
             yield ENGINE_DOWN
     except ActionError as error:
         yield Finding(str(error))
+        return  # the container itself may hold its ports
     else:
         container = engine_state.find_container(spec.name)
         client = "docker" if daemon is None else f"svcmgr -s {svcname} docker"

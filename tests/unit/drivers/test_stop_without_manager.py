@@ -5,6 +5,7 @@ A child process stands for each container. The engines' files are real files.
 
 import json
 import signal
+import socket
 import subprocess
 
 import pytest
@@ -21,7 +22,7 @@ from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.docker_service import Service, engine, named
-from tests.unit.driver_loader import Recorder, context, converted, driver, module
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 from tests.unit.fake_engine import short_directory
 
 NAME = "svc1.container.1"
@@ -130,6 +131,15 @@ class TestSystemDocker:
         with pytest.raises(ActionError, match="docker has failed"):
             stop(node)
         assert own.poll() is None
+
+
+@pytest.mark.usefixtures("failed_docker")
+def test_port_is_not_called_taken_while_docker_cannot_tell_whose_it_is(node):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        service = Service(node.top, run_args=f"-p {listener.getsockname()[1]}:80")
+        lines = checked(service.first)
+    assert "docker has failed" in lines
+    assert "run_args" not in [line.keyword for line in lines]
 
 
 def test_private_daemon_with_a_failed_disk_is_killed_after_its_last_container(node, monkeypatch):
