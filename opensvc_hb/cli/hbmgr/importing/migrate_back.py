@@ -20,7 +20,11 @@ from opensvc_hb.cli.hbmgr.importing.command import give_order, is_as_imported, s
 from opensvc_hb.cli.hbmgr.importing.guardian import dismiss_guardian
 from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, MigrationRefused, start_daemon
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
-from opensvc_hb.cli.hbmgr.importing.rehearsal import WITH_STOPPED_SERVICES
+from opensvc_hb.cli.hbmgr.importing.rehearsal import (
+    WITH_STOPPED_SERVICES,
+    has_other_packets,
+    shared_memory_sizes,
+)
 from opensvc_hb.cli.hbmgr.importing.source import read_state
 from opensvc_hb.cli.hbmgr.importing.switch import UNIT, disable_openha, enable_openha, start_openha
 from opensvc_hb.client import is_locked
@@ -34,6 +38,7 @@ from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.status_types import UP, NodeStatus
 
 OPENHA_MONITOR_LIMIT_S = 10.0
+SHARED_MEMORY_LIMIT_S = 3.0  # OpenHA's monitor makes its shared memory just after its start
 STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
 # The numbers by which OpenHA's state files represent these states.
 OPENHA_STATE_NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN_STOP: 6}
@@ -97,6 +102,8 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         _restore_our_daemon(job)
         heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
         raise MigrateFailed(f"{error}\n{heading} {job.command} --back") from error
+    if not _silent_peers(status):  # a peer that we do not hear may run that same old OpenHA
+        _undo_if_too_old(job)
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
         run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
@@ -138,6 +145,20 @@ def _run_openha(job: Migration) -> None:
     start_openha(job.root, job.source.init)
     if not wait_until(lambda: MONITOR in (name for _, name in job.programs()), OPENHA_MONITOR_LIMIT_S):
         raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{job.source.init} restart': see syslog")
+
+
+def _undo_if_too_old(job: Migration) -> None:
+    """Only a running OpenHA shows its version. It has started nothing: the stopped services are frozen."""
+    wait_until(lambda: bool(shared_memory_sizes(job.programs())), SHARED_MEMORY_LIMIT_S)
+    if not has_other_packets(job.programs()):
+        return
+    migrate.stop_openha(job.programs(), job.programs)
+    _restore_our_daemon(job)
+    raise MigrateFailed(
+        "this OpenHA is older than 0.4.4, and would misread the other node's heartbeats\n"
+        "so our daemon runs here again, and what runs is frozen: hbmgr on SVC\n"
+        'to return with stopped services, see "Back" in docs/2-setup/openha.md'
+    )
 
 
 def _restore_our_daemon(migration: Migration) -> None:

@@ -40,7 +40,7 @@ class _RehearsalRoot(Root):
 
 def rehearsed(plan: ImportPlan, root: Root, node: str, openha_processes: Programs) -> ImportPlan:
     """Return the plan with those errors too. Only a running OpenHA shows its version, and whom it hears."""
-    if _has_other_packets(openha_processes):
+    if has_other_packets(openha_processes):
         problem = "this OpenHA is older than 0.4.4, and does not understand our heartbeats, so the nodes "
         problem += f"cannot move one by one: {WITH_STOPPED_SERVICES}"
         return replace(
@@ -63,16 +63,20 @@ def for_dry_run(plan: ImportPlan, root: Root, node: str, openha_processes: Progr
     return replace(plan, notes=(*plan.notes, *notes))
 
 
-def _has_other_packets(openha_processes: Programs) -> bool:
+def has_other_packets(openha_processes: Programs) -> bool:
     """OpenHA has no option that tells its version. But its daemons share memory that holds whole packets."""
+    sizes = shared_memory_sizes(openha_processes)
+    return bool(sizes) and all(size % PACKET_BYTES for size in sizes)
+
+
+def shared_memory_sizes(openha_processes: Programs) -> list[int]:
     segment_ids = set()
     for pid, _ in openha_processes:
         for columns in map(str.split, text_of(f"/proc/{pid}/maps").splitlines()):
             if columns[5:] and columns[5].startswith("/SYSV"):
                 segment_ids.add(columns[4])  # the place of a file's inode
     segments = map(str.split, text_of("/proc/sysvipc/shm").splitlines())
-    sizes = [int(size) for _key, segment_id, _mode, size, *_ in segments if segment_id in segment_ids]
-    return bool(sizes) and all(size % PACKET_BYTES for size in sizes)
+    return [int(size) for _key, segment_id, _mode, size, *_ in segments if segment_id in segment_ids]
 
 
 def _silent_peers(plan: ImportPlan, node: str) -> Iterator[ConfigurationError]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 
@@ -343,3 +344,21 @@ def test_node_returns_to_openha_if_the_peer_is_not_heard(field, monkeypatch):
     assert (node.openha, node.ours, has_executable_daemon(field.programs)) == (["nmond"], False, True)
     states = [(field.states / name / "STATE.n1").read_bytes() for name in ("registry", "busybox")]
     assert states == [b"2\0", b"6\0"], "OpenHA must not start what it has not heard of"
+
+
+@pytest.mark.parametrize(("packet_bytes", "stays"), [(3240, True), (9384, False)])
+def test_way_back_is_undone_if_openha_would_misread_the_peer(field, monkeypatch, packet_bytes, stays):
+    write_key(field)
+    node = Moved(field, monkeypatch)
+    node.move()
+    monkeypatch.setattr(migrate, "stop_daemon", lambda _root: setattr(node, "ours", False))
+    monkeypatch.setattr(migrate_back, "start_daemon", lambda _job: setattr(node, "ours", True))
+    monkeypatch.setattr(migrate_back, "is_locked", lambda _path: node.ours)
+    monkeypatch.setattr(migrate_back, "start_openha", node.back)
+    for user in (rehearsal, migrate_back):
+        monkeypatch.setattr(user, "shared_memory_sizes", lambda _programs: [16 * packet_bytes])
+    status = {"peers": {"n2": {"liveness": "alive"}}, "services": {}}
+    job = move(field, lambda _: {"ok": True, "status": status}, lambda: [(1, name) for name in node.openha])
+    with pytest.raises(MigrateFailed, match="older than") if stays else contextlib.nullcontext():
+        migrate_to_openha(job)
+    assert (node.ours, not node.openha, not has_executable_daemon(field.programs)) == (stays, stays, stays)
