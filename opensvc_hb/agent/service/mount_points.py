@@ -115,7 +115,7 @@ class MountPoints:
             path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             names = names_in(self._reserve)
-            if error.errno != errno.ENOSPC or not names:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not names:
                 raise
             (self._reserve / min(names)).rename(path)
 
