@@ -102,7 +102,9 @@ class RentedSite(contextlib.ExitStack):
     """n1 and n2 have our packages, and n3 has none. They run from `boot` until the context is closed."""
 
     def boot(self, workdir: Path) -> None:
-        first = CleanSystem(workdir / "n1", "trixie", f"{BASE_PACKAGES} sudo iputils-ping", "rented")
+        first = CleanSystem(
+            workdir / "n1", "trixie", f"{BASE_PACKAGES} sudo sudo-rs iputils-ping", "rented-2"
+        )
         first.run(PREPARE)
         for name in ("n3", "router"):
             subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)
