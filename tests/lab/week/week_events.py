@@ -137,23 +137,36 @@ MISTAKES = (
     ),
 )
 FAILURE_EVENTS = (
-    Event("the database crashes", machines.crash_application, Outcome.STAYS),
+    Event("the database crashes", machines.crash_application, Outcome.STAYS, is_reported=True),
     Event(
         "the database hangs", applications.hang_database, Outcome.STAYS, Trait.PLAIN_SERVER, is_compared=False
     ),
     Event("the cable is pulled", machines.pull_cable, Outcome.MAY_MOVE, Trait.PLAIN_SERVER),
-    Event("the active node is isolated", kernels.isolate_active_node, Outcome.MAY_RESET, Trait.KERNELS),
+    Event(
+        "the active node is isolated",
+        kernels.isolate_active_node,
+        Outcome.MAY_RESET,
+        Trait.KERNELS,
+        is_reported=True,
+    ),
     Event(
         "the data disk fails", machines.fail_data_disk, Outcome.MAY_MOVE, Trait.DATA_DISK, is_compared=False
     ),
-    Event("a power cut", machines.cut_power, Outcome.MAY_MOVE),
-    Event("a power cut of all nodes", machines.cut_all_power, Outcome.MAY_MOVE),
-    Event("a power cut of all, and the NAS boots last", kernels.boot_nas_last, Outcome.MAY_MOVE, Trait.NAS),
+    Event("a power cut", machines.cut_power, Outcome.MAY_MOVE, is_reported=True),
+    Event("a power cut of all nodes", machines.cut_all_power, Outcome.MAY_MOVE, is_reported=True),
+    Event(
+        "a power cut of all, and the NAS boots last",
+        kernels.boot_nas_last,
+        Outcome.MAY_MOVE,
+        Trait.NAS,
+        is_reported=True,
+    ),
     Event(
         "a power cut of both, and the owner returns alone",
         kernels.boot_owner_alone,
         Outcome.STAYS,
         Trait.KERNELS,
+        is_reported=True,
     ),
     Event(
         "the nodes' own disks turn read-only, and all boot",
@@ -162,7 +175,12 @@ FAILURE_EVENTS = (
         Trait.PLAIN_SERVER,
     ),
     # This comes last, because a write of the waking node can damage the data on a disk without a reservation.
-    Event("the active node pauses beyond the takeover", machines.pause_active_node, Outcome.MAY_RESET),
+    Event(
+        "the active node pauses beyond the takeover",
+        machines.pause_active_node,
+        Outcome.MAY_RESET,
+        is_reported=True,
+    ),
 )
 EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *FAILURE_EVENTS)
 

@@ -32,6 +32,7 @@ class Fault(enum.Enum):
     MOVED = "a service has moved"
     RESTARTED = "an application was restarted"
     MESSAGES = "too many messages"
+    SILENCE = "no message has reported a failure"
     ADVICE = "a command of the status has failed, or has left its finding"
 
 
@@ -41,6 +42,7 @@ class Event(NamedTuple):
     outcome: Outcome
     needs: Trait = Trait.NONE
     is_compared: bool = True  # False if the plain server is left out, because it would never recover
+    is_reported: bool = False  # True if a failure ends the application, so that a message must come
 
 
 class Observation(NamedTuple):
@@ -69,7 +71,7 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
     seen = observe(week, event)
     resets = week.take_resets()
     bad_advice = follow_advice(week)
-    messages = week.take_messages(is_news_expected=seen.has_new_processes)
+    messages = week.take_messages(is_news_expected=event.is_reported or seen.has_new_processes)
     is_harmless = event.outcome is Outcome.UNTOUCHED and max(seen.waits_s.values()) <= GAP_MAX_S
     figures = [f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items()]
     figures.append(f"{len(resets)} resets")
@@ -83,6 +85,7 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
         Fault.MOVED: seen.has_moved and not event.outcome.may_move,
         Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
         Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX) and messages,
+        Fault.SILENCE: event.is_reported and messages == [],
         Fault.ADVICE: bad_advice,
     }
     faults = {fault: found for fault, found in evidence.items() if found}
