@@ -15,13 +15,14 @@ import socket
 import subprocess
 import tempfile
 from dataclasses import dataclass, field, replace
-from typing import Callable, Mapping, NamedTuple, Optional, Sequence
+from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.kept_program import KeptProgram
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Account, Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
@@ -107,6 +108,11 @@ def as_user(user: pwd.struct_passwd, program: Program) -> Program:
     return program._replace(account=account, environment=environment, folder="/")
 
 
+def _for_a_step(ssh: Program) -> Program:
+    """Give ssh its own session, so that a second Ctrl-C cannot kill a rollback."""
+    return ssh._replace(has_own_session=True, output_bytes_max=ANSWER_BYTES_MAX)
+
+
 @dataclass(frozen=True)
 class Login:
     """Root's own way to a machine: the login that `setup` has left, or else root's settings of ssh."""
@@ -141,6 +147,16 @@ class Login:
         """Run a program there as root; raises Refused if ssh fails."""
         return self._result_of(self.program(words, input_text), limit_s)
 
+    def start(self, words: Sequence[str]) -> KeptProgram:
+        """Start a program there as root, for `ask`; raises Refused."""
+        with self._explaining_errors(NO_TIME_LIMIT):
+            return KeptProgram(_for_a_step(self.program(words, "\n")))
+
+    def ask(self, program: KeptProgram, line: str, limit_s: float) -> CommandResult:
+        """Give that program a line, and return its answer; raises Refused if ssh fails."""
+        with self._explaining_errors(limit_s):
+            return self._require_reached(program.ask(line, limit_s))
+
     def address(self) -> str:
         """Return the address to which ssh connects; raises Refused."""
         lines = self._result_of(self.ssh_settings(), remote.ANSWER_LIMIT_S).stdout.splitlines()
@@ -151,7 +167,9 @@ class Login:
             raise Refused(f"{name} has no address on this node: name that machine by its address") from None
 
     def _result_of(self, ssh: Program, limit_s: float) -> CommandResult:
-        result = self._attempt(ssh, limit_s)
+        return self._require_reached(self._attempt(ssh, limit_s))
+
+    def _require_reached(self, result: CommandResult) -> CommandResult:
         if result.status == remote.SSH_FAILED:
             reason = remote.reason_of(result.stderr, result.stdout, result.status)
             remedy = self.remedy(result.stderr)
@@ -159,9 +177,13 @@ class Login:
         return result
 
     def _attempt(self, ssh: Program, limit_s: float) -> CommandResult:
+        with self._explaining_errors(limit_s):
+            return _for_a_step(ssh).run(limit_s)
+
+    @contextlib.contextmanager
+    def _explaining_errors(self, limit_s: float) -> Iterator[None]:
         try:
-            # ssh gets its own session, so that a second Ctrl-C cannot kill a rollback.
-            return ssh._replace(has_own_session=True, output_bytes_max=ANSWER_BYTES_MAX).run(limit_s)
+            yield
         except subprocess.TimeoutExpired as error:
             problem = f"has not answered within {limit_s:g} s, so its step is interrupted"
             raise Refused(f"{self.host}: {problem}; is it busy? Run the command again") from error

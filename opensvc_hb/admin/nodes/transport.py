@@ -1,6 +1,7 @@
 """How does a request get to a node? This node answers directly, and another one by ssh.
 
-There `hbmgr setup --told` reads one JSON object, and answers with another. Both nodes run the same code.
+There `hbmgr setup --told` answers each line with a JSON object. Both nodes run the same code. A login and the
+start of Python take longer than most requests, so one session carries many of them.
 If the command ends or is interrupted, its ssh ends, and the other node interrupts its work. If that node does
 not notice, because the network is cut, the next request about the same service waits for that work.
 """
@@ -9,16 +10,21 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass, replace
-from typing import Any, Callable, Container, Mapping, cast
+from typing import Any, Callable, Container, Mapping, Optional, cast
 
 from opensvc_hb import __version__
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
 from opensvc_hb.agent.support import remote
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.kept_program import KeptProgram
 from opensvc_hb.parsing.printable import printable, sanitize
+
+_ANSWERING = ("hbmgr", "setup", "--told")
+SESSION_IDLE_MAX_S = 20.0  # after a longer pause the node may have rebooted, which ssh would not know yet
 
 # Sends one request to a node, and returns the reply as a JSON object; raises Refused with the node's name.
 Client = Callable[[Request[Any]], Mapping[str, Any]]
@@ -32,29 +38,39 @@ def client_of(login: Login) -> Client:
     return _SshClient(login, login.host)
 
 
-@dataclass(frozen=True)
 class _SshClient:
     """The way to another node."""
 
-    login: Login
-    node: str  # the name that it must have; in `setup`, ssh may know it as USER@ADDRESS
+    def __init__(self, login: Login, node: str) -> None:
+        self.login = login
+        self._node = node  # the name that it must have; in `setup`, ssh may know it as USER@ADDRESS
+        self._has_same_release = False  # an older release answers only at the end of its input
+        self._session: Optional[KeptProgram] = None
+        self._answered_at = 0.0
 
     def __call__(self, request: Request[Any]) -> Mapping[str, Any]:
-        return _send_by_ssh(self.login, self.node, request)
+        host = self.login.host
+        message = request.as_message()
+        if request.needs_same_release:  # `setup` may know a node only by its address
+            message["addressee"] = self._node
+        result = self._ask(json.dumps(message), request.limit_s)
+        self._answered_at = boottime()
+        json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
+        if result.status == 0 and json_lines:
+            reply = parse_reply(host, request, json_lines[-1])
+            self._has_same_release = reply.get("version") == __version__
+            return reply
+        _require_same_version(self.login)
+        reason = remote.reason_of(result.stderr, result.stdout, result.status)
+        raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
 
-
-def _send_by_ssh(login: Login, node: str, request: Request[Any]) -> Mapping[str, Any]:
-    host = login.host
-    message = request.as_message()
-    if request.needs_same_release:  # `setup` may know a node only by its address
-        message["addressee"] = node
-    result = login.run(("hbmgr", "setup", "--told"), json.dumps(message), request.limit_s)
-    json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
-    if result.status == 0 and json_lines:
-        return parse_reply(host, request, json_lines[-1])
-    _require_same_version(login)
-    reason = remote.reason_of(result.stderr, result.stdout, result.status)
-    raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
+    def _ask(self, line: str, limit_s: float) -> CommandResult:
+        if not self._has_same_release:
+            return self.login.run(_ANSWERING, line, limit_s)
+        is_stale = boottime() > self._answered_at + SESSION_IDLE_MAX_S
+        if self._session is None or is_stale or not self._session.is_running:
+            self._session = self.login.start(_ANSWERING)
+        return self.login.ask(self._session, line, limit_s)
 
 
 def parse_reply(host: str, request: Request[Any], line: str) -> Mapping[str, Any]:
@@ -100,7 +116,7 @@ class Nodes:
     def add(self, name: str, host: str) -> None:
         """Add a node that ssh knows as `host`."""
         client = self._connect(host)
-        self._clients[name] = replace(client, node=name) if isinstance(client, _SshClient) else client
+        self._clients[name] = _SshClient(client.login, name) if isinstance(client, _SshClient) else client
 
     def send(self, node: str, request: Request[Reply]) -> Reply:
         """Have a node answer a request; raises Refused."""

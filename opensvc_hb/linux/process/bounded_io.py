@@ -98,6 +98,9 @@ class _Output:
     def is_too_long(self) -> bool:
         return self.dropped > 0 or len(self._tail) > self._half_max_bytes
 
+    def ends_with(self, mark: bytes) -> bool:
+        return (self._head[-len(mark) :] + self._tail[-len(mark) :]).endswith(mark)
+
     def _trim_tail(self) -> None:
         excess_bytes = len(self._tail) - self._half_max_bytes
         if excess_bytes > 0:
@@ -119,6 +122,7 @@ def communicate(
     is_cut: bool = True,  # True truncates longer output; False raises TooLongError
     undecoded: str = "replace",  # the `errors` argument of `bytes.decode`
     before_kill: Callable[[], None] = lambda: None,  # called while its descendants can still be found
+    end_mark: bytes = b"",  # if given, its input stays open, and it runs on once its stdout ends with this
 ) -> tuple[str, str]:
     """Send `words` to a program's input, and return its stdout and stderr when it has ended.
 
@@ -128,30 +132,49 @@ def communicate(
         subprocess.TimeoutExpired, TooLongError.
     """
     try:
-        pipes = _Pipes(process, words.encode(), most_bytes, is_cut)
-        pipes.transfer_until_exit(limit_s)
-        process.wait()
+        pipes = _Pipes(process, words.encode(), most_bytes, is_cut, end_mark)
+        pipes.transfer(limit_s)
+        if not pipes.has_end_mark:
+            process.wait()
     except BaseException:
         before_kill()
         _kill_process(process)
         raise
-    _close_pipes(process)
+    if not pipes.has_end_mark:
+        _close_pipes(process)
     stdout = pipes.stdout.content().decode("utf-8", undecoded)
     stderr = pipes.stderr.content().decode("utf-8", undecoded)
     return stdout, stderr
+
+
+def dismiss(process: subprocess.Popen[bytes]) -> None:
+    """End the input of a program, and kill it unless it then exits by itself."""
+    import subprocess
+
+    _close_pipes(process)
+    try:
+        process.wait(DRAIN_S)
+    except subprocess.TimeoutExpired:
+        _kill_process(process)
 
 
 class _Pipes:
     """The pipes to and from a running program."""
 
     def __init__(
-        self, process: subprocess.Popen[bytes], stdin_data: bytes, max_bytes: int, truncate: bool
+        self,
+        process: subprocess.Popen[bytes],
+        stdin_data: bytes,
+        max_bytes: int,
+        truncate: bool,
+        end_mark: bytes,
     ) -> None:
         self.stdout = _Output(max_bytes)
         self.stderr = _Output(max_bytes)
         self._process = process
         self._max_bytes = max_bytes
         self._truncate = truncate
+        self._end_mark = end_mark
         self._unsent_input = memoryview(stdin_data)
         self._open_outputs: dict[int, _Output] = {}
         self._poller = select.poll()
@@ -163,8 +186,12 @@ class _Pipes:
             os.set_blocking(process.stdin.fileno(), False)
             self._poller.register(process.stdin, select.POLLOUT)
 
-    def transfer_until_exit(self, limit_s: float) -> None:
-        """Write and read until the program has exited; then read the rest, for at most DRAIN_S."""
+    @property
+    def has_end_mark(self) -> bool:
+        return bool(self._end_mark) and self.stdout.ends_with(self._end_mark)
+
+    def transfer(self, limit_s: float) -> None:
+        """Write and read until the end mark, or until the program's exit and at most DRAIN_S after it."""
         import subprocess
 
         deadline = boottime() + limit_s
@@ -177,7 +204,9 @@ class _Pipes:
             self._poller.register(pidfd, select.POLLIN)
             has_exited = False
             while not has_exited and boottime() < deadline:
-                has_exited = pidfd in self._transfer(deadline)
+                has_exited = pidfd in self._serve_pipes(deadline)
+                if self.has_end_mark:
+                    return
             self._poller.unregister(pidfd)
         finally:
             os.close(pidfd)
@@ -187,9 +216,9 @@ class _Pipes:
 
     def _drain(self, deadline: float) -> None:
         while self._open_outputs and boottime() < deadline:
-            self._transfer(deadline)
+            self._serve_pipes(deadline)
 
-    def _transfer(self, deadline: float) -> list[int]:
+    def _serve_pipes(self, deadline: float) -> list[int]:
         """Wait until a descriptor is ready, and serve the pipes that are; return all ready descriptors."""
         wait_s = min(max(0.0, deadline - boottime()), _POLL_MAX_S)
         ready_fds = []
@@ -202,7 +231,8 @@ class _Pipes:
             self._unsent_input = _write_some(stdin.fileno(), self._unsent_input)
             if not self._unsent_input:
                 self._poller.unregister(stdin)
-                stdin.close()
+                if not self._end_mark:
+                    stdin.close()
         return ready_fds
 
     def _read(self, pipe_fd: int) -> None:

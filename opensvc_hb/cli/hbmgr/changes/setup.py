@@ -34,6 +34,7 @@ from opensvc_hb.cli.hbmgr.arguments import (
 )
 from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
 from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.linux.process.kept_program import END_MARK
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.printable import size_text
 
@@ -134,16 +135,17 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def answer_standard_input(root: Root, node: str) -> ExitCode:
-    """Answer the request that another node sends by ssh."""
+    """Answer the requests that another node sends by ssh, one in each line."""
     must_be_root()
-    message = json.load(sys.stdin)
-    signal.signal(signal.SIGIO, _interrupt_if_abandoned)  # SIGIO arrives if the caller closes our stdout
+    signal.signal(signal.SIGIO, signal.SIG_IGN)
     fcntl.fcntl(1, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(1, fcntl.F_SETFL, fcntl.fcntl(1, fcntl.F_GETFL) | os.O_ASYNC)
-    _interrupt_if_abandoned()
-    reply = answer_other_node(root, node, message)
-    signal.signal(signal.SIGIO, signal.SIG_IGN)
-    print(json.dumps(reply))
+    for line in filter(str.strip, sys.stdin):
+        signal.signal(signal.SIGIO, _interrupt_if_abandoned)  # SIGIO arrives if the caller closes our stdout
+        _interrupt_if_abandoned()
+        reply = answer_other_node(root, node, json.loads(line))
+        signal.signal(signal.SIGIO, signal.SIG_IGN)
+        print(json.dumps(reply), END_MARK, sep="\n", end="", flush=True)
     return ExitCode.DONE
 
 

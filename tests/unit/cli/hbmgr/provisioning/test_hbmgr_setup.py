@@ -672,7 +672,7 @@ def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp
             second = subprocess.run(argv, input=request, capture_output=True, check=True, timeout=60)
             assert (
                 f"process {step.pid} (long) of an earlier command still runs"
-                in json.loads(second.stdout)["error"]
+                in json.loads(second.stdout.splitlines()[0])["error"]
             )
             step.stdout.close()
             wait_for((tmp_path / "cleaned up").exists, "the step is interrupted")
