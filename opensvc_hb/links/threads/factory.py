@@ -28,12 +28,13 @@ from opensvc_hb.links.threads.slot_watch import SlotWatch
 from opensvc_hb.links.wire.codec import Opener, Sealer
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.links.wire.keyring import Keyring
-from opensvc_hb.links.wire.lease_block import WRITER_BYTES, LeaseSeal
+from opensvc_hb.links.wire.lease_block import WRITER_FIELDS, LeaseSeal
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, LEASE_BLOCK_INDEX, encode_slot
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 
 _LEASE_START = LEASE_BLOCK_INDEX * BLOCK_BYTES
-WRITER_MARK = slice(_LEASE_START, _LEASE_START + WRITER_BYTES)  # the same in each slot that one daemon writes
+# The part that is the same in each slot that one daemon writes.
+WRITER_MARK = slice(_LEASE_START + WRITER_FIELDS.start, _LEASE_START + WRITER_FIELDS.stop)
 
 
 class LinkContext(NamedTuple):

@@ -39,7 +39,8 @@ LEASE_MAGIC = b"OSHBLEAS"
 LEASE_VERSION = 1
 
 _FIXED_FIELDS = struct.Struct("!8sBBH8sIQQQdBB")
-WRITER_BYTES = 32  # the fields up to the incarnation, which are the same in all writes of one daemon
+# The two tags and the incarnation are the same in all writes of one daemon. The flags and the key are not.
+WRITER_FIELDS = slice(struct.calcsize("!8sBBH"), struct.calcsize("!8sBBH8sIQ"))
 _FLAG_COUNTS_FROM_BEAT = 1
 _FLAG_HEEDS_WAIVERS = 2
 _FLAG_HEEDS_PROMISES = 4

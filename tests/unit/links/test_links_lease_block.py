@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import fields, replace
 
 import pytest
 
-from opensvc_hb.core.model.messages import SERVICE_TAGS
+from opensvc_hb.core.model.messages import SERVICE_TAGS, LeaseBlock
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
-from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
+from opensvc_hb.links.wire.lease_block import WRITER_FIELDS, LeaseSeal, NoLease, UnverifiedLease, parse_unverified
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
@@ -36,6 +36,20 @@ def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_na
     block = replace(block, maintenance_tags=frozenset({0, 9, SERVICE_TAGS - 1}))
     seal = make_seal(LINK, node=name)
     assert seal.decode(seal.encode(block, DATAGRAM), DATAGRAM) == block
+
+
+def test_only_the_incarnation_and_the_link_change_the_mark_by_which_the_guardian_knows_its_daemon():
+    """A crash notice has other flags than the last heartbeat, and must still replace it."""
+
+    def mark(seal=SEAL, **changes):
+        return seal.encode(make_lease(**changes), DATAGRAM)[WRITER_FIELDS]
+
+    flags = {field.name: True for field in fields(LeaseBlock) if field.type == "bool"}
+    assert "replicas_in_step" in flags
+    assert mark(sequence=9, longest_timeout_s=20.0, claimed_node=NODES[1], **flags) == mark()
+    assert mark(make_seal(LINK, Keyring(b"c" * 16, (NEXT_KEY,)))) == mark()
+    assert mark(incarnation=8) != mark()
+    assert mark(make_seal(make_link(port=1))) != mark()
 
 
 def test_every_flipped_bit_of_a_lease_block_is_refused():
