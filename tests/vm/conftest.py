@@ -29,6 +29,7 @@ from tests.vm.image import copy_disk, digest_of, ensure_image
 from tests.vm.kept import kept
 from tests.vm.qemu import QemuVm
 from tests.vm.readme_beds import ReadmeBed
+from tests.vm.unstable_kernel import UnstableUserModeVm, with_unstable_kernel
 from tests.vm.user_mode import UserModeVm, can_run
 from tests.vm.vm import File
 
@@ -38,6 +39,7 @@ WORKDIR = pytest.StashKey()
 LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install --yes /root/opensvc-hb*.deb"
 INSTALL_LIMIT_S = 300.0
+HAS_UNSTABLE_KERNEL = os.environ.get("VM_KERNEL") == "unstable"
 
 
 def pytest_collection_modifyitems(items):
@@ -54,7 +56,7 @@ def vm_image():
     """The image, built by now unless pytest was called directly."""
     if os.geteuid() != 0:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("the VM tier needs root")
-    return ensure_image()
+    return with_unstable_kernel(ensure_image()) if HAS_UNSTABLE_KERNEL else ensure_image()
 
 
 def pytest_configure(config):
@@ -93,6 +95,8 @@ def packages(vm_workdir):
 
 @pytest.fixture(scope="session")
 def quickest_machine(vm_image):
+    if HAS_UNSTABLE_KERNEL:
+        return UnstableUserModeVm
     return UserModeVm if can_run(vm_image) else QemuVm
 
 

@@ -75,8 +75,11 @@ class UserModeVm(Vm):
         for letter, disk in zip(string.ascii_lowercase, (self.root_disk, *self.disks)):
             words.append(f"ubd{letter}c={disk}")  # c: no lock, which could outlive a power cut
         for number, tap in enumerate(self.links.values()):
-            words.append(f"eth{number}=tuntap,{tap},{self._mac(number)}")
+            words.append(self._link_setting(number, tap))
         return words
+
+    def _link_setting(self, number: int, tap: str) -> str:
+        return f"eth{number}=tuntap,{tap},{self._mac(number)}"
 
     def _kernel_pid(self) -> int:
         """The kernel is the oldest child of its namespace's process 1."""

@@ -19,6 +19,11 @@ from tests.waiting import poll
 DATA_FOLDER = "/var/lib/postgresql/15/main"
 # Debian's Python has psycopg2.
 CLIENTS = ("/usr/bin/python3", "-I", Path(__file__).parents[2] / "lab/programs/week_clients.py")
+# Not each User-mode Linux has iptables.
+DROP_UDP = """
+tc qdisc add dev eth0 ingress
+tc filter add dev eth0 ingress protocol ip u32 match ip protocol 17 0xff action drop
+"""
 
 
 class KernelWeek(BaseWeek):
@@ -125,8 +130,7 @@ class KernelWeek(BaseWeek):
         self.set_cable(self.third_machine, is_connected)
 
     def set_udp(self, is_connected: bool) -> None:
-        verb = "--delete" if is_connected else "--append"
-        type_on(self.pair, f"iptables-legacy {verb} INPUT --protocol udp --jump DROP")
+        type_on(self.pair, "tc qdisc delete dev eth0 ingress" if is_connected else DROP_UDP)
 
 
 class CopiesWeek(KernelWeek):
