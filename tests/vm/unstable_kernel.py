@@ -36,7 +36,7 @@ umount /mnt
 
 def with_unstable_kernel(image: Image) -> Image:
     """Return a copy of an image that has this kernel and its modules; raises BuildError."""
-    digest = digest_of([Path(__file__).read_bytes()])
+    digest = digest_of([DOWNLOAD.encode(), ADD_MODULES.encode()])
     unpacked = kept("unstable-packages", digest, _download)
     libraries = unpacked / "usr/lib/x86_64-linux-gnu"
 
@@ -64,4 +64,5 @@ class UnstableUserModeVm(UserModeVm):
         return [*super()._kernel_settings(), "seccomp=on"]
 
     def _link_setting(self, number: int, tap: str) -> str:
-        return f"vec{number}:transport=tap,ifname={tap},mac={self._mac(number)}"
+        """Without `gro` the driver drops the large frames that its own tap sends."""
+        return f"vec{number}:transport=tap,ifname={tap},mac={self._mac(number)},gro=1"
