@@ -19,6 +19,7 @@ What differs from the C program: threads in place of processes, and no syslog (l
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import mmap
 import os
@@ -475,8 +476,17 @@ def watch(heard):
 # -- programs --------------------------------------------------------------------------------
 
 
+def attach_shared_memory():
+    """The size of the monitor's segment, 16 structures, is the only sign of the C program's version."""
+    libc = ctypes.CDLL(None)
+    segment = libc.shmget(0, ctypes.c_size_t(16 * 9384), 0o644)
+    libc.shmat(segment, None, 0)
+    libc.shmctl(segment, 0, None)  # IPC_RMID: the segment ends with this process
+
+
 def daemon():
     """Be the C program's daemons. SIGTERM ends it, but not while a script runs."""
+    attach_shared_memory()
     with open("/proc/self/comm", "w") as comm:
         comm.write("nmond")
     RUN.mkdir(exist_ok=True)

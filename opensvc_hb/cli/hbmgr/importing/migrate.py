@@ -196,13 +196,19 @@ def _import_and_start(job: Migration) -> None:
 
 
 def start_daemon(migration: Migration) -> None:
-    """Start and enable our daemon, and wait until it is ready; raises an HbError."""
-    daemon_starter = DaemonStarter(migration.root)
-    if not is_locked(str(migration.root.lock)):
-        daemon_starter()
-    await_daemon(daemon_starter, lambda message, _limit_s: migration.query(message))
-    if has_systemd_unit(migration.root):
+    """Enable and start our daemon, and wait until it is ready; raises an HbError."""
+    has_unit = has_systemd_unit(migration.root)
+    if has_unit:  # first, because a new daemon checks at once whether the next boot would start it
         run_systemctl("enable", UNIT)
+    daemon_starter = DaemonStarter(migration.root)
+    try:
+        if not is_locked(str(migration.root.lock)):
+            daemon_starter()
+        await_daemon(daemon_starter, lambda message, _limit_s: migration.query(message))
+    except HbError:
+        if has_unit and not is_locked(str(migration.root.lock)):  # the operator may now return to OpenHA
+            run_systemctl("disable", UNIT)
+        raise
     migration.report("opensvc-hb runs")
 
 

@@ -22,8 +22,8 @@ from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, Mig
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
 from opensvc_hb.cli.hbmgr.importing.rehearsal import (
     WITH_STOPPED_SERVICES,
-    has_other_packets,
     shared_memory_sizes,
+    version_objection,
 )
 from opensvc_hb.cli.hbmgr.importing.source import read_state
 from opensvc_hb.cli.hbmgr.importing.switch import UNIT, disable_openha, enable_openha, start_openha
@@ -38,7 +38,8 @@ from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.status_types import UP, NodeStatus
 
 OPENHA_MONITOR_LIMIT_S = 10.0
-SHARED_MEMORY_LIMIT_S = 3.0  # OpenHA's monitor makes its shared memory just after its start
+SHARED_MEMORY_LIMIT_S = 10.0  # OpenHA's monitor makes its shared memory just after its start
+_BACK_WITH_STOPPED_SERVICES = 'to return with stopped services, see "Back" in docs/2-setup/openha.md'
 STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
 # The numbers by which OpenHA's state files represent these states.
 OPENHA_STATE_NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2, State.FROZEN_STOP: 6}
@@ -102,8 +103,7 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         _restore_our_daemon(job)
         heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
         raise MigrateFailed(f"{error}\n{heading} {job.command} --back") from error
-    if not _silent_peers(status):  # a peer that we do not hear may run that same old OpenHA
-        _undo_if_too_old(job)
+    _undo_unless_version_fits(job, status)
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
         run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
@@ -147,18 +147,17 @@ def _run_openha(job: Migration) -> None:
         raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{job.source.init} restart': see syslog")
 
 
-def _undo_if_too_old(job: Migration) -> None:
+def _undo_unless_version_fits(job: Migration, status: NodeStatus) -> None:
     """Only a running OpenHA shows its version. It has started nothing: the stopped services are frozen."""
     wait_until(lambda: bool(shared_memory_sizes(job.programs())), SHARED_MEMORY_LIMIT_S)
-    if not has_other_packets(job.programs()):
+    objection = version_objection(job.programs())
+    if not objection:
         return
     migrate.stop_openha(job.programs(), job.programs)
     _restore_our_daemon(job)
-    raise MigrateFailed(
-        "this OpenHA is older than 0.4.4, and would misread the other node's heartbeats\n"
-        "so our daemon runs here again, and what runs is frozen: hbmgr on SVC\n"
-        'to return with stopped services, see "Back" in docs/2-setup/openha.md'
-    )
+    advice = "unfreeze nothing while the other node is not heard" if _silent_peers(status) else "hbmgr on SVC"
+    outcome = f"so our daemon runs here again, and what runs is frozen: {advice}"
+    raise MigrateFailed(f"{objection}\n{outcome}\n{_BACK_WITH_STOPPED_SERVICES}")
 
 
 def _restore_our_daemon(migration: Migration) -> None:
@@ -185,6 +184,10 @@ def _remaining_steps(migration: Migration) -> tuple[str, ...]:
                 manual_steps.append(f"{name} is frozen here: look, then {command}")
             else:
                 manual_steps.append(f"on {node}: {command} (where opensvc-hb runs: hbmgr unfreeze {name})")
+    objection = version_objection(migration.programs())  # the interrupted call may not have looked yet
+    if manual_steps and objection:
+        advice = "unfreeze nothing while the other node runs opensvc-hb"
+        raise MigrationRefused(f"{objection}: {advice}\n{_BACK_WITH_STOPPED_SERVICES}")
     return tuple(manual_steps)
 
 

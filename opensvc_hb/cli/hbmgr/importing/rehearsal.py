@@ -40,9 +40,9 @@ class _RehearsalRoot(Root):
 
 def rehearsed(plan: ImportPlan, root: Root, node: str, openha_processes: Programs) -> ImportPlan:
     """Return the plan with those errors too. Only a running OpenHA shows its version, and whom it hears."""
-    if has_other_packets(openha_processes):
-        problem = "this OpenHA is older than 0.4.4, and does not understand our heartbeats, so the nodes "
-        problem += f"cannot move one by one: {WITH_STOPPED_SERVICES}"
+    objection = version_objection(openha_processes) if openha_processes else ""
+    if objection:
+        problem = f"{objection}, so the nodes cannot move one by one: {WITH_STOPPED_SERVICES}"
         return replace(
             plan, errors=(ConfigurationError(str(plan.source.programs), 0, "", problem),), notes=()
         )
@@ -63,10 +63,15 @@ def for_dry_run(plan: ImportPlan, root: Root, node: str, openha_processes: Progr
     return replace(plan, notes=(*plan.notes, *notes))
 
 
-def has_other_packets(openha_processes: Programs) -> bool:
-    """OpenHA has no option that tells its version. But its daemons share memory that holds whole packets."""
+def version_objection(openha_processes: Programs) -> str:
+    """Return why this OpenHA must not run next to our daemon; "" if it is known to have our packets."""
+    # OpenHA has no option that tells its version. But its daemons share memory that holds whole packets.
     sizes = shared_memory_sizes(openha_processes)
-    return bool(sizes) and all(size % PACKET_BYTES for size in sizes)
+    if not sizes:
+        return "this OpenHA's version is unknown (it shows no shared memory, which only root can see)"
+    if all(size % PACKET_BYTES for size in sizes):
+        return "this OpenHA is older than 0.4.4, and does not understand our heartbeats"
+    return ""
 
 
 def shared_memory_sizes(openha_processes: Programs) -> list[int]:

@@ -32,10 +32,23 @@ echo "$1" >>"$(dirname "$0")/called"
 """
 
 
+def show_packets(monkeypatch, packet_bytes):
+    """Give each process the shared memory of an OpenHA with such packets; None for no shared memory."""
+
+    def text_of(path):
+        if path.endswith("/maps"):
+            return "7f00-7f0d rw-s 00000000 00:01 4 /SYSV00011a2b (deleted)\n7f10-7f11 rw-p 0 00:00 0"
+        own_line = f"72235 4 644 {16 * packet_bytes} 9\n" if packet_bytes else ""
+        return f"key shmid perms size\n{own_line}5 6 600 9384 9"
+
+    monkeypatch.setattr(rehearsal, "text_of", text_of)
+
+
 @pytest.fixture
-def field(tmp_path):
+def field(tmp_path, monkeypatch):
     """registry runs on n1, and busybox on n2, both frozen on the other node."""
     field = Field(tmp_path)
+    show_packets(monkeypatch, 9384)
     for service, states in (("registry", "26"), ("busybox", "62")):
         for node, state in zip(("n1", "n2"), states):
             field.state(service, node, f"{state}\0".encode())
@@ -291,6 +304,7 @@ def silent_peer(field):
         (silent_peer, 9384, "does not hear n2"),
         (lambda field: write_key(field, "not a key\n"), 9384, "etc/opensvc/hb/key"),
         (lambda _field: None, 3240, "older than 0.4.4"),
+        (lambda _field: None, None, "version is unknown"),
     ],
 )
 def test_dry_run_and_migration_refuse_alike_before_any_change(
@@ -298,11 +312,7 @@ def test_dry_run_and_migration_refuse_alike_before_any_change(
 ):
     write_key(field)
     spoil(field)
-    kernel_files = {
-        "/proc/1/maps": "7f00-7f0d rw-s 00000000 00:01 4 /SYSV00011a2b (deleted)\n7f10-7f11 rw-p 0 00:00 0",
-        "/proc/sysvipc/shm": f"key shmid perms size\n72235 4 644 {16 * packet_bytes} 9\n5 6 600 9384 9",
-    }
-    monkeypatch.setattr(rehearsal, "text_of", kernel_files.get)
+    show_packets(monkeypatch, packet_bytes)
     node = Moved(field, monkeypatch)
     exit_code = run_import(field.directory, field.root, "n1", lambda: [(1, "nmond")], True, False)
     assert exit_code is ExitCode.CONFIGURATION
@@ -346,8 +356,11 @@ def test_node_returns_to_openha_if_the_peer_is_not_heard(field, monkeypatch):
     assert states == [b"2\0", b"6\0"], "OpenHA must not start what it has not heard of"
 
 
-@pytest.mark.parametrize(("packet_bytes", "stays"), [(3240, True), (9384, False)])
-def test_way_back_is_undone_if_openha_would_misread_the_peer(field, monkeypatch, packet_bytes, stays):
+@pytest.mark.parametrize("liveness", ["alive", "unknown"])
+@pytest.mark.parametrize(("packet_bytes", "objection"), [(3240, "older than"), (None, "unknown"), (9384, "")])
+def test_way_back_is_undone_if_openha_may_misread_the_peer(
+    field, monkeypatch, packet_bytes, objection, liveness
+):
     write_key(field)
     node = Moved(field, monkeypatch)
     node.move()
@@ -355,10 +368,44 @@ def test_way_back_is_undone_if_openha_would_misread_the_peer(field, monkeypatch,
     monkeypatch.setattr(migrate_back, "start_daemon", lambda _job: setattr(node, "ours", True))
     monkeypatch.setattr(migrate_back, "is_locked", lambda _path: node.ours)
     monkeypatch.setattr(migrate_back, "start_openha", node.back)
-    for user in (rehearsal, migrate_back):
-        monkeypatch.setattr(user, "shared_memory_sizes", lambda _programs: [16 * packet_bytes])
-    status = {"peers": {"n2": {"liveness": "alive"}}, "services": {}}
+    monkeypatch.setattr(migrate_back, "is_as_imported", lambda *_: True)
+    monkeypatch.setattr(migrate_back, "SHARED_MEMORY_LIMIT_S", 0.0)
+    show_packets(monkeypatch, packet_bytes)
+    status = {"peers": {"n2": {"liveness": liveness}}, "services": {}}
     job = move(field, lambda _: {"ok": True, "status": status}, lambda: [(1, name) for name in node.openha])
-    with pytest.raises(MigrateFailed, match="older than") if stays else contextlib.nullcontext():
+    stays = bool(objection)
+    advice = "hbmgr on SVC" if liveness == "alive" else "unfreeze nothing"
+    with (
+        pytest.raises(MigrateFailed, match=f"{objection}.*\n.*{advice}")
+        if stays
+        else contextlib.nullcontext()
+    ):
         migrate_to_openha(job)
     assert (node.ours, not node.openha, not has_executable_daemon(field.programs)) == (stays, stays, stays)
+
+
+@pytest.mark.parametrize("packet_bytes", [3240, None])
+def test_repeated_way_back_names_no_unfreeze_if_openha_may_misread_the_peer(field, monkeypatch, packet_bytes):
+    field.do()
+    show_packets(monkeypatch, packet_bytes)
+    with pytest.raises(MigrationRefused, match="unfreeze nothing"):
+        migrate_to_openha(move(field, programs=lambda: [(1, "nmond")]))
+
+
+@pytest.mark.parametrize(("starts", "verbs"), [(True, ["enable", "start"]), (False, ["enable", "disable"])])
+def test_our_daemon_never_runs_with_a_disabled_unit(field, monkeypatch, starts, verbs):
+    """Its first check would report that the next boot does not start it."""
+    done = []
+
+    def start():
+        if not starts:
+            raise HbError("no daemon")
+        done.append("start")
+
+    monkeypatch.setattr(migrate, "has_systemd_unit", lambda _root: True)
+    monkeypatch.setattr(migrate, "run_systemctl", lambda verb, _unit: done.append(verb))
+    monkeypatch.setattr(migrate, "DaemonStarter", lambda _root: start)
+    monkeypatch.setattr(migrate, "await_daemon", lambda *_: None)
+    with contextlib.nullcontext() if starts else pytest.raises(HbError, match="no daemon"):
+        migrate.start_daemon(move(field))
+    assert done == verbs
