@@ -70,6 +70,7 @@ from opensvc_hb.daemon.watchers.silence_history import Silence, SilenceTracker, 
 from opensvc_hb.daemon.watchers.stale_mounts import StaleMountWatch
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
+from opensvc_hb.daemon.watchers.systemd import SILENT_TEXT, SystemdWatch
 from opensvc_hb.daemon.watchers.writes import WriteWatch
 from opensvc_hb.daemon.workers.errands import Errands
 from opensvc_hb.daemon.workers.follower import ServiceFollower
@@ -81,6 +82,7 @@ from opensvc_hb.links.etcd.identity import EtcdIdentities
 from opensvc_hb.links.host_check import write_veto_reason
 from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carriers
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.linux.tracking.main_processes import MainProcesses, run_query
@@ -213,7 +215,7 @@ class Components:
         )
 
     def _create_holding_watchers(self, node: str, action_env: Mapping[str, str]) -> None:
-        """Create the components that watch the services' mounts, addresses and ports."""
+        """Create the components that watch the services' mounts, addresses, units and ports."""
         self._strays = StrayWatch(
             lambda: self.board.state,
             lambda: self.board.loaded.holdings,
@@ -227,6 +229,9 @@ class Components:
             StaleMounts(str(self._root.run)),
             partial(is_started, self._root),
             self._on_stray_holdings,
+        )
+        self._systemd = SystemdWatch(
+            lambda: self.board.loaded.holdings, partial(run_query, action_env), self._on_systemd_changed
         )
         self._hangs = HangWatch(
             self._root,
@@ -368,6 +373,8 @@ class Components:
         ]
         if self._agent.with_kept_status is not None:
             workers.append(self._screens)
+        if is_run_by_systemd(self._root.top):
+            workers.append(self._systemd)
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
             workers.append(WriteWatch(self._root, lambda: self.configuration.loaded.holdings))
         return workers
@@ -471,15 +478,24 @@ class Components:
         self._screens.on_report(event)
         state = self.board.state
         instance = state.instances.get(event.service) if state is not None else None
-        if event.missing == "" and instance is not None and instance.state not in UP:
-            # A status makes only the quick checks, so the last round may know more.
-            start_error = self._comparisons.start_errors.get(self.board.svcname_of(event.service), "")
-            event = replace(event, missing=start_error)
+        if instance is not None and instance.state not in UP:
+            event = replace(event, missing=self._start_obstacle(event))
         if state is None or needs_processing(state, event):
             self._inbox.put(event)
         if event.resources and instance is not None and instance.state not in PERMISSIVE:
             is_up = all(report.status is ProbeStatus.UP for report in event.resources)
             self._failures.on_status(self.board.svcname_of(event.service), is_up)
+
+    def _start_obstacle(self, event: ResourcesReported) -> Optional[str]:
+        """A status makes only the quick checks, so other threads may know more."""
+        svcname = self.board.svcname_of(event.service)
+        if svcname in self._systemd.blocked:
+            return SILENT_TEXT
+        return self._comparisons.start_errors.get(svcname, "") if event.missing == "" else event.missing
+
+    def _on_systemd_changed(self, svcname: str) -> None:
+        self._status_cache.report_unknown(svcname)  # a status would first wait for systemd
+        self._reports.wake()
 
     def _observe_soon(self) -> None:
         self._notifier.observer.check_soon()
@@ -548,6 +564,8 @@ class Components:
         self._file_check.recheck_findings()
         if not all(status.is_healthy for status in self._fences.statuses.values()):
             self._fences.wake()
+        if self._systemd.blocked:
+            self._systemd.wake()
         verdict = self._reports.verdict
         if not verdict:
             return
@@ -595,6 +613,7 @@ class Components:
             resources=self._status_cache.alarms(),
             strays=self._strays.found,
             stale_mounts=self._stale_mounts.found,
+            without_systemd=self._systemd.blocked,
             unplugged=self._interfaces.unplugged,
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,

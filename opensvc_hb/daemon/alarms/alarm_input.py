@@ -78,6 +78,7 @@ class DaemonProblems:
     resources: Sequence[Finding] = ()
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
     stale_mounts: Mapping[str, StaleMount] = field(default_factory=dict)  # by service name
+    without_systemd: frozenset[str] = frozenset()  # the svcnames with units, while systemd does not answer
     stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
     workers: Sequence[WorkerHealth] = ()  # the daemon's threads
     # for each interface without a link, the svcnames that have an address on it

@@ -325,12 +325,14 @@ def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[F
 
 
 def prerequisite_alarms(inputs: AlarmInput) -> Iterator[Finding]:
-    """Report services that this node could not take over, because something is missing here."""
+    """Report services that this node could not start, because something is missing here."""
     for name, instance in inputs.state.instances.items():
         if name in inputs.problems.stale_mounts:  # it has an alarm of its own
             continue
         prerequisite = instance.health.missing_prerequisite
-        if prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
+        if inputs.state.config.services[name].svcname in inputs.problems.without_systemd:
+            yield Finding.of("cannot-start/systemd", ERROR, command("reboot", "-ff"), service=name)
+        elif prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
             reason, line = split_driver_message(prerequisite)
             if line:
                 yield Finding.of(

@@ -121,6 +121,15 @@ class StatusCache(Worker):
         self._invalidated_at[svcname] = self.clock()  # an older answer may count, but a new check follows it
         self._schedule.probe_next(svcname, self.clock(), invalidate)
 
+    def report_unknown(self, svcname: str) -> None:
+        """Report at once that the last status may no longer hold, and check the service next."""
+        self.submit(lambda: self._report_unknown(svcname))
+        self.probe_next(svcname, invalidate=False)
+
+    def _report_unknown(self, svcname: str) -> None:
+        if svcname in self._name_by_svcname:
+            self._pending_reports.append(ResourcesReported(self._name_by_svcname[svcname], Avail.UNKNOWN))
+
     def renew(self, svcnames: Sequence[str]) -> None:
         """Evaluate these services again, and wait a few seconds for that. Runs in: any other thread."""
         former = self._snapshot
@@ -217,7 +226,7 @@ class StatusCache(Worker):
             self.log.warning("%s could not be evaluated: %s", svcname, reason)
         self._probe_errors[svcname] = reason
         self._update_common_error()
-        self._pending_reports.append(ResourcesReported(self._name_by_svcname[svcname], Avail.UNKNOWN))
+        self._report_unknown(svcname)
 
     def _update_common_error(self) -> None:
         failure_reasons = [self._probe_errors.get(svcname, "") for svcname in self._name_by_svcname]

@@ -27,6 +27,8 @@ Each thread and process of a node, what it owns, and how it communicates:
   (`agent/device_probe`). It publishes it for an alarm; the core is not told.
 - stale-mounts: the notes of the services that another node has. It uses files that each start, stop and
   status reads; an alarm.
+- systemd: for how long systemd has not answered. It publishes that for an alarm; the next status tells the
+  core.
 - copies: when each running service's data are copied next. It uses a process for each copy
   (`agent/sync/frequent.py`).
 - messages: what the cluster's last message has told; it runs Apprise. It uses documents that the heartbeats

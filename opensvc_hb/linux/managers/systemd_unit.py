@@ -27,6 +27,7 @@ from opensvc_hb.linux.process.table import Process
 from opensvc_hb.node.ownership import UNIT_SUFFIXES
 
 OUR_UNIT = "opensvc-hb.service"
+SYSTEMD_ITSELF = "init.scope"  # the unit of process 1, which each node has
 # The unit that is stopped first at a halt, and waits until our daemon has handed the services over.
 HANDOVER_UNIT = "opensvc-handover.service"
 QUERY_LIMIT_S = 3.0

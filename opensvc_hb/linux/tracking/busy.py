@@ -13,7 +13,7 @@ from typing import Callable, Iterable, Iterator, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_groups
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, Unit
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, SYSTEMD_ITSELF, Run, Unit
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -62,7 +62,7 @@ def systemd_obstacles(holdings: Sequence[Holding], run: Run) -> list[str]:
     if running_unit is None:
         return []
     try:
-        Unit("init.scope", run).properties(ORDER_LIMIT_S)  # systemd's own unit; ours may be a template
+        Unit(SYSTEMD_ITSELF, run).properties(ORDER_LIMIT_S)  # the running unit may be a template
     except HbError:
         return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
     return []

@@ -33,5 +33,6 @@ SOURCE_EFFECTS = {
     "store": "states are not stored, and nothing starts here",
     "stale-mounts": "a service may start on a mount that has outdated data",
     "stray-holdings": "a mount or an address of a stopped service is not noticed",
+    "systemd": "a systemd that hangs is not noticed",
     "writes": "data outside the services' disks may not be noticed",
 }

@@ -60,8 +60,8 @@ def test_daemon_survives_reports_and_overcomes_each_fault_of_each_source(lab):
     lab.wait(n1.daemon_answers, "n1 answers")
     lab.hand_over("web")
     names = sorted((n1.root / "faults.names").read_text().split())
-    # A node in a directory watches no writes, and only an installed agent has screens.
-    assert {*names, "writes", "agent-screens"} == set(SOURCE_EFFECTS)
+    # A node in a directory watches neither writes nor systemd, and only an installed agent has screens.
+    assert {*names, "writes", "systemd", "agent-screens"} == set(SOURCE_EFFECTS)
 
     def is_well():
         return all(node.status()["verdict"]["level"] == "well" for node in lab.nodes)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 
 import pytest
@@ -125,3 +127,20 @@ def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(p
         "journalctl --boot --unit opensvc-hb", "Start"
     )  # a unit that waits for the boot keeps it from nothing
     assert n2.status("journalctl --boot | grep 'ordering cycle'") == ""
+
+
+@pytest.mark.parametrize("suite", SUITES[:1])
+def test_node_whose_systemd_hangs_has_an_alarm_and_gets_no_planned_move(pair):
+    n1, n2 = pair
+    n1.run("hbmgr on job && hbmgr on web")
+    began = n1.run("systemctl show -p InvocationID shop")
+    os.kill(n2.pid, signal.SIGSTOP)
+    n1.wait_limit_s = 120.0
+    n1.wait("hbmgr status", "systemd on n2 has not answered")
+    print(n1.report(), n2.report())
+    assert "n2 cannot start it: systemd does not answer" in n1.run("! hbmgr switch web 2>&1")
+    assert n1.run("systemctl show -p InvocationID shop") == began
+
+    os.kill(n2.pid, signal.SIGCONT)
+    n1.wait_for(lambda: "systemd" not in n1.report(), "the alarm has ended")
+    n1.run("hbmgr switch web")

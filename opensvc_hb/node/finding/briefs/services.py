@@ -19,6 +19,11 @@ SERVICE_BRIEFS = {
     "cannot-start/check-with-sync": Brief(
         "{node} cannot start {service}: <{subject}: >{reason}.", "", "To copy it from the running node:"
     ),
+    "cannot-start/systemd": Brief(
+        "systemd on {node} has not answered for a minute or more.",
+        "{service} can neither start nor stop there.",
+        "If that lasts, reset that node:",
+    ),
     "check-failed": Brief(
         "{subject} of {service} {result} on {node}: {detail}.",
         "The service prefers a node on which the check passes.",
