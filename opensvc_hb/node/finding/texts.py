@@ -300,7 +300,7 @@ _SERVICES = {
     "cannot-start/status": "it could not start here: {reason}",
     "cannot-start/status-with-fix": "it could not start here: {reason}:",
     "cannot-start/systemd": (
-        "systemd does not answer, so its units can neither start nor stop here; if that lasts, reset this node:"
+        "systemd does not answer, so no unit can start or stop here; if that lasts, reset this node:"
     ),
     "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",
     "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then run here:",
