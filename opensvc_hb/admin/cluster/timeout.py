@@ -12,6 +12,7 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.admin.cluster.files import WantedCluster
 from opensvc_hb.core.model.config import beat_interval_for
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.linux.storage.disks import disk_at
 
 VIRTUAL_TIMEOUT_S = 10.0
 NETWORK_TIMEOUT_S = 15.0  # if the lease depends on the network
@@ -65,7 +66,12 @@ def propose_timeout(
 
 
 def _is_on_iscsi(disk: str) -> bool:
-    return any(link.resolve() == Path(disk).resolve() for link in DISKS_BY_PATH.glob("*-iscsi-*"))
+    """A multipath device, a volume or another mapping is on iSCSI if a device below it is."""
+    names = {Path(disk).resolve().name}
+    device = disk_at(disk)
+    if device is not None:
+        names.update(layer.name for layer in device.layers())
+    return any(link.resolve().name in names for link in DISKS_BY_PATH.glob("*-iscsi-*"))
 
 
 def _network_loss_text(timeout_s: float) -> str:
