@@ -92,13 +92,19 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
         record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
         record = _count_manager_restarts(turn, instance, monitored, record, report.manager_restarts)
-        if monitored.is_address and record.status is ProbeStatus.UP:
+        if monitored.is_address and _was_restored(record):
             record = replace(record, restarts=())  # each restart of the network removes a healthy address
         records = records.with_resource(record_series(record_link(record, turn.now), turn.now))
     if all(resource.status is ProbeStatus.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
         turn.put(replace(instance, monitored=records))
+
+
+def _was_restored(record: WatchedResource) -> bool:
+    """Except in a loop, a restart that succeeded is enough: the network may restart before the probe."""
+    has_come_up = record.series.up_since is not None
+    return record.status is ProbeStatus.UP or (has_come_up and not record.series.is_loop)
 
 
 def _count_manager_restarts(
@@ -409,20 +415,11 @@ def on_attempt_finished(
     else:
         record = watch_state.resource(action.rid)
         if has_run:
-            is_up = event.outcome is ActionResult.DONE
-            record = record_restart_end(record, is_up, turn.now)
-            if is_up and _is_address(turn, instance, action.rid) and not record.series.is_loop:
-                record = replace(record, restarts=())  # the network may restart again before the next probe
+            record = record_restart_end(record, event.outcome is ActionResult.DONE, turn.now)
         else:
             record = forget_restart(record, action.started_at)
         watch_state = replace(watch_state.with_resource(record), paused_until=turn.now + RESTART_PAUSE_S)
     turn.put(replace(instance, monitored=watch_state))
-
-
-def _is_address(turn: Turn, instance: Instance, rid: str) -> bool:
-    service = turn.config.services.get(instance.service)
-    resources = () if service is None else service.monitoring.resources
-    return any(resource.rid == rid and resource.is_address for resource in resources)
 
 
 def _run_pre_action(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
