@@ -92,13 +92,14 @@ def _unit_status(unit: Unit) -> int:
 def _start_unit(unit: Unit, svcname: str) -> None:
     unit_properties = unit.require_loadable()
     unit_belongings = _belongings(unit)
-    unit_belongings.prepare(svcname, unit_properties, is_guarded=paths.root().top == Path("/"))
-    if _container_failure(unit) and not unit_belongings.can_resume(svcname):
-        external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
-    if unit.query().state is not ReportedState.UP:
-        external_manager.start(unit, START_LIMIT_S, print_error)
-    unit_belongings.note_start()
-    unit_belongings.protect(svcname)
+    with unit_belongings.outlasting_reloads():
+        unit_belongings.prepare(svcname, unit_properties, is_guarded=paths.root().top == Path("/"))
+        if _container_failure(unit) and not unit_belongings.can_resume(svcname):
+            external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
+        if unit.query().state is not ReportedState.UP:
+            external_manager.start(unit, START_LIMIT_S, print_error)
+        unit_belongings.note_start()
+        unit_belongings.protect(svcname)
     unit_belongings.restart_containers(svcname, READY_LIMIT_S, print_error)
 
 

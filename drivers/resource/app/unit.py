@@ -144,6 +144,10 @@ class UnitApp(ExternallyManagedResource):
         return is_permitted and super().can_resume() and self.managed.query().state is ReportedState.UP
 
     def start(self) -> None:
+        with self.belongings.outlasting_reloads():
+            self._start()
+
+    def _start(self) -> None:
         self.belongings.keeps_permits = self.stays_here
         resume_containers(self, self.belongings)
         try:

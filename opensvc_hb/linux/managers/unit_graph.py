@@ -47,7 +47,8 @@ _NODE_UNITS = re.compile(
 class UnitGraph:
     """systemd's dependencies at one time. Each method raises ActionError if systemd does not answer."""
 
-    def __init__(self, run: Run, named: Collection[str] = ()) -> None:
+    def __init__(self, run: Run, named: Collection[str] = (), limit_s: float = ORDER_LIMIT_S) -> None:
+        self.limit_s = limit_s  # the time limit of each query
         self._run_command = run
         self._named_units = named  # units named in service files; they may not have our drop-in yet
         self._unit_props: dict[str, Mapping[str, str]] = {}
@@ -57,7 +58,7 @@ class UnitGraph:
         """Query these units in one call."""
         unseen_units = [unit for unit in dict.fromkeys(units) if unit not in self._unit_props]
         if unseen_units:
-            show_result = self._run_command(graph_argv(unseen_units), ORDER_LIMIT_S)
+            show_result = self._run_command(graph_argv(unseen_units), self.limit_s)
             blocks = unit_blocks(show_result.stdout)
             if show_result.status != 0 or len(blocks) != len(unseen_units):
                 raise ActionError(f"systemd does not answer: {' '.join(show_result.stderr.split())}")

@@ -9,6 +9,7 @@ Runs in: the process of an action or a query. A method that asks a manager raise
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import re
 from typing import Iterable, Iterator, Optional, Sequence
@@ -25,7 +26,7 @@ from opensvc_hb.linux.containers.declared import job_holding
 from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_groups
-from opensvc_hb.linux.managers.systemd_unit import Run
+from opensvc_hb.linux.managers.systemd_unit import RELOAD_LIMIT_S, Run
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_settings import Command, UnitSettings
 from opensvc_hb.linux.tracking import former_holdings
@@ -185,8 +186,18 @@ class DeclaredHoldings:
     def holdings(self) -> tuple[Holding, ...]:
         return (*self._unit_holdings, *self.own_containers, *self.containers_of(self.pulled_in))
 
+    @contextlib.contextmanager
+    def outlasting_reloads(self) -> Iterator[None]:
+        """Let the queries of a start wait for a systemd that reloads. A stop has no time for that."""
+        former_limit_s = self.graph.limit_s
+        self.graph.limit_s = RELOAD_LIMIT_S
+        try:
+            yield
+        finally:
+            self.graph.limit_s = former_limit_s
+
     def _forget_answers(self) -> None:
-        self.graph = UnitGraph(self._run)
+        self.graph = UnitGraph(self._run, limit_s=self.graph.limit_s)
         self._projects.clear()
         for property_name in ("pulled_in", "holdings", "lasting_containers"):
             vars(self).pop(property_name, None)

@@ -461,6 +461,24 @@ def test_start_waits_for_a_systemd_that_reloads_for_half_a_minute():
     unit.order_start(600.0)
 
 
+def test_only_a_start_waits_half_a_minute_for_the_units_dependencies(tmp_path):
+    class Reloading(FakeSystemd):
+        def run(self, argv, timeout_s, environment=None):
+            if "WantedBy" in " ".join(argv):
+                limits_s.append(timeout_s)
+            return super().run(argv, timeout_s, environment)
+
+    limits_s = []
+    unit = driver("app.unit")
+    name = f"db{os.getpid()}.service"
+    systemd = Reloading(tmp_path, {name: {"Wants": "cache.service"}, "cache.service": {}})
+    resource = unit("app#1", converted(unit, unit=name), context(tmp_path, systemd))
+    resource.start()
+    assert min(limits_s) >= 30.0
+    resource.belongings.graph.fetch(["other.service"])
+    assert limits_s[-1] <= 10.0
+
+
 def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monkeypatch):
     unit, show = driver("app.unit"), " ".join(show_argv("nowhere.service"))
     hangs = TimedOutError("'/bin/true' did not end within 10 s, killed")
