@@ -34,6 +34,7 @@ from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
 BOOT_RULES = "etc/tmpfiles.d/opensvc-hb-mounts-{}.conf"  # for each service
+_RESERVES = "hb/mount-points"  # below `Root.var`, with a directory for each service
 _HEADER = b"# Made by opensvc-hb for guard_jobs: a boot removes these mount points if they are empty.\n"
 
 
@@ -54,7 +55,7 @@ class MountPoints:
         self._is_guarded = bool(service.defaults["guard_jobs"])
         self._paths = _outermost(service) if self._is_guarded else []
         self._rules_file = rules_file(self._root, self._name)
-        self._reserve = self._root.var / "hb/mount-points" / self._name
+        self._reserve = self._root.var / _RESERVES / self._name
 
     def provide(self) -> list[Trouble]:
         """Make the missing ones before a start mounts anything; the caller has the service's lock."""
@@ -148,10 +149,17 @@ def rules_file(root: Root, svcname: str) -> Path:
 
 
 def forget_removed_services(root: Root) -> None:
-    """Remove their rules; raises OSError."""
-    kept = {rules_file(root, svcname) for svcname in list_services(root)}
+    """Remove their rules and their reserves; raises OSError."""
+    svcnames = list_services(root)
+    kept = {rules_file(root, svcname) for svcname in svcnames}
     for file in set(root.top.glob(BOOT_RULES.format("*"))) - kept:
         file.unlink(missing_ok=True)
+    for svcname in set(names_in(root.var / _RESERVES)).difference(svcnames):
+        reserve = root.var / _RESERVES / svcname
+        with contextlib.suppress(OSError):  # empty directories do no harm, and the next reading tries again
+            for name in names_in(reserve):
+                (reserve / name).rmdir()
+            reserve.rmdir()
 
 
 def _outermost(service: Service) -> list[str]:

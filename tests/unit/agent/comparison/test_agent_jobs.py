@@ -1,5 +1,6 @@
 """A job runs where its service runs: its warning, its guard, its comparison, and the missing mount point."""
 
+import errno
 import hashlib
 import pwd
 from types import SimpleNamespace
@@ -212,6 +213,26 @@ def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(
     (nodes.root.etc / "db.env").unlink()
     mount_points.forget_removed_services(nodes.root)
     assert not rules.exists()
+
+
+def test_reserve_of_mount_points_goes_with_the_service(nodes):
+    configure_mount(nodes, nodes.top / "data").review([])
+    reserves = nodes.root.var / "hb/mount-points"
+    mount_points.forget_removed_services(nodes.root)
+    assert (reserves / "db/0").is_dir()
+    (nodes.root.etc / "db.env").unlink()
+    mount_points.forget_removed_services(nodes.root)
+    assert list(reserves.iterdir()) == []
+
+
+def test_mount_point_that_cannot_be_removed_is_named(nodes, monkeypatch):
+    def refuse(_path):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    (nodes.top / "data").mkdir()
+    monkeypatch.setattr(mount_points, "pinned_entry", refuse)
+    [trouble] = configure_mount(nodes, nodes.top / "data").review([])
+    assert f"{nodes.top}/data cannot be removed (Read-only file system)" in trouble.text
 
 
 def test_boot_does_not_delete_a_file_that_is_a_mount_point(nodes):
