@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
-from typing import Any, Iterator, Mapping, NamedTuple
+from typing import Any, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.client import is_locked
 from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
@@ -93,12 +93,31 @@ def _read_document(path: Path) -> Mapping[str, Any]:
 def unfinished_commands(root: Root) -> Iterator[Finding]:
     """Report each command that has ended before its last step, with the words that continue it."""
     for plan in stored_plans(root):
-        if is_plan_running(root, plan) or not os.path.lexists(plan.path):  # it may have finished just now
-            continue
-        facts = {"name": plan.subject, "verb": plan.verb, "path": plan.path}
-        subject = f"hbmgr {plan.verb} {plan.subject}"
-        # Without its plan, a command that moves data may not find them again.
-        moves_data = plan.verb == "add" or bool(plan.decisions.get("text"))
-        kind = "needs-repair/unfinished-change" if moves_data else "needs-repair/unfinished"
-        finding = Finding.of(kind, WARNING, plan.fix, service="", subject=subject, **facts)
-        yield finding if plan.verb == "add" else finding.as_advisory()
+        if _is_interrupted(root, plan):
+            yield _finding_of(plan)
+
+
+def unfinished_removal(root: Root, svcname: str) -> Optional[Finding]:
+    """Report an interrupted removal of a whole service; that of a single stack leaves the service."""
+    for plan in stored_plans(root):
+        if plan.command == ("remove", svcname) and _is_interrupted(root, plan):
+            return _finding_of(plan)
+    return None
+
+
+def finding_subject(verb: str, subject: str) -> str:
+    return f"hbmgr {verb} {subject}"
+
+
+def _is_interrupted(root: Root, plan: StoredPlan) -> bool:
+    return not is_plan_running(root, plan) and os.path.lexists(plan.path)  # it may have finished just now
+
+
+def _finding_of(plan: StoredPlan) -> Finding:
+    facts = {"name": plan.subject, "verb": plan.verb, "path": plan.path}
+    subject = finding_subject(plan.verb, plan.subject)
+    # Without its plan, a command that moves data may not find them again. "units" is of docker's way back.
+    moves_data = plan.verb == "add" or bool(plan.decisions.get("text")) or "units" in plan.decisions
+    kind = "needs-repair/unfinished-change" if moves_data else "needs-repair/unfinished"
+    finding = Finding.of(kind, WARNING, plan.fix, service="", subject=subject, **facts)
+    return finding if plan.verb == "add" else finding.as_advisory()

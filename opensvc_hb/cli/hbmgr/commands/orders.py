@@ -7,7 +7,7 @@ import contextlib
 import os
 import sys
 import time
-from typing import Any, Iterator, Mapping, Optional
+from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import print_text
 from opensvc_hb.client import DaemonError
@@ -17,6 +17,7 @@ from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_st
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import FindingStatus
+from opensvc_hb.node.stored_plans import finding_subject
 
 STARTUP_LIMIT_S = 60.0
 MOVE_WARNING_S = 10.0
@@ -110,6 +111,18 @@ def explain_failed_move(options: argparse.Namespace, root: Root, services: Optio
 
     with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
         for line in failed_start_lines(lambda: query_status(root), services):
+            print_text(line, sys.stderr)
+
+
+def explain_unfinished_removals(options: argparse.Namespace, root: Root, services: Sequence[str]) -> None:
+    """After an order that has failed, print the removals of these services that other nodes have begun."""
+    if options.format == "json":
+        return
+    subjects = {finding_subject("remove", name) for name in services}
+    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
+        status = query_status(root)
+        removals = [finding for finding in findings_of(status) if finding["subject"] in subjects]
+        for line in finding_lines(status, removals):
             print_text(line, sys.stderr)
 
 

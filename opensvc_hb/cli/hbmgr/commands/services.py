@@ -10,6 +10,7 @@ from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services,
 from opensvc_hb.cli.hbmgr.asking import send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
+    explain_unfinished_removals,
     order_progress,
     require_safe_stop,
     warn_of_downtime,
@@ -20,6 +21,7 @@ from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.stored_plans import unfinished_removal
 
 _STOP_VERBS = ("off", "stop", "freeze-stop")
 
@@ -39,6 +41,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.command in ("switch", "giveback") or (options.command in _STOP_VERBS and sys.stdin.isatty()):
         require_safe_stop(options, node_root, services)
     if options.command == "on":
+        _require_no_removal(node_root, services or ())
         _require_unmounted(node_root, services or ())
     if options.command in ("stop", "freeze-stop"):
         warn_of_downtime(options, node_root, services)
@@ -46,6 +49,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         exit_code = send_order(options, node_root, message)
     if options.command in ("switch", "giveback") and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
+    if options.command == "on" and exit_code != ExitCode.DONE:
+        explain_unfinished_removals(options, node_root, services or ())
     if options.command in ("switch", "giveback") and exit_code == ExitCode.DONE:
         warn_of_unstarted_stacks(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
@@ -71,6 +76,14 @@ def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> No
                 f"switch: {name} is a node; did you mean: hbmgr switch {services} --to {name}"
             )
         raise WrongInvocation(f"{verb}: {name} is a node; run on that node: hbmgr {verb} {services}")
+
+
+def _require_no_removal(node_root: Root, services: Sequence[str]) -> None:
+    """An interrupted `hbmgr remove` may have taken the service's data or its file away."""
+    for name in services:
+        removal = unfinished_removal(node_root, name)
+        if removal is not None:
+            raise DaemonRefused({"code": ExitCode.REFUSED, "error": f"nothing was started: {removal.line}"})
 
 
 def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
