@@ -62,5 +62,6 @@ def test_logins_are_made_renewed_revoked_and_purged(workdir, needs_root):
         n1.run("rm /etc/ssh/opensvc-hb/n2.accounts")  # as after a setup by release 0.6.0
         n1.run("hbmgr off web")
         for node in (n2, n1):
-            node.run("dpkg --purge opensvc-hb opensvc-hb-agent")
+            output = node.run("dpkg --purge opensvc-hb opensvc-hb-agent")
+            assert f"hbmgr setup --revoke {node.name}\n" in output
             expect_only_the_key_of_admin(node)
