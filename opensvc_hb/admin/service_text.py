@@ -14,6 +14,8 @@ from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import SIMPLE
 
 MONITOR_KEYWORDS = {"monitor": "true", "restart": "2"}
+# For a side tool: it is restarted in place with an alarm, and neither fails nor moves its service.
+SIDE_KEYWORDS = {"optional": "true", "restart": "2"}
 
 
 def quoted(value: str) -> str:

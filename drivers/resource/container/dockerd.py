@@ -196,7 +196,8 @@ class DockerHost(ExternallyManagedResource):
                 has_work = unit_groups.processes_of(unit) or "\nExecStop=" in systemd_unit.unit_text(unit)
                 if has_work and unit not in graph.values_of(DOCKER_UNIT, "Wants"):
                     problem = f"{unit} stops with docker, and stays down after a move"
-                    cause = f"{problem}: add a section [app#N] with  unit = {unit}"
+                    lines = f"unit = {unit}  and  optional = true  and  restart = 2"
+                    cause = f"{problem}: add a section [app#N] with  {lines}"
                     yield Finding(cause, "", Severity.WARNING, unit, is_advisory=True)
 
     def _troubles(self, occasion: Occasion) -> list[str]:

@@ -19,7 +19,7 @@ from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, Position, Wa
 from opensvc_hb.admin.kinds.copies import is_copyable
 from opensvc_hb.admin.kinds.disk import common_disks, usable_bytes
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, require_usable_disk
-from opensvc_hb.admin.service_text import quoted, sections_of, values_of, with_keywords
+from opensvc_hb.admin.service_text import SIDE_KEYWORDS, quoted, sections_of, values_of, with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, command_warnings, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
@@ -338,7 +338,10 @@ class ServiceDraft:
         self.companions.append(unit)
         taken = sections_of(self.render(), "app")
         number = next(number for number in itertools.count(1) if f"app#{number}" not in taken)
-        for keyword, value in unit_kind.section(unit, Position(number, number, ""), {}).items():
+        # On a plain server, too, the containers run although this unit fails.
+        keywords = {**unit_kind.section(unit, Position(number, number, ""), {}), **SIDE_KEYWORDS}
+        del keywords["monitor"]
+        for keyword, value in keywords.items():
             self._keywords.append(f"app#{number}.{keyword}={value}")
 
     # -- the disk and the data --------------------------------------------------------------------

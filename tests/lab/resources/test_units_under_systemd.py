@@ -53,6 +53,7 @@ ExecStart=/bin/sleep infinity
 [Install]
 WantedBy=multi-user.target
 """
+WIKI = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/usr/bin/test -e /srv/repaired\n"
 LAUNCHER = """\
 #!/bin/bash
 case $1 in
@@ -137,10 +138,28 @@ def test_node_whose_systemd_hangs_has_an_alarm_and_gets_no_planned_move(pair):
     os.kill(n2.pid, signal.SIGSTOP)
     n1.wait_limit_s = 120.0
     n1.wait("hbmgr status", "systemd on n2 has not answered")
-    print(n1.report(), n2.report())
     assert "n2 cannot start it: systemd does not answer" in n1.run("! hbmgr switch web 2>&1")
     assert n1.run("systemctl show -p InvocationID shop") == began
 
     os.kill(n2.pid, signal.SIGCONT)
     n1.wait_for(lambda: "systemd" not in n1.report(), "the alarm has ended")
     n1.run("hbmgr switch web")
+
+
+@pytest.mark.parametrize("suite", SUITES[:1])
+def test_optional_unit_that_fails_is_named_and_keeps_nothing_down(pair):
+    """`hbmgr add --docker` writes these lines for the units around docker."""
+    n1, n2 = pair
+    section = "unit = shop\nmonitor = true\n\n[app#2]\nunit = wiki\noptional = true\nrestart = 2"
+    for node in pair:
+        (node.system.root / "etc/systemd/system/wiki.service").write_text(WIKI)
+        (node.system.root / "etc/opensvc/web.env").write_text(SERVICE.format(section))
+        node.run("systemctl daemon-reload; hbmgr reload")
+    n1.run("hbmgr on web && systemctl is-active shop")
+    n1.wait("hbmgr status | grep ALARM", "app#2")
+    n1.run("hbmgr switch web")
+    n2.wait("hbmgr status | grep ALARM", "app#2")
+    print(n2.report())
+    n2.run("touch /srv/repaired")
+    n2.wait("systemctl is-active wiki | grep -x active", "active")
+    n2.run("systemctl is-active shop")
