@@ -19,7 +19,7 @@ from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import WHOLE_DOCKER, services_by_mount_point
 from opensvc_hb.admin.host.units import listening_units, ports_text, tied_units, unit_properties
 from opensvc_hb.admin.kinds.base import ApplicationKind, Companion, Position
-from opensvc_hb.admin.service_text import values_of
+from opensvc_hb.admin.service_text import SIDE_KEYWORDS, values_of
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import file_holdings
@@ -95,7 +95,9 @@ class DockerKind(ApplicationKind):
             warnings.append(f"docker's stop ends {_listed(temporary)} for good, unless a unit runs it again")
         for number, unit in enumerate(tied_units([*UNITS, *service.units]), len(service.units) + 1):
             problem = f"{unit} stops with docker, and would stay down after a move or a boot"
-            warnings.append(f"{problem}: let it move with --kw app#{number}.unit={unit}")
+            keywords = {"unit": unit, **SIDE_KEYWORDS}
+            options = " ".join(f"--kw app#{number}.{key}={value}" for key, value in keywords.items())
+            warnings.append(f"{problem}: let it move with {options}")
         return warnings
 
     def companions(self, service: NewService) -> list[Companion]:
