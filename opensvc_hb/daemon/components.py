@@ -18,7 +18,7 @@ from typing import Callable, Mapping, Optional, cast
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.core.model.states import PERMISSIVE, UP, ProbeStatus
+from opensvc_hb.core.model.states import PERMISSIVE, UP
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
@@ -482,9 +482,8 @@ class Components:
             event = replace(event, missing=self._start_obstacle(event))
         if state is None or needs_processing(state, event):
             self._inbox.put(event)
-        if event.resources and instance is not None and instance.state not in PERMISSIVE:
-            is_up = all(report.status is ProbeStatus.UP for report in event.resources)
-            self._failures.on_status(self.board.svcname_of(event.service), is_up)
+        if instance is not None and instance.state not in PERMISSIVE:
+            self._failures.on_report(self.board.svcname_of(event.service), event)
 
     def _start_obstacle(self, event: ResourcesReported) -> Optional[str]:
         """A status makes only the quick checks, so other threads may know more."""

@@ -14,6 +14,8 @@ import os
 import resource
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.daemon.watchers.failure_schedule import FailureSchedule
 from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
@@ -28,6 +30,7 @@ SEARCH_PAUSE_MAX_S = 2.0
 DESCRIPTOR_SHARE = 0.25  # the share of the daemon's descriptors that may watch processes
 ERROR_PAUSE_S = 30.0  # a damaged file system that keeps working may report errors without end
 _READ_BYTES = 1 << 16
+_ENGINE_KINDS = (HoldingKind.GROUP, HoldingKind.ENGINE)  # a private docker daemon, and docker as a whole
 
 
 class _Watched(NamedTuple):
@@ -56,6 +59,13 @@ class FailureWatch(Worker):
         self._may_search_at = 0.0
         self._signs = Readable(self._descriptors)
         super().__init__("failures", self._signs, QUERIES_AGE_MAX_S)
+
+    def on_report(self, svcname: str, report: ResourcesReported) -> None:
+        """Watch a running service if it has monitored resources, or a docker daemon. Runs in: any thread."""
+        if report.resources:
+            self.on_status(svcname, all(each.status is ProbeStatus.UP for each in report.resources))
+        elif any(holding.kind in _ENGINE_KINDS for holding in self._holdings().get(svcname, ())):
+            self.on_status(svcname, report.all_up)
 
     def on_status(self, svcname: str, is_up: bool) -> None:
         """Take note of whether all monitored resources of a service are up. Runs in: any thread."""

@@ -209,6 +209,28 @@ def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
 
 
 @pytest.mark.nightly
+def test_dead_docker_of_unmonitored_containers_is_reported_at_once(site):
+    """The periodic status of such a service comes only every 55 s."""
+    lab = site.lab
+    node = lab.node("n1")
+    site.bring_image(node)
+    node.svcmgr("-s", SVC, "stop").check()
+    lab.configure(8.0, [])
+    for each in lab.nodes:
+        each.write(f"etc/opensvc/{SVC}.env", f"{site.text()}\n[hb#0]\ntype = OpenHA\n")
+    lab.start_daemons()
+    lab.hand_over(SVC)
+
+    def is_reported():
+        return any("docker daemon is not running" in alarm["text"] for alarm in node.status()["alarms"])
+
+    lab.hold(lambda: not is_reported(), 5.0, "docker runs")
+    (daemon,) = site.processes(node)["dockerd"]
+    node.machine.signal(daemon, signal.SIGKILL)
+    lab.wait(is_reported, "an alarm names the dead docker", 15.0)
+
+
+@pytest.mark.nightly
 def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_crash(site):
     first, second = site.lab.nodes
     site.bring_image(first)
