@@ -48,6 +48,8 @@ class SystemdWatch(Worker):
     def _answers(self) -> bool:
         try:
             Unit(SYSTEMD_ITSELF, self.run).properties(QUERY_PERIOD_S)
-        except HbError:
+        except HbError as error:
+            if isinstance(error.__cause__, OSError):  # systemctl has not run, so systemd was not asked
+                raise error.__cause__ from None
             return False
         return True

@@ -159,7 +159,6 @@ def test_optional_unit_that_fails_is_named_and_keeps_nothing_down(pair):
     n1.wait("hbmgr status | grep ALARM", "app#2")
     n1.run("hbmgr switch web")
     n2.wait("hbmgr status | grep ALARM", "app#2")
-    print(n2.report())
     n2.run("touch /srv/repaired")
     n2.wait("systemctl is-active wiki | grep -x active", "active")
     n2.run("systemctl is-active shop")

@@ -13,6 +13,7 @@ from opensvc_hb.daemon.components import Components
 from opensvc_hb.daemon.watchers.systemd import SystemdWatch
 from opensvc_hb.errors import TimedOutError
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 from tests.core_builders import NOW, make_config, make_instance, make_node, make_peer
@@ -58,6 +59,17 @@ def test_slow_reloads_do_not_add_up():
         systemd.live(40.0, answers=False)
         systemd.live(1.0, answers=True)
     assert systemd.changed == []
+
+
+def test_systemctl_that_cannot_run_fails_the_thread_and_does_not_blame_systemd(tmp_path):
+    def run(_argv, limit_s):
+        return run_query({}, [str(tmp_path / "systemctl")], limit_s)
+
+    watch = SystemdWatch(lambda: HOLDINGS, run, print)
+    for _ in range(4):
+        with pytest.raises(FileNotFoundError):
+            watch.step()
+    assert not watch.blocked
 
 
 def test_systemd_is_not_asked_if_no_service_has_a_unit():
