@@ -11,6 +11,7 @@ from typing import Callable, Mapping
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, GuardOrder, Level, proven_stopped
+from opensvc_hb.guardian.devices import HELD_RETRY_S
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -39,10 +40,15 @@ class Observer:
     def scan_before_reset(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> frozenset[str]:
         """Return the services that one more scan proves stopped."""
         stopped_names = proven_stopped(self._memory(), self.observe(order, now))
+        deadline = order.at(schedule.DEVICE_ANSWER_SHARE)
         # After a poison pill the reset is due at once, and the kernel has only just been asked.
         while self._lacks_only_answers(set(action.services) - stopped_names):
-            if not self._scanner.devices.query.wait(order.at(schedule.DEVICE_ANSWER_SHARE)):
-                break
+            if not self._scanner.devices.query.wait(deadline):
+                if self._clock() + HELD_RETRY_S >= deadline:
+                    break
+                self._sleep(
+                    HELD_RETRY_S
+                )  # the last query has failed, and the next one begins after this pause
             stopped_names = proven_stopped(self._memory(), self.observe(order, now))
         return stopped_names
 
