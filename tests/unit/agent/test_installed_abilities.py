@@ -46,7 +46,7 @@ ADDRESS = "[ip#1]\nipname = 192.0.2.10\nipdev = absent0\nmonitor = true\nrestart
 CONTAINER = "[container#1]\ntype = docker\nrun_image = web:1\nrun_args = --restart=always\n"
 
 HERE = "unit/agent/test_installed_abilities.py"
-ADD = "unit/cli/hbmgr/provisioning/test_hbmgr_add_installed.py"
+ADD = "unit/admin/test_hbmgr_add_installed.py"
 # The beginning of each row of the table, with the file and the name of its test.
 TESTS = {
     "our drivers say": (HERE, "test_agent_is_asked_only_about_what_our_drivers_do_not_know"),

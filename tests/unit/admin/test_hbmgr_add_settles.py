@@ -14,10 +14,10 @@ from opensvc_hb.cli.hbmgr.changes.add import wanted_service
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, Cluster
+from tests.unit.admin.test_hbmgr_add import EXT4, Cluster
 from tests.unit.fake_systemd import SPECIAL, FakeSystemd
 
-GOLDEN = Path(__file__).parents[4] / "golden/hbmgr"
+GOLDEN = Path(__file__).parents[2] / "golden/hbmgr"
 TRIGGER = {"Triggers": "cups.service", "PartOf": "cups.service", "ActiveState": "active"}
 CUPS = {
     "cups.service": {"Requires": "cups.socket"},

@@ -21,10 +21,10 @@ from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add, replica_copy
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.wire import keyring
-from tests.unit.cli.hbmgr.provisioning import test_hbmgr_add_data as data
-from tests.unit.cli.hbmgr.provisioning.fake_drbd import BLANK, GIB, METADATA, FakeDrbd
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import ROWS, Killed, files_in
+from tests.unit.admin import test_hbmgr_add_data as data
+from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA, FakeDrbd
+from tests.unit.admin.test_hbmgr_add import NODES, Keyboard
+from tests.unit.admin.test_hbmgr_add_data import ROWS, Killed, files_in
 from tests.unit.driver_loader import module
 
 pytestmark = pytest.mark.slow

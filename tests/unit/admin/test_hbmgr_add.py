@@ -28,7 +28,7 @@ from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.network import gateways
 from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.paths import Root
-from tests.unit.cli.hbmgr.provisioning.fake_nodes import message_of, reply_of
+from tests.unit.admin.fake_nodes import message_of, reply_of
 
 NODES = {"n1": [("eth0", "10.0.0.1", 24, False)], "n2": [("eth5", "10.0.0.2", 24, False)]}
 FILE = """\

@@ -29,7 +29,7 @@ from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Keyboard
+from tests.unit.admin.test_hbmgr_add import EXT4, NODES, Cluster, Keyboard
 
 pytestmark = pytest.mark.slow
 

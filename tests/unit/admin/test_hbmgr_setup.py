@@ -46,7 +46,7 @@ from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.paths import Root
 from tests import released
-from tests.unit.cli.hbmgr.provisioning.fake_nodes import message_of, reply_of
+from tests.unit.admin.fake_nodes import message_of, reply_of
 from tests.waiting import wait_for
 
 LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
@@ -153,7 +153,7 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
     pair.runs_check = True
     code, output = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, output
-    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", output + "\n")
+    golden(Path(__file__).parents[2] / "golden/hbmgr/setup.txt", output + "\n")
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):

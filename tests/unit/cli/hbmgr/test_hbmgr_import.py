@@ -36,7 +36,7 @@ from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 from tests.unit.openha_field import MONITOR, Field
 
-REPOSITORY = Path(__file__).resolve().parents[5]
+REPOSITORY = Path(__file__).resolve().parents[4]
 GOLDEN = REPOSITORY / "tests/golden/import"
 EZ_NAMES = ("EZ_NODES", "EZ_MONITOR", "EZ_SERVICES", "EZ_VAR", "EZ")
 

@@ -11,8 +11,8 @@ from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.errors import HbError
 from opensvc_hb.node import daemon_queries
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import (
+from tests.unit.admin.test_hbmgr_add import NODES
+from tests.unit.admin.test_hbmgr_add_data import (
     ROWS,
     Killed,
     cluster,

@@ -13,9 +13,9 @@ from opensvc_hb.admin.kinds.table import disk_facts
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.paths import Root
-from tests.unit.cli.hbmgr.provisioning.fake_nodes import reply_of
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
+from tests.unit.admin.fake_nodes import reply_of
+from tests.unit.admin.test_hbmgr_add import EXT4, NODES
+from tests.unit.admin.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
 from tests.unit.recorded_sysfs import RecordedSysfs
 
 GROUP = {"name": "data", "is_active": True, "activates_at_boot": True}

@@ -23,8 +23,8 @@ from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.stored_plans import stored_plans
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Keyboard
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
+from tests.unit.admin.test_hbmgr_add import NODES, Keyboard
+from tests.unit.admin.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
 from tests.unit.fake_engine import FakeEngine, short_directory
 
 __all__ = ["cluster"]
