@@ -10,7 +10,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
-from tests.unit.agent.test_sync_copies import FS, SSH
+from tests.unit.agent.rsync_pair import FS, SSH
 from tests.unit.agent_site import Site
 
 NODES = ("deb1", "deb2")

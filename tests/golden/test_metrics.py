@@ -11,7 +11,7 @@ from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
-from tests.golden.test_story import Cluster
+from tests.golden.two_journals import Cluster
 
 GOLDEN = Path(__file__).parent / "hbmgr/metrics.txt"
 NOW_S = 1_403_000_000.25

@@ -15,50 +15,21 @@ from opensvc_hb.cli.hbmgr.check.sources import remarks
 from opensvc_hb.cli.hbmgr.commands.check import _show_check
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
-from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
-from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, Start
 from opensvc_hb.daemon.advice.failure_forecast import forecast
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.verdict.cluster import make_report
 from opensvc_hb.daemon.verdict.records import Evidence, decode_report, encode_report
-from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import ERROR, WARNING
 from opensvc_hb.node.findings import entries_of
-from opensvc_hb.sim.cluster.world import World
+from tests.golden.running_cluster import LINKS, running, status_on
 from tests.verdict_builders import evidence_of
 
 GOLDEN = Path(__file__).parent / "hbmgr"
-NODES = ("n1", "n2")
 EIGHT = ("cache", "db", "dns", "files", "mail", "proxy", "web", "wiki")
-LINKS = (
-    Link("n1", LinkType.NET, "eth0", "239.1.1.1", 5010, 5.0, 1),
-    Link("n2", LinkType.NET, "eth0", "239.1.1.2", 5012, 5.0, 2),
-    Link("n1", LinkType.DIO, "/dev/sdb", "0", 0, 5.0, 3),
-    Link("n2", LinkType.DIO, "/dev/sdb", "10", 0, 5.0, 4),
-)
-
-
-def running(names=("db", "web")):
-    services = {name: Service(name, name, NODES) for name in names}
-    world = World(tuple(Config(node, NODES, LINKS, services, Policies(), b"12345678") for node in NODES))
-    for node in NODES:
-        world.boot(node)
-    world.run(3)
-    for name in names:
-        world.command("n1", name, Verb.ON)
-    world.run(4)
-    return world
-
-
-def status_on(world, node, evidence=None):
-    counters = {link.id: LinkCounters(link.id, LinkRole.SENDER, last_at=world.now) for link in LINKS}
-    evidence = evidence or evidence_of(world, node)
-    return status_document(world.hosts[node].core, counters, DaemonProblems(), world.now, evidence)
 
 
 def found_on(node, name, subject, reason, fix="", severity=ERROR):

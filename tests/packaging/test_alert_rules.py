@@ -3,29 +3,13 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 from pathlib import Path
+
+from tests.packaging.prometheus import promtool
 
 TOP = Path(__file__).resolve().parents[2]
 RULES = TOP / "conf.d/examples/prometheus-alerts.yml"
 TRIALS = Path(__file__).parent / "alert_trials.yml"
-
-
-def promtool(*words, text=""):
-    """What promtool says; it must be content."""
-    program = shutil.which("promtool")
-    assert program, "promtool is missing: make setup installs the package prometheus"
-    judged = subprocess.run(
-        [program, *map(str, words)],
-        input=text,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert judged.returncode == 0, judged.stdout
-    return judged.stdout
 
 
 def test_metrics_pass_promtool_check():

@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.admin.cluster.files import PORT
 from tests.debian_tools import folders_of
-from tests.packaging.test_alert_rules import promtool
+from tests.packaging.prometheus import promtool
 
 TOP = Path(__file__).resolve().parents[2]
 EXAMPLES = TOP / "conf.d/examples"

@@ -15,7 +15,7 @@ from opensvc_hb.admin.sync.steps import SendImage
 from opensvc_hb.agent.adapters.comparison import facts, probes
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.errors import ExitCode
-from tests.unit.admin.test_hbmgr_sync import NODES, Cluster
+from tests.unit.admin.sync_cluster import NODES, Cluster
 
 FILES = ("conf/a", "conf/b", "conf/part/c", "conf/part/d")
 IMAGE = "shop:1"

@@ -21,8 +21,8 @@ from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import Trial, execute_trial
 from tests.conversation import parse_spec
+from tests.sim.kept_schedules import KEPT
 from tests.sim.mutants import Edit, Mutant, applied
-from tests.sim.test_kept_schedules import KEPT
 
 BRIEF = "links=net:10 limit_s=2.0 restart_within_s=4.0 leave_within_s=4.0"
 LEASED = "links=net:10,dio:10"

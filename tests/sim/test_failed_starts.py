@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.test_relations import Cluster
+from tests.sim.related_services import Cluster
 
 pytestmark = pytest.mark.slow
 

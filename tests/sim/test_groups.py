@@ -14,7 +14,7 @@ from opensvc_hb.sim.invariants.checker import Violation
 from opensvc_hb.sim.invariants.groups import group_problem
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.mutants import Edit, Mutant, applied
-from tests.sim.test_relations import Cluster, codes
+from tests.sim.related_services import Cluster, codes
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from opensvc_hb.node.finding.record import WARNING
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.trial import Trial
-from tests.sim.test_sim_history import HistoryWatch
+from tests.sim.history_watch import HistoryWatch
 from tests.verdict_builders import evidence_of
 
 pytestmark = pytest.mark.slow

@@ -11,6 +11,7 @@ from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
+from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
 from tests.sim.last_core import LAST, RELEASE_0_5
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners, play
@@ -20,16 +21,6 @@ SPARE_0_5 = {"released": ("deb2",), "release": RELEASE_0_5}
 SPARE_0_6 = {"released": ("deb2",), "release": LAST}
 EACH_RELEASE = pytest.mark.parametrize("release", [RELEASE_0_5, LAST], ids=["0.5.0", "0.6.0"])
 
-# The schedules. deb1 runs svc1 from second 2 on. A line that names SPARE is done for each other node.
-AWAY = """
-    10  standby SPARE on SPARE entering
-    12  leave SPARE
-    13  kill SPARE
-    """
-CONFIRMED = """
-    10  kill SPARE
-    17  confirm-dead SPARE on deb1
-    """
 RESTART = """
     30  daemon-stop deb1
     70  daemon-start deb1
@@ -302,14 +293,6 @@ OUTLASTED = {
         20  resume SPARE
         """,
 }
-# deb2 claims with the write of an ordinary beat, and starts svc1. Its slot never shows that.
-CLAIM_IS_NOT_IN_THE_SLOT = """
-    10    stall deb1
-    10    cut net deb1<>SPARE
-    14.3  disk SPARE readonly
-    15.5  resume deb1
-    16.5  disk SPARE works
-    """
 # A spare node starts svc1 in each of these, and svc1 ends on deb1.
 LOST_IN_A_STALL = {
     "the peer has taken over": "10 stall deb1 \n 20 resume deb1",

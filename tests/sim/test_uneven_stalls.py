@@ -6,9 +6,9 @@ import pytest
 
 from opensvc_hb.core.lease import stall
 from opensvc_hb.sim.scenarios.profiles import Profile
+from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners
-from tests.sim.test_needless_stops import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
 
 pytestmark = pytest.mark.slow
 

@@ -42,6 +42,7 @@ type = OpenHA
 APP_ONLY = _HEAD + _APP
 
 IMAGE_PLACE = "/root/web.img"
+MAKE_IMAGE = f"truncate -s 16M {IMAGE_PLACE} && mkfs.ext4 -q -F {IMAGE_PLACE}"
 MOUNT_POINT = "/srv/web"
 ON_AN_IMAGE = f"""\
 {_HEAD}\

@@ -5,10 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 from tests.vm.cluster import Cluster
-from tests.vm.services import IMAGE_PLACE, MOUNT_POINT, ON_AN_IMAGE, WEB
+from tests.vm.services import MAKE_IMAGE, MOUNT_POINT, ON_AN_IMAGE, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
 
-MAKE_IMAGE = f"truncate -s 16M {IMAGE_PLACE} && mkfs.ext4 -q -F {IMAGE_PLACE}"
 HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inner"
 """A loop device on a file in it holds the file system, and no process does."""
 BY_SYSRQ = "reset = sysrq\n"

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.vm.cluster import Cluster
-from tests.vm.services import ON_AN_IMAGE, WEB
-from tests.vm.test_vm_guardian import MAKE_IMAGE
+from tests.vm.services import MAKE_IMAGE, ON_AN_IMAGE, WEB
 from tests.vm.vm import STATE_LIMIT_S, wait
 
 TIMEOUT_S = 30

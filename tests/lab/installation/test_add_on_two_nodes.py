@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests.lab.docker_node import DockerNodes, write_image
-from tests.lab.installation.test_two_nodes_steps import BEATS, DATA, SET_UP, readers
+from tests.lab.installation.readers_lab import BEATS, DATA, SET_UP, readers
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Sequence
 
 from tests import released
-from tests.lab.installation.test_two_nodes_steps import ReadersLab
+from tests.lab.installation.readers_lab import ReadersLab
 from tests.lab.lab import LATE_S
 from tests.lab.releases.release_corrections import wrong_result_of
 from tests.lab.releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values

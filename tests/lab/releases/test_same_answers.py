@@ -10,7 +10,7 @@ import pytest
 from opensvc_hb import __version__
 from opensvc_hb.node.status_types import states_of
 from tests import released
-from tests.lab.installation.test_two_nodes_steps import BEATS, DATA, ROOT
+from tests.lab.installation.readers_lab import BEATS, DATA, ROOT
 from tests.lab.releases.release_facts import exit_code, json_types, json_values, metrics
 from tests.lab.releases.release_twins import NOTIFIED, Cluster, ClusterPair
 

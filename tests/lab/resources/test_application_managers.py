@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.resources.test_applications import FILES, Site
+from tests.lab.resources.application_site import FILES, Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

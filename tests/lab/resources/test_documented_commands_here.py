@@ -10,7 +10,7 @@ import pytest
 from tests.documented import PAGES, commands
 from tests.lab.lab import LIMIT_S, Lab, Node
 from tests.lab.lab_config import ProbeService
-from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.resources.node_commands import with_commands
 from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]

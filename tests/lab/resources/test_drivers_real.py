@@ -224,7 +224,8 @@ def scenario_announce_again(work):
 RACES = """
 import sys, time
 from pathlib import Path
-from tests.lab.resources.test_drivers_real import ActionError, Made
+from opensvc_hb.agent.resource import ActionError
+from tests.lab.driver_bed import Made
 made = Made("ip.host", "ip#1", Path(sys.argv[1]), ipname=sys.argv[2], ipdev="eth1")
 print("ready", flush=True)
 sys.stdin.readline()

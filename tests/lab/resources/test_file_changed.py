@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.lab.lab_config import ProbeService
-from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.resources.node_commands import with_commands
 from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab

@@ -18,7 +18,7 @@ import pytest
 
 from opensvc_hb.linux.kernel_files import text_of
 from tests.lab.lease.resets import expect_reset
-from tests.lab.resources.test_applications import FILES, GUARDIAN_LOG, Site
+from tests.lab.resources.application_site import FILES, GUARDIAN_LOG, Site
 from tests.lab.shared_disk import SharedDisk
 from tests.waiting import wait_for
 

@@ -9,7 +9,7 @@ import pytest
 from opensvc_hb.admin.kinds.copies import copy_sections
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import alarms, places, wait_for_takeover
-from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.resources.node_commands import with_commands
 from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.lab.resources.test_applications import FILES, GUARDIAN_LOG, Site
+from tests.lab.resources.application_site import FILES, GUARDIAN_LOG, Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

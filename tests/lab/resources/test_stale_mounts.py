@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from opensvc_hb.errors import ExitCode
-from tests.lab.resources.test_stray_holdings import SERVICE
+from tests.lab.resources.holding_service import SERVICE
 from tests.lab.shared_disk import SharedDisk
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]

@@ -5,28 +5,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.lab.resources.holding_service import SERVICE
 from tests.lab.shared_disk import SharedDisk
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-SERVICE = """\
-[DEFAULT]
-nodes = n1 n2
-
-[ip#1]
-ipname = 10.99.99.1
-ipdev = eth1
-netmask = 24
-
-[fs#1]
-type = ext4
-dev@n1 = {n1}
-dev@n2 = {n2}
-mnt = /srv/data
-
-[hb#0]
-type = openha
-"""
 MOUNT = "mkdir -p /srv/look; mount -o ro,noload {device} /srv/look"
 STAY = "echo $$ >/run/stray.pid; exec sleep 600"
 END = "kill $(cat /run/stray.pid)"

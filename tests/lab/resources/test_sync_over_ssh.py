@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import signal
-import sys
 
 import pytest
 
 from tests.lab.lab import LIMIT_S, Lab
+from tests.lab.resources.node_commands import with_commands
 from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
@@ -28,18 +28,6 @@ target = nodes
 dstfs = /srv
 """
 LOG_TIME = 9
-
-
-def with_commands(lab):
-    """Install the commands on every node, as the package does, below the lab's directory."""
-    programs = lab.workdir / "bin"
-    programs.mkdir()
-    modules = {"hbmgr": "hbmgr", "svcmgr": "svcmgr", "allupservices": "mass_command allupservices"}
-    for name, module in modules.items():
-        (programs / name).write_text(f'#!/bin/sh\nexec {sys.executable} -m opensvc_hb.cli.{module} "$@"\n')
-        (programs / name).chmod(0o755)
-    for node in lab.nodes:
-        node.machine.environment["PATH"] += f":{programs}"
 
 
 def messages_of(result):

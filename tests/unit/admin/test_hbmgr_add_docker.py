@@ -20,8 +20,8 @@ from opensvc_hb.linux.containers.node_engine import ENGINE, EngineFolders
 from opensvc_hb.linux.tracking import data_paths
 from opensvc_hb.linux.tracking.data_paths import DataFinder
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.admin.test_hbmgr_add import Keyboard
-from tests.unit.admin.test_hbmgr_add_data import cluster, files_in, fill
+from tests.unit.admin.add_cluster import Keyboard
+from tests.unit.admin.data_cluster import cluster, files_in, fill
 from tests.unit.stored_engine import store_container, store_volume
 
 __all__ = ["cluster"]

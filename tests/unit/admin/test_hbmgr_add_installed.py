@@ -18,7 +18,7 @@ from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
-from tests.unit.admin.test_hbmgr_add import Cluster
+from tests.unit.admin.add_cluster import Cluster
 from tests.unit.fake_systemd import SYSTEMCTL
 
 

@@ -11,9 +11,9 @@ from opensvc_hb.admin.services.addresses import command_warnings, shown_text
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.storage.mounts import read_mounts
-from tests.unit.admin import test_hbmgr_add_data as data
-from tests.unit.admin.test_hbmgr_add import NODES, Keyboard
-from tests.unit.admin.test_hbmgr_add_data import ROWS, files_in
+from tests.unit.admin import data_cluster as data
+from tests.unit.admin.add_cluster import NODES, Keyboard
+from tests.unit.admin.data_cluster import ROWS, files_in
 
 pytestmark = pytest.mark.slow
 

@@ -3,85 +3,43 @@
 import contextlib
 import itertools
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
-from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.admin import plan
+from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import blank_devices
 from opensvc_hb.admin.host.blank_devices import MIB
 from opensvc_hb.admin.host.replicas import BeginFirstCopy, DiscardReplica
 from opensvc_hb.admin.kinds.replicated import with_device
 from opensvc_hb.admin.plan import StepsFailed
-from opensvc_hb.admin.services import add, replica_copy
+from opensvc_hb.admin.services import add
 from opensvc_hb.errors import HbError
-from opensvc_hb.links.wire import keyring
-from tests.unit.admin import test_hbmgr_add_data as data
-from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA, FakeDrbd
-from tests.unit.admin.test_hbmgr_add import NODES, Keyboard
-from tests.unit.admin.test_hbmgr_add_data import ROWS, Killed, files_in
+from tests.unit.admin.add_cluster import NODES, Keyboard
+from tests.unit.admin.data_cluster import ROWS, Killed, files_in
+from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA
+from tests.unit.admin.replicated_cluster import (
+    NETWORK,
+    PRIVATE,
+    WITNESS,
+    contents,
+    made_cluster,
+    replicate,
+    resource_files,
+    write_monitor,
+)
 from tests.unit.driver_loader import module
 
 pytestmark = pytest.mark.slow
-
-NETWORK = "n1 unicast eth5 {1} 5010 5\nn2 unicast eth0 {0} 5010 5\n"
-WITNESS = "n1 etcd http://192.0.2.9:2379 /n1 5\nn2 etcd http://192.0.2.9:2379 /n2 5\n"
-PRIVATE = NETWORK.format("10.0.0.1", "10.0.0.2")
-
-
-def write_monitor(cluster, text):
-    (cluster.roots["n1"].hb / "monitor").write_text(text)
-
-
-def made_cluster(folder, patch):
-    cluster = data.cluster.__wrapped__(folder, patch)
-    drbd = cluster.drbd = FakeDrbd(cluster.roots, patch)
-    connect = cluster.ask
-
-    def on_node(name):
-        def send(request):
-            drbd.node = name
-            return connect(name)(request)
-
-        return send
-
-    def empty_the_disk():
-        shutil.rmtree(cluster.disk)
-        cluster.disk.mkdir()
-
-    cluster.ask = on_node
-    drbd.on_mkfs = empty_the_disk
-    for root in cluster.roots.values():
-        (root.top / "etc/drbd.d").mkdir()
-    write_monitor(cluster, PRIVATE + WITNESS)
-    (cluster.roots["n1"].hb / "key").touch(0o600)
-    (cluster.roots["n1"].hb / "key").write_text(keyring.render(keyring.generate()))
-    patch.setattr(replica_copy, "time", SimpleNamespace(sleep=drbd.finish_copy))
-    patch.setattr(add, "sync_to_peers", lambda *_: None)
-    return cluster
 
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
     return made_cluster(tmp_path, monkeypatch)
-
-
-def replicate(cluster, *words):
-    room = words or ("--replicate", "/dev/sdb")
-    return cluster.add("--script", cluster.script, "--mount", cluster.data, "--start", *room)[1]
-
-
-def contents(cluster):
-    return [machine.devices for machine in cluster.drbd.machines.values()]
-
-
-def resource_files(cluster):
-    return [path.read_text() for root in cluster.roots.values() for path in root.top.glob("etc/drbd.d/*")]
 
 
 def test_data_move_to_a_replicated_disk_whose_settings_the_driver_accepts(cluster):
@@ -159,7 +117,7 @@ def test_public_network_needs_consent_which_yes_does_not_give(cluster, monkeypat
 def test_failure_leaves_both_devices_blank_and_the_application_running(cluster, failing):
     cluster.drbd.is_blocked = failing == "firewall"
     cluster.seen["n2"][failing] = True
-    cluster.on_n2 = data.DirStats(1, 5, 4096, 0.0, "other")
+    cluster.on_n2 = DirStats(1, 5, 4096, 0.0, "other")
     with pytest.raises(StepsFailed, match="all steps were undone"):
         replicate(cluster, "--replicate", "/dev/sdb", "--data-from", "n1")
     assert cluster.is_as_before()

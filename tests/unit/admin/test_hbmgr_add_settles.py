@@ -14,7 +14,7 @@ from opensvc_hb.cli.hbmgr.changes.add import wanted_service
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
-from tests.unit.admin.test_hbmgr_add import EXT4, Cluster
+from tests.unit.admin.add_cluster import EXT4, Cluster
 from tests.unit.fake_systemd import SPECIAL, FakeSystemd
 
 GOLDEN = Path(__file__).parents[2] / "golden/hbmgr"

@@ -13,10 +13,12 @@ from opensvc_hb.admin.kinds.table import disk_facts
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.paths import Root
+from tests.unit.admin.add_cluster import EXT4, NODES
+from tests.unit.admin.data_cluster import cluster
 from tests.unit.admin.fake_nodes import reply_of
-from tests.unit.admin.test_hbmgr_add import EXT4, NODES
-from tests.unit.admin.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
 from tests.unit.recorded_sysfs import RecordedSysfs
+
+__all__ = ["cluster"]
 
 GROUP = {"name": "data", "is_active": True, "activates_at_boot": True}
 VOLUME = {**EXT4, "lasting_id": "LVM-1/web", "group": GROUP}
@@ -24,7 +26,7 @@ INACTIVE = {"lasting_id": "LVM-1/web", "group": {**GROUP, "is_active": False}, "
 
 
 @pytest.fixture
-def with_volume(cluster):  # noqa: F811
+def with_volume(cluster):
     """The cluster, whose nodes only note the commands of LVM."""
     cluster.commands = []
     for name in NODES:

@@ -8,7 +8,7 @@ import pytest
 from opensvc_hb.admin.data.hints import HintFinder, Traces
 from opensvc_hb.linux.managers.packages import settings_named_like
 from opensvc_hb.linux.tracking import settings
-from tests.unit.admin.test_hbmgr_add_data import fill
+from tests.unit.admin.data_cluster import fill
 
 
 @pytest.fixture

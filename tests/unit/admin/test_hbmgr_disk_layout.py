@@ -20,10 +20,10 @@ from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux import homes
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_node_folder
-from tests.unit.admin import test_hbmgr_add_stacks as stacks
-from tests.unit.admin.test_hbmgr_add_data import ROWS, Killed, cluster, files_in, fill
-from tests.unit.admin.test_hbmgr_add_stacks import host
-from tests.unit.admin.test_hbmgr_move_data import MORE, running
+from tests.unit.admin import stacks_cluster as stacks
+from tests.unit.admin.data_cluster import ROWS, Killed, cluster, files_in, fill
+from tests.unit.admin.running_service import MORE, running
+from tests.unit.admin.stacks_cluster import host
 
 pytestmark = pytest.mark.slow
 

@@ -7,15 +7,13 @@ import socket
 
 import pytest
 
-from opensvc_hb import __version__
-from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.services import drill, move_outcome
 from opensvc_hb.cli.hbmgr.changes import drill as drill_command
 from opensvc_hb.cli.hbmgr.history.moves import drill_outages, last_moves
-from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
+from tests.unit.admin.drill_daemon import Daemon
 
 SERVICES = {
     "web": Service("web", "web", ("n1", "n2")),
@@ -83,48 +81,6 @@ def test_check_command_reports_services_whose_failover_was_never_tested(place):
     assert moved.startswith("last moved to another node: web ")
     assert never == "never moved to another node: db; try it: hbmgr drill SVC"
     assert last_moves(place, {"one": SERVICES["one"]}) == []
-
-
-class Daemon:
-    """Answers for a cluster in which `web` runs on n1; `fails`: the node to which a switch fails."""
-
-    def __init__(self, monkeypatch, there="STOPPED", fails=""):
-        self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
-        monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", self.answer)
-        monkeypatch.setattr(drill_command, "flush_journal", lambda _place: None)
-        self.findings = []
-        self.versions = itertools.repeat(__version__)
-        self.lacks, self.found = [], {"warnings": []}
-        monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
-        self.nodes = Nodes(dict.fromkeys(self.states, lambda _request: {"errors": self.lacks}))
-        monkeypatch.setattr(drill_command, "own_node", lambda _root: self.nodes)
-
-    def drill(self, root, **options):
-        self.run = Terminal(argparse.Namespace(format="json", **{"yes": True, **options}))
-        drill_command.drill_service(self.run.session(root, self.nodes), "web")
-
-    def answer(self, _place, message, *_limit_s):
-        if message["request"] == "round-trip":
-            (other,) = set(self.states) - {message["from"]}
-            why_not = "" if self.states[other] == "STOPPED" else f"{other} is not heard"
-            return {"node": "" if why_not else other, "why_not": why_not, "group": ["web"]}
-        if message["request"] == "command":
-            if message["to"] == self.fails:
-                raise HbError("web: refused")
-            self.switched.append(message["to"])
-            self.states = {node: "STARTED" if node == message["to"] else "STOPPED" for node in self.states}
-        instances = {node: {"state": state} for node, state in self.states.items()}
-        web = {"service": "web", "nodes": ["n1", "n2"], "instances": instances}
-        off = {**web, "service": "off", "instances": {"n1": {"state": "FROZEN_STOP"}}}
-        return {
-            "status": {
-                "node": "n1",
-                "version": __version__,
-                "peers": {"n2": {"version": next(self.versions), "runs_openha": False}},
-                "findings": self.findings,
-                "services": {"off": off, "web": web},
-            }
-        }
 
 
 def test_drill_switches_service_away_and_back_through_local_daemon(place, monkeypatch):

@@ -20,14 +20,14 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
 from tests import released
 from tests.core_builders import make_config
-from tests.unit.admin import test_hbmgr_add_data as data
-from tests.unit.admin import test_hbmgr_add_stacks as stacks
-from tests.unit.admin import test_hbmgr_drill as drills
-from tests.unit.admin import test_hbmgr_move_data as moves
-from tests.unit.admin import test_hbmgr_setup as setups
-from tests.unit.admin import test_hbmgr_sync as syncs
-from tests.unit.admin.test_hbmgr_add_data import ROWS, Killed, files_in, fill
-from tests.unit.admin.test_hbmgr_add_stacks import PAGES
+from tests.unit.admin import data_cluster as data
+from tests.unit.admin import drill_daemon as drills
+from tests.unit.admin import running_service as moves
+from tests.unit.admin import setup_pair as setups
+from tests.unit.admin import stacks_cluster as stacks
+from tests.unit.admin import sync_cluster as syncs
+from tests.unit.admin.data_cluster import ROWS, Killed, files_in, fill
+from tests.unit.admin.stacks_cluster import PAGES
 
 pytestmark = pytest.mark.slow
 

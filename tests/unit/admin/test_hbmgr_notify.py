@@ -18,8 +18,8 @@ from opensvc_hb.linux import apprise
 from opensvc_hb.node.notify_url import read_url, url_path
 from opensvc_hb.node.stored_plans import stored_plans
 from tests.chat_server import SECRET, chat_server, mail_server
-from tests.golden.test_screens import running, status_on
-from tests.unit.admin.test_hbmgr_setup import Pair
+from tests.golden.running_cluster import running, status_on
+from tests.unit.admin.setup_pair import Pair
 
 ALARM = apprise.Message(
     "[n1, n2] ALARM: web is down",

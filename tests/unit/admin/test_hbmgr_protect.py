@@ -17,7 +17,7 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.linux.storage.disks import disk_named
 from opensvc_hb.node.stored_plans import stored_plans
 from tests.core_builders import make_config
-from tests.unit.admin.test_hbmgr_add import EXT4, NODES, Cluster, Keyboard
+from tests.unit.admin.add_cluster import EXT4, NODES, Cluster, Keyboard
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start
 from tests.unit.driver_loader import driver
 

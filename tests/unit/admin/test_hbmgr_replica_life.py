@@ -11,9 +11,9 @@ from opensvc_hb.admin.host.resource_file import resource_name, times_text, with_
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import remove, replica_choice
+from tests.unit.admin.add_cluster import NODES
 from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA
-from tests.unit.admin.test_hbmgr_add import NODES
-from tests.unit.admin.test_hbmgr_add_replicated import (
+from tests.unit.admin.replicated_cluster import (
     NETWORK,
     PRIVATE,
     WITNESS,

@@ -22,7 +22,6 @@ from opensvc_hb.admin.cluster.files import (
 )
 from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files, parse_rows
 from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
-from opensvc_hb.admin.cluster.setup import Setup
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
 from opensvc_hb.admin.data.application import JudgeService
@@ -36,21 +35,15 @@ from opensvc_hb.admin.requests import REQUESTS
 from opensvc_hb.admin.services.drill import FindObstacles
 from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.agent.support import remote
-from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.changes.setup import SetupDialogue, setup_options
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
-from opensvc_hb.node.paths import Root
 from tests import released
-from tests.unit.admin.fake_nodes import message_of, reply_of
+from tests.unit.admin.fake_nodes import reply_of
+from tests.unit.admin.setup_pair import ALL, INTEL, LOOPBACK, Pair
 from tests.waiting import wait_for
-
-LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
-ALL = {**LOOPBACK, "n3": "127.0.0.3"}
 
 
 @pytest.fixture
@@ -60,62 +53,6 @@ def disk():
         path = Path(directory) / "hb.img"
         path.write_bytes(bytes(1 << 20))
         yield path
-
-
-class Pair:
-    """Two nodes and a spare one on this machine, each with its own tree, which reach each other on `lo`."""
-
-    def __init__(self, folder):
-        self.roots = {name: Root(folder / name) for name in ALL}
-        self.refusing = {}
-        """What a node refuses, by its name."""
-        self.disks = {}
-        """Where a disk's name leads a node that sees another one."""
-        self.watchdogs = {}
-        self.open_login = pytest.fail  # the way to a witness
-        self.runs_check = False
-        self.asks_nobody = False
-        """Whether etcd and cards are believed in: there are none."""
-
-    def ask(self, name):
-        """Return how a node is asked."""
-
-        def asked(request):
-            request = message_of(request)
-            if request["do"] == self.refusing.get(name):
-                raise Refused(f"{name}: no space left on device")
-            if request["do"] == "check" and not self.runs_check:  # a program of its own
-                return {"text": "in order", "is_right": True}
-            if request["do"] == "judge" and self.asks_nobody:
-                return {"errors": []}
-            if name in self.disks and "disk" in request:
-                request = {**request, "disk": self.disks[name]}
-            reply = self.answer(name, request)
-            if request["do"] == "look":
-                reply["addresses"] = [("lo", ALL[name], 8, False)]
-                reply["watchdog"] = self.watchdogs.get(name)
-            return reply
-
-        return asked
-
-    def answer(self, name, message):
-        return reply_of(self.roots[name], name, message)
-
-    def command(self, words, source="n1"):
-        options = make_parser(["setup"]).parse_args(["setup", "other", "--format", "json", *words])
-        self.terminal = Terminal(options)
-        session = self.terminal.session(self.roots[source], Nodes({source: self.ask(source)}, self.ask))
-        return Setup(session, setup_options(options), SetupDialogue(), self.open_login)
-
-    def set_up(self, *words, source="n1", other=""):
-        """Run the command on a node, as a program would; returns its exit code and its output."""
-        code = self.command(words, source).execute(other or {"n1": "n2", "n2": "n1"}[source])
-        return code, "\n".join(self.terminal.output)
-
-    def files(self, name):
-        """Return what is in a node's directory."""
-        place = self.roots[name].hb
-        return {str(path.relative_to(place)): path.read_text() for path in place.rglob("*") if path.is_file()}
 
 
 @pytest.fixture
@@ -678,9 +615,6 @@ def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp
             wait_for((tmp_path / "cleaned up").exists, "the step is interrupted")
         finally:
             step.kill()
-
-
-INTEL = FoundWatchdog("iTCO_wdt", 6)
 
 
 def nodes_with(watchdog, **facts):

@@ -7,7 +7,7 @@ from opensvc_hb.admin.cluster.requests import CheckOutput, RunCheck
 from opensvc_hb.admin.cluster.running import with_timeout
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
-from tests.unit.admin.test_hbmgr_setup import ALL, INTEL, Pair
+from tests.unit.admin.setup_pair import ALL, INTEL, Pair
 
 ETCD_LINES = "n1 etcd http://127.0.0.1:9 /web/n1 5\nn2 etcd http://127.0.0.1:9 /web/n2 5\n"  # never queried
 

@@ -17,7 +17,7 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.service import jobs
 from opensvc_hb.linux.managers import packages
 from opensvc_hb.linux.network.listeners import Listener
-from tests.unit.agent.comparison.test_agent_comparison import nodes
+from tests.unit.agent.comparison.compared_nodes import nodes
 
 __all__ = ["nodes"]
 DISK = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = /opt/stacks"

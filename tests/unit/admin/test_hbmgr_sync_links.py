@@ -7,7 +7,7 @@ import pytest
 
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking import used_files
-from tests.unit.admin.test_hbmgr_sync import NODES, Cluster
+from tests.unit.admin.sync_cluster import NODES, Cluster
 
 pytestmark = pytest.mark.slow  # they run rsync
 

@@ -14,7 +14,7 @@ from opensvc_hb.linux.tracking import file_trees
 from opensvc_hb.linux.tracking.last_equal import Newer, newer_of
 from opensvc_hb.node.comparison_records import UNLIKE, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
-from tests.unit.admin.test_hbmgr_sync import NODES, Cluster
+from tests.unit.admin.sync_cluster import NODES, Cluster
 
 pytestmark = pytest.mark.slow  # they run rsync
 

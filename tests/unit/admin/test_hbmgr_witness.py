@@ -11,7 +11,7 @@ from opensvc_hb.admin.cluster.witness import make_certificate
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from tests.unit.admin.test_hbmgr_setup import Pair
+from tests.unit.admin.setup_pair import Pair
 
 pytestmark = pytest.mark.slow
 

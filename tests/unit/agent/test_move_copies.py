@@ -22,7 +22,7 @@ from opensvc_hb.errors import NOT_COPIED
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
-from tests.unit.agent.test_sync_copies import FS, Pair
+from tests.unit.agent.rsync_pair import FS, Pair
 from tests.unit.agent_site import BASE
 from tests.waiting import wait_for
 

@@ -8,7 +8,7 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.versions.frequent_copies import FrequentCopies
 from tests.core_builders import make_instance
-from tests.unit.core.services.test_core_data_copies import node
+from tests.unit.core.services.copying_node import node
 
 
 class Scene:

@@ -16,7 +16,7 @@ from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.findings import remarks_of
 from opensvc_hb.parsing.ini import parse
 from tests.core_builders import NOW, make_config, make_node, make_peer
-from tests.golden.test_screens import running
+from tests.golden.running_cluster import running
 from tests.verdict_builders import evidence_of
 
 DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /srv/web\n"

@@ -5,7 +5,7 @@ import pytest
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.linux.process import retried
 from tests.unit.driver_loader import Recorder, alarms_of, context, converted, driver, module
-from tests.unit.drivers.test_drivers_ip import FakeNetwork, at, ip
+from tests.unit.drivers.fake_network import FakeNetwork, at, ip
 from tests.waiting import wait_for
 
 FLOATING = "203.0.113.10"

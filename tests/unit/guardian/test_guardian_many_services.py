@@ -12,7 +12,7 @@ from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.stops import COMPUTING_STOPS_MAX, PARALLEL_STOPS_MAX, Stops
 from opensvc_hb.linux.tracking.started_flag import issue_ticket, revoke_ticket, use_ticket
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
-from tests.unit.guardian.test_guardian_rest import DIES_AFTER_S, LOOK_S, WEB, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import DIES_AFTER_S, LOOK_S, WEB, OneProcessor, T, guard
 from tests.waiting import wait_for
 
 

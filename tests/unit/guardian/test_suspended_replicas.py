@@ -12,7 +12,7 @@ from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.guardian.test_guardian_rest import LOOK_S, WEB, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard
 
 SUSPENDED = " 0: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s-----"
 CONNECTED = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----"

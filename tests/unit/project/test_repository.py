@@ -140,6 +140,19 @@ def test_the_socket_client_imports_the_standard_library_only():
     assert not set(_imports(TOP / "opensvc_hb/client.py")) & {"psutil", "cryptography"}
 
 
+def test_tests_import_support_modules_and_no_other_tests():
+    """Only the files that may import a test are parsed: to parse all tests would take seconds."""
+    suspects = re.compile(r"^ *(?:from|import) (?:.*\btest_|.*\(\s[^)]*\btest_)", re.MULTILINE)
+    wrong = [
+        f"{_name(path)} imports {name}"
+        for path in _sources("tests")
+        if suspects.search(path.read_text(encoding="utf-8"))
+        for name in _imports(path)
+        if any(part.startswith("test_") for part in name.split("."))
+    ]
+    assert wrong == []
+
+
 # -- clocks and shells ----------------------------------------------------------------
 
 WALL_CLOCK = {

@@ -19,7 +19,7 @@ from opensvc_hb.linux.managers import packages
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.node.comparison_records import decode_results
 from opensvc_hb.node.ownership import HoldingKind
-from tests.unit.agent.comparison.test_agent_comparison import nodes
+from tests.unit.agent.comparison.compared_nodes import nodes
 
 __all__ = ["nodes"]
 NAMES = ServiceNames(["/opt/stacks"], ["nginx.service"], has_engine=True)

@@ -20,7 +20,7 @@ from opensvc_hb.linux.tracking.named_data import NamedDataFinder
 from opensvc_hb.linux.tracking.used_files import UsedFiles
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.entries import make_entries
-from tests.unit.agent.comparison.test_agent_comparison import Nodes, patch_comparison
+from tests.unit.agent.comparison.compared_nodes import Nodes, patch_comparison
 
 ADDRESS = "192.0.2.5"
 

@@ -19,7 +19,7 @@ from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 from opensvc_hb.node.finding.texts import TEXTS
-from tests.golden.test_screens import running
+from tests.golden.running_cluster import running
 
 WITNESS = "the witness 192.0.2.3"
 FIX = command("hbmgr", "sync", "web")

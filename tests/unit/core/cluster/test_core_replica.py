@@ -8,9 +8,9 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ReplicaReported, SlotView, Ticked
-from opensvc_hb.core.model.instance import Replica, obstacle
+from opensvc_hb.core.model.instance import obstacle
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD
-from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck, SlotWrite
+from opensvc_hb.core.model.node_state import Claim, Liveness, PeerAck, SlotWrite
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.storage.replica import MayWrite, write_permit
@@ -27,22 +27,10 @@ from tests.core_builders import (
     reply_code,
     rule_ids,
 )
+from tests.unit.core.cluster.replica_node import WHOLE, node
 
 CUT = ReplicaReported("svc1", is_cut=True, connected_at=NOW - 1)
-WHOLE = ReplicaReported("svc1")
 OLD = ReplicaReported("svc1", "its data here are old")
-
-
-def node(state, seen=WHOLE, theirs=State.STOPPED, links=("net", "dio"), liveness=Liveness.ALIVE, **peer):
-    """A node that has held its lease for long, and what it knows of its copy."""
-    made = make_config(links=links)
-    service = replace(made.services["svc1"], replicates=("data",))
-    made = replace(made, services={"svc1": service})
-    replica = None if seen is None else Replica(seen, NOW - 0.5, 190)
-    instance = make_instance(state, epoch=3, highest_epoch=3, replica=replica)
-    other = make_peer(made, [make_entry(theirs, epoch=3)], liveness, ack=PeerAck(180), **peer)
-    held = {"lease": Lease(NOW + 2.0, NOW, "its slot"), "lease_since": 10.0}
-    return make_node(made, [instance], other, **held)
 
 
 def entry_of(effects):

@@ -4,7 +4,7 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, DaemonStopping, StopKind
-from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.queries.data_copies import BRIEF_LIMIT_S, LEAVE_SHARE, leave_limit_s
@@ -18,23 +18,10 @@ from tests.core_builders import (
     NOW,
     answers,
     command,
-    make_config,
-    make_entry,
     make_instance,
-    make_node,
-    make_peer,
     only,
-    settled,
 )
-
-LIMIT_S = 400.0
-
-
-def node(instance=None, limit_s=LIMIT_S, liveness=Liveness.ALIVE):
-    config = make_config()
-    config = replace(config, services={"svc1": replace(config.services["svc1"], copy_limit_s=limit_s)})
-    peer = settled(make_peer(config, [make_entry(State.STOPPED)], liveness))
-    return make_node(config, [instance or make_instance(State.STARTED)], peer, lease=Lease(NOW + 2.0))
+from tests.unit.core.services.copying_node import LIMIT_S, node
 
 
 def shut_down(state):

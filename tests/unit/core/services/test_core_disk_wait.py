@@ -21,7 +21,7 @@ from tests.core_builders import (
     receive,
     settled,
 )
-from tests.unit.core.services.test_core_monitoring import DOWN, UP, actions, graces, watched_config
+from tests.unit.core.services.monitored_node import DOWN, UP, actions, graces, watched_config
 
 CONFIG = watched_config(rids=("fs#1",), restarts=2)
 END = NOW + CONFIG.services["svc1"].monitoring.disk_wait_s

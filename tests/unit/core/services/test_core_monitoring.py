@@ -50,6 +50,17 @@ from tests.core_builders import (
     reply_code,
     settled,
 )
+from tests.unit.core.services.monitored_node import (
+    DOWN,
+    STOPPED,
+    UNKNOWN,
+    UP,
+    UPGRADING,
+    actions,
+    graces,
+    running_node,
+    watched_config,
+)
 
 BOOLEANS = (False, True)
 MOVES = frozenset(
@@ -105,29 +116,10 @@ def test_failed_resource_that_cannot_be_handled_raises_alarm():
 # -- what is reported -----------------------------------------------------------------------------
 
 
-def watched_config(restarts=0, action=MonitorAction.FREEZE_STOP, links=("net",), rids=("app#1",), **rest):
-    """A cluster whose service has monitored resources."""
-    config = make_config(links=links)
-    monitoring = Monitoring(tuple(Monitored(rid, restarts) for rid in rids), action, **rest)
-    service = replace(config.services["svc1"], monitoring=monitoring)
-    return replace(config, services={"svc1": service})
-
-
-def running_node(config, peer_state=State.STOPPED, now=NOW, liveness=Liveness.ALIVE, **rest):
-    """A node that runs the service, and a peer that has just acknowledged its newest beat."""
-    peer = settled(make_peer(config, [make_entry(peer_state)], liveness, now), now)
-    instance = make_instance(State.STARTED, epoch=4, highest_epoch=4, **rest)
-    return make_node(config, [instance], peer, now)
-
-
 def report(*answers, rids=("app#1",), spent=False):
     """What an evaluation says."""
     reports = tuple(ResourceReport(rid, answer) for rid, answer in zip(rids, answers))
     return ResourcesReported("svc1", Avail.MIXED, reports, spent)
-
-
-DOWN, UP, UNKNOWN = ProbeStatus.DOWN, ProbeStatus.UP, ProbeStatus.UNKNOWN
-STOPPED, UPGRADING = ProbeStatus.STOPPED, ProbeStatus.UPGRADING
 
 
 def tell(state, *answers, now=NOW, **rest):
@@ -143,11 +135,6 @@ def finish(state, outcome=ActionResult.DONE, now=NOW, verb=ActionVerb.RESTART, a
     """End the action that runs for the service."""
     action_id = state.instances["svc1"].action.action_id
     return step(state, ActionFinished("svc1", action_id, verb, outcome, avail), now)
-
-
-def actions(effects):
-    """The verbs of the actions asked for."""
-    return [effect.verb for effect in only(effects, fx.RunAction)]
 
 
 def test_resource_of_force_started_service_is_not_restarted_until_it_was_seen_up():
@@ -638,10 +625,6 @@ def lose_link(config, report=NO_LINK, **instance_fields):
     state, effects = step(running_node(config, **instance_fields), report, NOW)
     assert actions(effects) == []
     return at(state, report, NOW + config.longest_timeout_s)
-
-
-def graces(effects):
-    return [action.grace_s for action in only(effects, fx.RunAction) if action.verb is ActionVerb.STOP]
 
 
 def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_freeze():

@@ -1,5 +1,7 @@
 """Checks, failback and giveback, played by unchanged cores in the simulator's world."""
 
+from functools import partial
+
 import pytest
 
 from opensvc_hb.core.model.events import ResourceReport
@@ -9,7 +11,9 @@ from opensvc_hb.core.queries.takeover_candidates import could_take
 from opensvc_hb.core.services import checks, failback
 from opensvc_hb.core.writers.instance_health import note_checks
 from opensvc_hb.daemon.control.documents import _placement_status
+from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.conversation import Play
+from tests.sim.mutants import Edit, Mutant, applied
 
 pytestmark = pytest.mark.slow
 
@@ -246,3 +250,40 @@ def test_failback_blocked_by_move_limit_raises_no_alarm():
     move = after_a_reboot(f"{RETURNING} max_moves=0").do("run 60s").core("deb2").instances["svc1"].move
     assert (move.rule_id, move.is_alarm) == ("A1", False)
     assert move.text.endswith("by hand: hbmgr giveback svc1")
+
+
+# The rules that no random run needs, each with the scenario that fails without it.
+BROKEN = {
+    "A2": (
+        partial(test_moves_after_failed_health_check_obey_resource_monitor_limits, "monitor=none", "A2"),
+        Edit(checks.plan, "service.monitoring.action is MonitorAction.NONE", "False"),
+    ),
+    "A5": (
+        test_service_moves_if_health_check_recovers_only_on_passive_node,
+        Edit(checks.plan, "instance.move.lacked_better_node", "False"),
+    ),
+    "A7": (
+        test_no_failback_to_node_with_different_service_file,
+        Edit(failback.plan, 'table[name].file_digest not in ("", service.file)', "False"),
+    ),
+    "A8": (
+        test_failed_failback_suspends_failback_of_other_services,
+        Edit(failback.plan, "entry.state is State.START_FAILED", "False"),
+    ),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("rule", BROKEN)
+def test_placement_scenario_fails_if_the_rule_it_covers_is_removed(rule):
+    """So each scenario really depends on its rule."""
+    scenario, edit = BROKEN[rule]
+    with applied(Mutant(rule, rule, Profile.PLACEMENT, (edit,))), pytest.raises(AssertionError):
+        scenario()
+
+
+def test_every_placement_mutation_still_applies_to_current_source():
+    """A rename in the core that breaks one is reported by `make test-slow`, and not only by the long runs."""
+    for rule, (_scenario, edit) in BROKEN.items():
+        with applied(Mutant(rule, rule, Profile.PLACEMENT, (edit,))):
+            pass

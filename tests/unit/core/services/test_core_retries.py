@@ -22,7 +22,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
 from tests.core_builders import NOW, make_config, only
-from tests.unit.core.services.test_core_monitoring import DOWN, STOPPED, UP, running_node
+from tests.unit.core.services.monitored_node import DOWN, STOPPED, UP, running_node
 
 APP = Monitored("app#1", 2, is_retried=True)
 

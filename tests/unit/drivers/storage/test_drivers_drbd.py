@@ -8,63 +8,17 @@ from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 from opensvc_hb.linux.storage.drbd import parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
-from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
+from tests.unit.driver_loader import checked, converted, driver, module
+from tests.unit.drivers.storage.drbd_disk import DONE, LOST, disk, says
+
+__all__ = ["disk"]
 
 LOOK = "drbdsetup events2 --now --statistics web"
 ADJUST, PRIMARY, SECONDARY = "drbdadm adjust web", "drbdadm primary web", "drbdadm secondary web"
-DONE = (0, "", "")
 SHOW = ("drbdsetup show web", DONE)
 
 
-def says(
-    role="Secondary",
-    connection="Connected",
-    disk="UpToDate",
-    peer="UpToDate",
-    replication="Established",
-    **more,
-):
-    """DRBD's answer about one resource; 8.4 has addresses in place of names, and both more words."""
-    extra = "".join(f" {name.replace('_', '-')}:{value}" for name, value in more.items())
-    ends = "local:ipv4:10.0.0.1:7789 peer:ipv4:10.0.0.2:7789"
-    return (
-        0,
-        f"exists resource name:web role:{role} suspended:no write-ordering:flush\n"
-        f"exists connection name:web {ends} connection:{connection} role:Unknown congested:no\n"
-        f"exists device name:web volume:0 minor:0 disk:{disk} size:196508 read:0\n"
-        f"exists peer-device name:web {ends} volume:0 replication:{replication} peer-disk:{peer}{extra}\n"
-        "exists -\n",
-        "",
-    )
-
-
 ABSENT = (10, "", "web: No such resource\n")
-LOST = {"connection": "Connecting", "peer": "DUnknown", "replication": "Off"}
-
-
-@pytest.fixture
-def disk(tmp_path):
-    """The resource, below a folder that has what the kernel and udev show of it."""
-    kind = driver("disk.drbd")
-    recorder = Recorder()
-    made = kind("disk#1", converted(kind, type="drbd", res="web"), context(tmp_path, recorder))
-    made.top, made.retry_s = f"{tmp_path}/", 0.0
-    device = tmp_path / "sys/block/drbd0"
-    device.mkdir(parents=True)
-    (tmp_path / "dev/drbd/by-res/web").mkdir(parents=True)
-    (tmp_path / "dev/drbd0").touch()
-    (tmp_path / "dev/drbd/by-res/web/0").symlink_to("../../../drbd0")
-    made.recorder = recorder
-
-    def be(is_primary, answer=DONE):
-        (device / "ro").write_text("0\n" if is_primary else "1\n")
-        return answer
-
-    made.be = be
-    be(False)
-    (tmp_path / "run/opensvc").mkdir(parents=True)
-    (tmp_path / "run/opensvc/web.drbd").touch()
-    return made
 
 
 @pytest.mark.parametrize(

@@ -24,9 +24,9 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.drbd import parse
 from tests.core_builders import NOW, make_entry, only
-from tests.unit.core.cluster.test_core_replica import node
-from tests.unit.drivers.storage import test_drivers_drbd as drbd
-from tests.unit.drivers.storage.test_drivers_drbd import LOST, says
+from tests.unit.core.cluster.replica_node import node
+from tests.unit.drivers.storage import drbd_disk as drbd
+from tests.unit.drivers.storage.drbd_disk import LOST, says
 
 STANDALONE = says(**{**LOST, "connection": "StandAlone"})
 
