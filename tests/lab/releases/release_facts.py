@@ -38,6 +38,11 @@ def exit_code(status: int, _output: str) -> Facts:
     return {EXIT: {str(status)}}
 
 
+def whole_output(status: int, output: str) -> Facts:
+    """Return the exit code and the words of a command that shows what the node itself has."""
+    return {**exit_code(status, output), "output": {" ".join(output.split()) or "nothing"}}
+
+
 def json_values(status: int, output: str) -> Facts:
     """Return the exit code, and the keys, types, booleans and single words of a JSON document."""
     facts = defaultdict(set, exit_code(status, output))

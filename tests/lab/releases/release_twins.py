@@ -7,13 +7,16 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Callable, Mapping, Sequence
+from typing import Callable, Mapping, Sequence, Union
 
+from opensvc_hb.node.status_types import states_of
 from tests import released
+from tests.built_packages import put_debs
 from tests.lab.installation.readers_lab import ReadersLab
 from tests.lab.lab import LATE_S
 from tests.lab.releases.release_corrections import wrong_result_of
 from tests.lab.releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
+from tests.lab.server_site import OUR_PACKAGES, Server, Site
 from tests.waiting import poll
 
 Reader = Callable[[int, str], Facts]
@@ -41,12 +44,6 @@ class Cluster(ReadersLab):
         assert node.stop_daemon() == 0
         node.start_daemon()
 
-    def read(self, name: str, command: str, reader: Reader) -> Facts:
-        result = self.node(name).run(["sh", "-c", command])
-        with (self.workdir / "commands.log").open("a") as log:
-            log.write(f"{name}# {command}\n{result.out}{result.err}exit {result.status}\n\n")
-        return reader(result.status, result.out.replace(str(self.workdir), ""))
-
     def notified(self, name: str) -> Facts:
         """Return what the command of `notify` has got; of alarms, only those that still stand."""
         node = self.node(name)
@@ -71,10 +68,34 @@ class Cluster(ReadersLab):
         return facts
 
 
+class ServerCluster(Site):
+    """The same with systemd and the Debian packages. It has its machines after `boot`."""
+
+    def __init__(self, workdir: Path, source: Path, upgrade_source: Path) -> None:
+        super().__init__("base", "")
+        self.workdir = workdir
+        self.source = source
+        self.upgrade_source = upgrade_source
+
+    def build_packages(self, folder: Path) -> None:
+        put_debs(folder, self.source)
+
+    def node(self, name: str) -> Server:
+        return self.nodes[self.node_names.index(name)]
+
+    def upgrade(self, name: str) -> None:
+        node = self.node(name)
+        put_debs(node.system.root / "today", self.upgrade_source)
+        node.run(f"dpkg --install {OUR_PACKAGES}", node.wait_limit_s)
+
+
+AnyCluster = Union[Cluster, ServerCluster]
+
+
 class ClusterPair:
     """Collects the differences between the cluster that keeps its release and the upgraded one."""
 
-    def __init__(self, release: str, kept: Cluster, upgraded: Cluster) -> None:
+    def __init__(self, release: str, kept: AnyCluster, upgraded: AnyCluster) -> None:
         self.release = release
         self.kept = kept
         self.upgraded = upgraded
@@ -89,11 +110,32 @@ class ClusterPair:
 
     def prepare(self, node: str, command: str) -> None:
         """Run a command that must succeed, and whose output does not matter."""
-        self.both(lambda cluster: cluster.node(node).run(["sh", "-c", command]).check())
+        self.both(lambda cluster: cluster.node(node).shell(command).check())
 
     def wait(self, node: str, condition, what: str) -> None:
         """Wait until `condition(status)` holds for a node of each cluster."""
-        self.both(lambda cluster: cluster.wait(lambda: condition(cluster.node(node).status()), what))
+
+        def holds(cluster: AnyCluster) -> bool:
+            status = cluster.node(node).daemon_status()
+            return status is not None and condition(status)
+
+        self.both(lambda cluster: cluster.node(node).wait_for(lambda: holds(cluster), what))
+
+    def wait_for_states(self, service: str, n1: str, n2: str, nodes: Sequence[str] = ("n1", "n2")) -> None:
+        def has_states(status) -> bool:
+            return states_of(status["services"].get(service, {})) == {"n1": n1, "n2": n2}
+
+        for node in nodes:
+            self.wait(node, has_states, f"{node} sees {service} {n1} on n1, and {n2} on n2")
+
+    def play(self, states: Sequence[Callable[[ClusterPair], None]]) -> list[str]:
+        """Go through the states; return the differences that are no listed correction."""
+        for play in states:
+            self.state = play.__name__.replace("_", " ")
+            print(f"--- {self.state}")
+            play(self)
+        print(f"{self.comparison_count} comparisons, {len(self.differences)} differences")
+        return self.unlisted(self.differences)
 
     def type(self, node: str, *commands: str) -> None:
         """Type each command once, and compare the exit codes, and the JSON if the command asks for it."""
@@ -113,7 +155,7 @@ class ClusterPair:
     def unlisted(self, differences: Sequence[Difference]) -> list[str]:
         return [str(each) for each in differences if wrong_result_of(self.release, each) is None]
 
-    def _compare(self, node: str, command: str, read: Callable[[Cluster], Facts], deadline: float) -> None:
+    def _compare(self, node: str, command: str, read: Callable[[AnyCluster], Facts], deadline: float) -> None:
         lasting = {difference.change for difference in self.differences}
         found: list[Difference] = []
 
@@ -129,5 +171,11 @@ class ClusterPair:
             print(f"{difference}: {wrong_result_of(self.release, difference) or 'NOT LISTED'}")
 
 
-def _reading(node: str, command: str, reader: Reader) -> Callable[[Cluster], Facts]:
-    return lambda cluster: cluster.read(node, command, reader)
+def _reading(node: str, command: str, reader: Reader) -> Callable[[AnyCluster], Facts]:
+    def read(cluster: AnyCluster) -> Facts:
+        result = cluster.node(node).shell(command)
+        with (cluster.workdir / "commands.log").open("a") as log:
+            log.write(f"{node}# {command}\n{result.out}{result.err}exit {result.status}\n\n")
+        return reader(result.status, result.out.replace(str(cluster.workdir), ""))
+
+    return read

@@ -116,14 +116,6 @@ def set_up(cluster):
     cluster.type(n1, f"hbmgr add db --script {ROOT}/bin/db {checks} --start")
 
 
-def wait_for_states(clusters, service, n1, n2, nodes=NODES):
-    def has_states(status):
-        return states_of(status["services"].get(service, {})) == {"n1": n1, "n2": n2}
-
-    for node in nodes:
-        clusters.wait(node, has_states, f"{node} sees {service} {n1} on n1, and {n2} on n2")
-
-
 def wait_for_alarm(clusters, node, alarm_id, is_raised=True):
     def is_reached(status):
         return any(alarm["id"] == alarm_id for alarm in status["alarms"]) == is_raised
@@ -141,13 +133,13 @@ def patch_day(clusters):
     """The commands of ansible-patch-day.yml; n2 is upgraded with its services running."""
     clusters.type("n1", "hbmgr standby --reason patch")
     clusters.both(lambda cluster: cluster.upgrade("n1"))
-    wait_for_states(clusters, "web", "STOPPED", "STARTED")
+    clusters.wait_for_states("web", "STOPPED", "STARTED")
     clusters.ask("n1", PLAYBOOK_QUERIES)
     clusters.type("n1", "hbmgr online")
     clusters.ask("n2", PLAYBOOK_QUERIES)
     clusters.both(lambda cluster: cluster.upgrade("n2"))
     for service in ("web", "db"):
-        wait_for_states(clusters, service, "STOPPED", "STARTED")
+        clusters.wait_for_states(service, "STOPPED", "STARTED")
     for node in NODES:
         assert clusters.kept.node(node).status()["version"] == released.shown_version(clusters.release)
         assert clusters.upgraded.node(node).status()["version"] == __version__
@@ -218,7 +210,7 @@ def off(clusters):
 
 def frozen(clusters):
     clusters.type("n2", f"hbmgr freeze-stop web {JSON}")
-    wait_for_states(clusters, "web", "STARTED", "FROZEN_STOP")
+    clusters.wait_for_states("web", "STARTED", "FROZEN_STOP")
     look(clusters, "n1")
     clusters.type("n1", f"hbmgr switch web {JSON}")
     clusters.type("n2", f"hbmgr unfreeze web {JSON}")
@@ -237,7 +229,7 @@ def start_hand_written(clusters, triggers):
         clusters.prepare(node, "hbmgr reload")
     clusters.ask("n1", {"hbmgr check": exit_code})
     clusters.prepare("n1", "hbmgr on site")
-    wait_for_states(clusters, "site", "STARTED", "STOPPED")
+    clusters.wait_for_states("site", "STARTED", "STOPPED")
     clusters.ask("n1", {**PLAYBOOK_QUERIES, "svcmgr -s site validate config": exit_code})
 
 
@@ -310,7 +302,7 @@ def start_failed(clusters):
 def node_dead(clusters):
     clusters.both(lambda cluster: cluster.node("n1").kill())
     for service in ("web", "db"):
-        wait_for_states(clusters, service, "UNKNOWN", "STARTED", ["n2"])
+        clusters.wait_for_states(service, "UNKNOWN", "STARTED", ["n2"])
     look(clusters, "n2")
     clusters.ask("n2", OTHER_QUERIES)
     clusters.type("n2", f"hbmgr switch web {JSON}", f"hbmgr confirm-dead n1 --reason off {JSON}")
@@ -349,10 +341,5 @@ STATES = (
 
 def test_each_difference_from_a_release_is_a_listed_correction(clusters):
     clusters.both(set_up)
-    for play in STATES:
-        clusters.state = play.__name__.replace("_", " ")
-        print(f"--- {clusters.state}")
-        play(clusters)
-    print(f"{clusters.comparison_count} comparisons, {len(clusters.differences)} differences")
-    unlisted = clusters.unlisted(clusters.differences)
+    unlisted = clusters.play(STATES)
     assert not unlisted, "\n".join(unlisted)
