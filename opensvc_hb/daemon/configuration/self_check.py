@@ -31,6 +31,24 @@ WITNESS_INTERVAL_S = 3600.0
 WITNESS_RETRY_S = 60.0  # the interval while the witness has a finding, or a member has not answered
 
 
+def shared_findings(
+    root: Root, files: ClusterFiles, config: Config, fences: Sequence[Device]
+) -> Iterator[Finding]:
+    """Run the one list of sources. The witness is not among them, because each caller has its own pace."""
+    yield from (finding.as_advisory() for finding in exceeded_limits(root, config))
+    yield from watchdog_findings(files.settings, config)
+    yield from unprotected_disks(files, config)
+    yield from notify_findings(files.settings)
+    yield from fence_trials(root, fences, config)
+    yield from unfenced_nodes(root, files.settings, config)
+    yield from unfinished_commands(root)
+
+
+def exceeded_limits(root: Root, config: Config) -> list[Finding]:
+    """Return the limits that a daemon tolerates; they fail only a check of the files alone."""
+    return [*long_files(root), *exceeded_node_limits(config)]
+
+
 def notify_findings(settings: Settings) -> Iterator[Finding]:
     """Report a `notify` command that could not be run."""
     program = settings.notify
@@ -130,19 +148,11 @@ class SelfCheck:
         if files != self._examined_files or self._clock() >= self._witness_due_at:
             self._examine_witness(files, config.node)
             self._examined_files = files
-        found = (
-            *self._of_witness,
-            *notify_findings(files.settings),
-            *unfenced_nodes(self._root, files.settings, config),
-            *exceeded_node_limits(config),
-            *unfinished_commands(self._root),
-            *long_files(self._root),
-            *watchdog_findings(files.settings, config),
-            *fence_trials(self._root, files.settings.fences, config),
-        )
+        found = [*self._of_witness, *shared_findings(self._root, files, config, files.settings.fences)]
         faults = [finding for finding in found if finding.severity is not ADVICE]
         alarms = [finding._replace(severity=WARNING).as_advisory() for finding in faults]
-        self.findings = (*alarms, *unprotected_disks(files, config))
+        notes = [finding for finding in found if finding.variant == "disk-unprotected"]
+        self.findings = (*alarms, *notes)
 
     def _examine_witness(self, files: ClusterFiles, node: str) -> None:
         self._witness_due_at = self._clock() + WITNESS_INTERVAL_S

@@ -25,16 +25,9 @@ from opensvc_hb.daemon.advice.fence_wait import configured_wait_note
 from opensvc_hb.daemon.advice.settings import machine_pause_notes, permanent_warnings
 from opensvc_hb.daemon.configuration.composing import compose_config, protocol_errors, unmanaged_service_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.configuration.self_check import (
-    exceeded_node_limits,
-    fence_trials,
-    long_files,
-    notify_findings,
-    unfenced_nodes,
-    watchdog_findings,
-)
+from opensvc_hb.daemon.configuration.self_check import exceeded_limits, shared_findings
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.configuration.write_guards import has_sure_watchdog, unprotected_disks
+from opensvc_hb.daemon.configuration.write_guards import has_sure_watchdog
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.errors import ConfigurationErrors, HbError
@@ -87,6 +80,8 @@ class _ConfigChecker:
         self._add_declaration_errors(declarations.findings)
         if cluster_files is not None:
             self._check_configuration(cluster_files, declarations.services)
+        elif self._check_machine:  # an interrupted `setup` may be the cause
+            self._add(unfinished_commands(self._root))
         self._check_ignored_lines()
         links = len(cluster_files.links) if cluster_files else 0
         summary = f"{self._node} with {links} links and {count_text(len(declarations.services), 'service')}"
@@ -148,7 +143,6 @@ class _ConfigChecker:
     def _check_configuration(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> None:
         """Check the configuration as a whole and, if requested, this machine against it."""
         config = self._compose(files, services)
-        self._check_limits(config)
         self._add(permanent_warnings(config))
         config = self._with_fence_limits(config, files.settings)
         wait_note = configured_wait_note(config)
@@ -156,37 +150,26 @@ class _ConfigChecker:
             self._add([wait_note])
         self._add(sources.relation_warnings(config))
         if not self._check_machine:
+            self._add_file_errors(exceeded_limits(self._root, config))
             return
         self._add(machine_pause_notes(config))
         holdings = {service.svcname: service.holds for service in services}
         self._add(slow_stops(self._root, config, holdings))
         self._add(timeout_notes(self._root, config))
         self._add(sources.remarks("moves", last_moves(self._root, config.services)))
-        self._add(watchdog_findings(files.settings, config))
+        self._run_shared_sources(files, services, config)
         watchdog = files.settings.watchdog_in_use
         timeout_s = config.longest_timeout_s
         has_watchdog = watchdog is not None and resets_in_time(watchdog, timeout_s, read_facts(watchdog))
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
         may_pause = not has_sure_watchdog(watchdog, timeout_s)
         self._failure_forecast = forecast(config, has_watchdog, can_query, may_watchdog_pause=may_pause)
-        self._add(unprotected_disks(files, config))
         self._add(permission_warnings(self._root, files.settings, files.service_lines))
-        self._add(notify_findings(files.settings))
         self._add(sources.missing_metrics_directory(files.settings))
         self._add(sources.former_logins(self._root, files.nodes))
         self._check_etcd(files)
         self._add(sources.faults("disks", disk_obstacles(self._root, files, self._node)))
-        self._check_fences(files.settings, services, config)
-        self._add(unfenced_nodes(self._root, files.settings, config))
         self._add(sources.unguarded_replicas(config))
-
-    def _check_limits(self, config: Config) -> None:
-        """Report the limits that a daemon tolerates; they fail only the check of the files."""
-        exceeded = (*long_files(self._root), *exceeded_node_limits(config))
-        if self._check_machine:
-            self._add(finding.as_advisory() for finding in exceeded)
-        else:
-            self._add_file_errors(exceeded)
 
     def _with_fence_limits(self, config: Config, settings: Settings) -> Config:
         """Return the configuration with the limit of the slowest node's devices, this node's included."""
@@ -206,18 +189,21 @@ class _ConfigChecker:
                 check_etcd(cluster_files.links, self._node, cluster_files.settings.etcd, local_addresses())
             )
 
-    def _check_fences(self, settings: Settings, services: tuple[Service, ...], config: Config) -> None:
-        """Report devices that could not power a node off, or were never tested."""
+    def _run_shared_sources(self, files: ClusterFiles, services: tuple[Service, ...], config: Config) -> None:
+        """Add what the daemon would find. A fence device that could not work gets only its errors."""
         is_embedded = self._agent_choice.driver is Driver.EMBEDDED
-        fence_devices = (*settings.fences, *(devices_of(self._node, (), services) if is_embedded else ()))
+        fence_devices = (
+            *files.settings.fences,
+            *(devices_of(self._node, (), services) if is_embedded else ()),
+        )
         wrong_sections = set()
         for fence in fence_devices:
             errors = config_errors(fence)
             self._add(sources.faults(fence.section, errors))
             if errors:
                 wrong_sections.add(fence.section)
-        trials = fence_trials(self._root, fence_devices, config)
-        self._add(finding for finding in trials if finding.subject not in wrong_sections)
+        found = shared_findings(self._root, files, config, fence_devices)
+        self._add(finding for finding in found if finding.subject not in wrong_sections)
 
     def _check_node(self, declarations: Declarations) -> None:
         """Report missing prerequisites, and programs that interfere."""
@@ -229,7 +215,6 @@ class _ConfigChecker:
             self._add([finding._replace(service=hb_names.get(finding.service, finding.service))])
         self._add(sources.disabled_services(declarations.disabled))
         self._add(openha_warnings(self._root, running_daemons(), is_locked(str(self._root.lock))))
-        self._add(unfinished_commands(self._root))
         self._add(sources.stop_obstacles(self._root, self._node, declarations.services))
         self._add(sources.installation_findings(self._root))
 
