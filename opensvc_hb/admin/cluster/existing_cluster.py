@@ -5,7 +5,7 @@ The lines of a new node reach the node that was named last, so that node shows w
 
 from __future__ import annotations
 
-from typing import Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.admin.cluster.disk_checks import verify_slots_visible
 from opensvc_hb.admin.cluster.file_steps import write_step
@@ -47,7 +47,7 @@ class ExistingCluster:
         self._report = draft.session.report
 
     def steps(self, own_node: str, peer_node: str) -> list[Step]:
-        return [*self._settings_steps(own_node, peer_node), *self._join_steps(own_node, peer_node)]
+        return [*self._settings_steps(own_node, peer_node), *self._member_steps(own_node, peer_node)]
 
     def _settings_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps for --timeout and --watchdog, if both nodes are members of one cluster."""
@@ -98,51 +98,34 @@ class ExistingCluster:
         self._draft.next_hint = "To test the witness: hbmgr guard test"
         return steps
 
-    def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
-        """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
+    def _member_steps(self, own_node: str, peer_node: str) -> list[Step]:
+        """Decide whose files count, and whether a witness or a node is to be added."""
         source, destination = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
         facts = self._facts[source]
-        members = facts.members
-        files = {name: facts.file(name) for name in facts.files}
-        if source not in members:
+        if source not in facts.members:
             raise Refused(f"{source} is not in its own {facts.folder}/nodes: nothing was changed")
-        is_unconfigured = destination not in self._facts[destination].members
-        new = self._joining_node(source, destination)
-        witness = self._draft.options.witness
         self._require_matching_options(own_node, source)
         self._draft.monitor = facts.files["monitor"]
-        if witness and new is None and not is_unconfigured:
+        new = self._joining_node(source, destination)
+        witness = self._draft.options.witness
+        if witness and new is None and self._is_configured(destination):
             return self._witness_steps(witness, source)
         if witness and etcd_urls(facts.files) is None:
             raise Refused(
                 f"{new or destination} must join first: run this command without --witness, then with it"
             )
-        self._draft.require_match(destination, source, files, may_lack=is_unconfigured or new == source)
-        if new is not None or is_unconfigured:
-            self._discover_other_nodes(members, new)
-        if new == destination:
-            judge_files(self._session, {source: []})
-            for file in self._files_with_new_node(source, destination):
-                files[file.name] = file
-            self._draft.monitor = files["monitor"].text
+        return self._join_steps(source, destination, new)
+
+    def _join_steps(self, source: str, destination: str, new: Optional[str]) -> list[Step]:
+        """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
+        files = self._cluster_files(source, destination, new)
         absent = {}
-        if is_unconfigured:
+        if not self._is_configured(destination):
             absent[destination] = self._draft.missing_files(destination, list(files.values()))
-        admitted = {}  # the changed files, by node that has to learn of the new one
-        if new is not None:
-            changed = tuple(files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files)
-            admitted = {node: changed for node in reversed(self._facts) if node != new}
-        for node in admitted:
-            self._draft.require_match(node, source, files, may_lack=True)
-        warnings = judge_files(self._session, {**absent, **admitted})
-        steps = []
-        if is_unconfigured:
-            verify_slots_visible(self._session, facts, destination)
-            if names_watchdog(facts.files):
-                steps += softdog_steps([self._facts[destination]])
-            steps += self._copy_steps(destination, sorted({*members, destination}))
-            steps.append(write_step(self._facts[destination], absent[destination]))
-        for node, changed in admitted.items():
+        admitting = {} if new is None else self._admitting_files(source, new, files)
+        warnings = judge_files(self._session, {**absent, **admitting})
+        steps = self._configuring_steps(source, destination, absent[destination]) if absent else []
+        for node, changed in admitting.items():
             text = f"add {new} to the files of {node}, and reload them there"
             steps.append(Step(text, On(node, AdmitNode(changed)), is_final=True))
             self._draft.next_hint = (
@@ -152,6 +135,42 @@ class ExistingCluster:
             [files[name] for name in SHARED_FILES if name in files], ("nodes", "monitor"), warnings
         )
         return steps
+
+    def _cluster_files(self, source: str, destination: str, new: Optional[str]) -> dict[str, File]:
+        """Return the files that all nodes are to have, by name; refuse if the destination has others."""
+        facts = self._facts[source]
+        files = {name: facts.file(name) for name in facts.files}
+        is_unconfigured = not self._is_configured(destination)
+        self._draft.require_match(destination, source, files, may_lack=is_unconfigured or new == source)
+        if new is not None or is_unconfigured:
+            self._discover_other_nodes(facts.members, new)
+        if new == destination:
+            judge_files(self._session, {source: []})
+            for file in self._files_with_new_node(source, destination):
+                files[file.name] = file
+            self._draft.monitor = files["monitor"].text
+        return files
+
+    def _admitting_files(
+        self, source: str, new: str, files: Mapping[str, File]
+    ) -> dict[str, tuple[File, ...]]:
+        """Return the changed files, by node that has to learn of the new one."""
+        changed = tuple(files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files)
+        nodes = [node for node in reversed(self._facts) if node != new]
+        for node in nodes:
+            self._draft.require_match(node, source, files, may_lack=True)
+        return dict.fromkeys(nodes, changed)
+
+    def _configuring_steps(self, source: str, node: str, absent: Sequence[File]) -> list[Step]:
+        """Return the steps for a node that has none of the cluster's files yet."""
+        model = self._facts[source]
+        verify_slots_visible(self._session, model, node)
+        steps = softdog_steps([self._facts[node]]) if names_watchdog(model.files) else []
+        steps += self._copy_steps(node, sorted({*model.members, node}))
+        return [*steps, write_step(self._facts[node], absent)]
+
+    def _is_configured(self, node: str) -> bool:
+        return node in self._facts[node].members
 
     def _joining_node(self, source: str, destination: str) -> Optional[str]:
         """Return the node that joins the cluster; None if both are members."""
