@@ -45,7 +45,6 @@ from opensvc_hb.admin.data.contents import FindDiskUse, MeasureDirectories, Rena
 from opensvc_hb.admin.data.maintenance import ClaimDisks, MountDisks, ReleaseDisks, UnmountDisks
 from opensvc_hb.admin.data.parents import MakeParents
 from opensvc_hb.admin.data.parts import FindParts
-from opensvc_hb.admin.data.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.data.service_file import ApplyFile, ReadFile, RemoveFile, ReplaceFile, WriteFile
 from opensvc_hb.admin.data.survey import FindData
 from opensvc_hb.admin.errors import Refused
@@ -63,6 +62,7 @@ from opensvc_hb.admin.host.replicas import (
 )
 from opensvc_hb.admin.host.reservations import DoTrialStep, SurveyProtection
 from opensvc_hb.admin.kinds.copies import BeginCopies, RequireCopyTools
+from opensvc_hb.admin.kinds.replica_settings import ReleaseResource, RetimeResource
 from opensvc_hb.admin.kinds.table import DescribeDisk
 from opensvc_hb.admin.nodes.request import Request, encoded
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client

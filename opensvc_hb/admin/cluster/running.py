@@ -21,8 +21,8 @@ from opensvc_hb.admin.cluster.watchdog import (
     shortest_timeout_s,
     softdog_steps,
 )
-from opensvc_hb.admin.data.replica_settings import retiming_steps
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.kinds.replica_settings import retiming_steps
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 

@@ -10,8 +10,7 @@ from typing import Iterator, Optional
 
 from opensvc_hb.admin.host.disks import identity_of
 from opensvc_hb.admin.host.services import own_file_text, service_files
-from opensvc_hb.admin.kinds.replicated import resources_of
-from opensvc_hb.admin.kinds.table import of_disk_kinds
+from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.late_writes import reserves_disks
@@ -45,7 +44,7 @@ class Parts:
     triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
     disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
     reserving_text: Optional[str] = None  # its file, if that reserves disks
-    replicas: tuple[str, ...] = ()  # its DRBD resources that no other service names
+    own_layers: tuple[tuple[str, str], ...] = ()  # kind and name of the disk layers that only it has
 
 
 @dataclass(frozen=True)
@@ -81,7 +80,7 @@ class FindParts(Request[Parts]):
             mounted_on=mount_flag.mounting_node(root, name) or None,
             triggers=triggers,
             disk_sharers=_disk_sharers(root, node, name),
-            replicas=_own_replicas(root, node, name),
+            own_layers=_own_layers(root, node, name),
             reserving_text=_reserving_text(root, node, name),
         )
 
@@ -103,8 +102,9 @@ def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
         making = ["-o", "X-mount.mkdir"] if _guards_jobs(root, node, name) else []
         commands.append((shlex.join(["mount", *mount_flags, device, mount_point, *making]), mount_point))
     if commands:
-        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
-        activations = of_disk_kinds(lambda kind: kind.activations(config))
+        activations = []
+        for kind, layer in _layers(root, node, name):
+            activations += DISK_KINDS[kind].activations(layer)
         first_command, mount_point = commands[0]
         commands[0] = (" && ".join([*activations, first_command]), mount_point)
     return commands
@@ -141,15 +141,18 @@ def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
     return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))
 
 
-def _own_replicas(root: Root, node: str, name: str) -> tuple[str, ...]:
-    def replicas_of(svcname: str) -> set[str]:
-        with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
-            file = read(service_file(root, svcname), known=KEYS)
-            return set(resources_of(ResolvedConfig(file, svcname, node)))
-        return set()
+def _layers(root: Root, node: str, name: str) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the name of each layer below the file systems of a service."""
+    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        for kind in DISK_KINDS.values():
+            for layer in kind.layers(config):
+                yield kind.name, layer
 
-    resources = replicas_of(name)
+
+def _own_layers(root: Root, node: str, name: str) -> tuple[tuple[str, str], ...]:
+    layers = set(_layers(root, node, name))
     for other in list_services(root):
-        if resources and other != name:
-            resources -= replicas_of(other)
-    return tuple(sorted(resources))
+        if layers and other != name:
+            layers.difference_update(_layers(root, node, other))
+    return tuple(sorted(layers))

@@ -14,6 +14,7 @@ from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.service_text import MONITOR_KEYWORDS
+from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.support.findings import FindingKind
@@ -167,6 +168,15 @@ class ApplicationKind:
         """Return what the operator should know about a start on another node."""
         return []
 
+    # -- its way out ------------------------------------------------------------------------------
+
+    def returning_directories(self, root: Root, service: str) -> list[str]:
+        """Return the directories that the node needs back after `remove`; the first one has its data."""
+        return []
+
+    def start_alone(self, session: Session, units: Sequence[str]) -> None:
+        """Start it without the cluster, on those directories; `units` have moved with it."""
+
 
 @dataclass(frozen=True)
 class GroupFacts:
@@ -219,6 +229,8 @@ class WantedDisk(NamedTuple):
 class StorageKind:
     """A layer between a device and a service's file system."""
 
+    name = ""  # its name between nodes
+
     def described(self, root: Root, node: str, service: str, name: str, facts: DiskFacts) -> DiskFacts:
         """Return the facts of a disk with those of this layer. Changes nothing."""
         return facts
@@ -239,6 +251,16 @@ class StorageKind:
         """Return the steps that leave the disk to the service's start."""
         return []
 
-    def activations(self, config: ResolvedConfig) -> list[str]:
+    # -- its way out ------------------------------------------------------------------------------
+
+    def layers(self, config: ResolvedConfig) -> list[str]:
+        """Return the names of the layers of this kind in a service's file."""
+        return []
+
+    def activations(self, layer: str) -> list[str]:
         """Return the commands that a person needs before a mount without the cluster."""
+        return []
+
+    def removal_steps(self, service: str, node: str, layer: str) -> list[Step]:
+        """Return the steps after which a layer that no service has any more works without the cluster."""
         return []

@@ -19,6 +19,8 @@ from opensvc_hb.node.paths import Root
 class PlainDisk(StorageKind):
     """The device itself, which each disk has."""
 
+    name = "plain"
+
     def described(self, root: Root, node: str, service: str, name: str, facts: DiskFacts) -> DiskFacts:
         path = device_of(name)
         device = device_facts(path)

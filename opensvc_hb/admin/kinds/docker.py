@@ -1,6 +1,6 @@
 """The node's own docker as an application: which directories move with it, and what forbids that?
 
-Changes nothing.
+Only the start after a `remove` changes something.
 """
 
 from __future__ import annotations
@@ -16,31 +16,39 @@ from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.engines import docker_containers, refuse_snap
 from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.programs import run_ok, stdout_of
 from opensvc_hb.admin.host.services import WHOLE_DOCKER, services_by_mount_point
 from opensvc_hb.admin.host.units import listening_units, ports_text, tied_units, unit_properties
 from opensvc_hb.admin.kinds.base import ApplicationKind, Companion, Position
 from opensvc_hb.admin.service_text import SIDE_KEYWORDS, values_of
+from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.containers import node_engine
 from opensvc_hb.linux.containers.declared import PROJECT
+from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT, ENGINE, UNITS, engine_folders
 from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import unit_text
+from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import outside_needs, settings
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, contains, is_below
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
+from opensvc_hb.node.paths import Root
 
 _OTHER_WAY = "give the service single stacks with --compose"
 _SHARED_PARENTS = ("/opt", "/srv")  # these move only if they have nothing but stacks
 _DISK_BOUND_DRIVERS = ("btrfs", "zfs", "devicemapper")  # their images are no plain files
 _NAMES_MAX = 6
+_DROP_IN_LIMIT_S = 60.0  # the daemon removes the drop-ins after it has read the services' files
 
 
 class DockerKind(ApplicationKind):
@@ -165,6 +173,36 @@ class DockerKind(ApplicationKind):
         return [
             f"Use docker as before, where {change.service} runs. New stacks in these directories move too."
         ]
+
+    def returning_directories(self, root: Root, service: str) -> list[str]:
+        return engine_folders().all if has_engine(root, service) else []
+
+    def start_alone(self, session: Session, units: Sequence[str]) -> None:
+        """Also start the containers that ran."""
+        if not wait_until(lambda: not any(map(kind_of_drop_in, (*UNITS, *units))), _DROP_IN_LIMIT_S):
+            raise StepFailed("the daemon has not released docker's units: see hbmgr status")
+        data_dir = engine_folders().data
+        interrupted = Interrupted(data_dir)
+        left = [stored for stored in stored_containers(data_dir) if stored in interrupted]
+        run_ok("systemctl", "daemon-reload")
+        run_ok("systemctl", "start", "--", *node_engine.installed_units())
+        for stored in sorted(left, key=lambda each: each.container.started_at):
+            if not stdout_of("docker", "start", stored.container.id):
+                session.report(f"warning: {stored.name} has not started: docker start {stored.name}")
+        for unit in units:
+            run_ok("systemctl", "start", "--", unit)
+        _advise_on_boot(session, units)
+
+
+def _advise_on_boot(session: Session, units: Sequence[str]) -> None:
+    """The cluster has started the units whether they were enabled or not."""
+    disabled = " ".join(
+        unit for unit in (DOCKER_UNIT, *units) if unit_properties("UnitFileState", unit).strip() == "disabled"
+    )
+    if disabled:
+        session.report(f"warning: a boot of {session.node} does not start all: systemctl enable {disabled}")
+    if units:
+        session.report(f"The other nodes have no data. There: systemctl disable {' '.join(units)}")
 
 
 def _active_units() -> list[str]:

@@ -1,4 +1,4 @@
-"""A disk that DRBD replicates between two nodes: its resource, and the steps that make it. Pure."""
+"""A disk that DRBD replicates between two nodes: its resource, and the steps that make and release it."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from opensvc_hb.admin.host.replicas import (
 )
 from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
+from opensvc_hb.admin.kinds.replica_settings import Adjust, ReleaseResource
 from opensvc_hb.admin.plan import Impact, InOrder, On, Step
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.agent.adapters.installed_sections import value_of
@@ -31,6 +32,8 @@ SECTION = "disk#1"
 
 class ReplicatedDisk(StorageKind):
     """The DRBD resource below a file system."""
+
+    name = "drbd"
 
     def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
         if disk.replica is None:
@@ -76,19 +79,22 @@ class ReplicatedDisk(StorageKind):
         undo = InOrder([*claims, _role(disk, replica, "primary")])
         return [Step(f"leave {replica.device} to the cluster", _role(disk, replica, "secondary"), undo)]
 
-    def activations(self, config: ResolvedConfig) -> list[str]:
-        return [f"drbdadm primary {resource}" for resource in resources_of(config)]
+    def layers(self, config: ResolvedConfig) -> list[str]:
+        resources = []
+        for section in config.file.sections:
+            with contextlib.suppress(HbError):  # a reference that cannot be resolved
+                if section.startswith("drbd#") or (
+                    section.startswith("disk#") and value_of(config, section, "type") == "drbd"
+                ):
+                    resources.append(value_of(config, section, "res"))
+        return resources
 
+    def activations(self, layer: str) -> list[str]:
+        return [f"drbdadm primary {layer}"]
 
-def resources_of(config: ResolvedConfig) -> list[str]:
-    resources = []
-    for section in config.file.sections:
-        with contextlib.suppress(HbError):  # a reference that cannot be resolved
-            if section.startswith("drbd#") or (
-                section.startswith("disk#") and value_of(config, section, "type") == "drbd"
-            ):
-                resources.append(value_of(config, section, "res"))
-    return resources
+    def removal_steps(self, service: str, node: str, layer: str) -> list[Step]:
+        text = f"on {node}, let DRBD's resource {layer} work without the cluster, and without fencing"
+        return [Step(text, Adjust(node, ReleaseResource(service, layer)))]
 
 
 def _role(disk: WantedDisk, replica: Replica, role: str) -> On:

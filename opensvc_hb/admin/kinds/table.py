@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import chain
-from typing import Callable, Iterable, Mapping, Sequence, TypeVar
+from typing import Callable, Iterable, Mapping, TypeVar
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.disks import device_of, persistent_paths
@@ -38,7 +38,9 @@ APPLICATION_KINDS: Mapping[str, ApplicationKind] = {
 }
 NO_APPLICATION = ApplicationKind()
 # Each one adds to the facts of those before.
-DISK_KINDS: Sequence[StorageKind] = (PlainDisk(), VolumeGroup(), ReplicatedDisk())
+DISK_KINDS: Mapping[str, StorageKind] = {
+    kind.name: kind for kind in (PlainDisk(), VolumeGroup(), ReplicatedDisk())
+}
 
 Answer = TypeVar("Answer")
 
@@ -48,7 +50,7 @@ def of_application_kinds(question: Callable[[ApplicationKind], Iterable[Answer]]
 
 
 def of_disk_kinds(question: Callable[[StorageKind], Iterable[Answer]]) -> list[Answer]:
-    return list(chain.from_iterable(map(question, DISK_KINDS)))
+    return list(chain.from_iterable(map(question, DISK_KINDS.values())))
 
 
 def unmanaged_programs(root: Root, node: str) -> dict[str, tuple[str, ...]]:
@@ -67,7 +69,7 @@ def unmanaged_programs(root: Root, node: str) -> dict[str, tuple[str, ...]]:
 def disk_facts(root: Root, node: str, name: str, service: str) -> DiskFacts:
     """Return a disk's size and file system, and why `service` cannot have it."""
     facts = DiskFacts()
-    for kind in DISK_KINDS:
+    for kind in DISK_KINDS.values():
         facts = kind.described(root, node, service, name, facts)
     return facts
 

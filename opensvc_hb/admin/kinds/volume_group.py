@@ -37,6 +37,8 @@ _VOLUME_PATH = re.compile(r"/dev/mapper/(?:[^-/]|--)+-(?:[^-/]|--)+")
 class VolumeGroup(StorageKind):
     """The volume group below a disk. A RAID array is recognised too, and left to the operator."""
 
+    name = "vg"
+
     def described(self, root: Root, node: str, service: str, name: str, facts: DiskFacts) -> DiskFacts:
         path = device_of(name)
         if isinstance(device_facts(path), str):
@@ -88,8 +90,11 @@ class VolumeGroup(StorageKind):
         own_node = next(iter(groups))
         return [_deactivation(disk, own_node, groups[own_node].name)]
 
-    def activations(self, config: ResolvedConfig) -> list[str]:
-        return [f"vgchange -a y {group}" for group in _volume_groups_of(config)]
+    def layers(self, config: ResolvedConfig) -> list[str]:
+        return list(_volume_groups_of(config))
+
+    def activations(self, layer: str) -> list[str]:
+        return [f"vgchange -a y {layer}"]
 
 
 def _moving_groups(disk: WantedDisk) -> dict[str, GroupFacts]:

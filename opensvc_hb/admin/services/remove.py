@@ -1,4 +1,4 @@
-"""`hbmgr remove SVC`: a service leaves all nodes. Its data stay on its disk; docker's are copied back."""
+"""`hbmgr remove SVC`: a service leaves all nodes. Its data stay on its disk, unless the node needs them."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from typing import ClassVar, Iterator, Mapping, Sequence
 from opensvc_hb.admin.daemon import give_order, nodes_running
 from opensvc_hb.admin.data.disk import copies_file
 from opensvc_hb.admin.data.parts import FindParts, Parts
-from opensvc_hb.admin.data.replica_settings import release_steps
 from opensvc_hb.admin.data.run import data_lock, run_change
 from opensvc_hb.admin.data.service_file import RemoveFile
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.kinds.compose import RESTART_LINE
+from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
-from opensvc_hb.admin.services.docker_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
+from opensvc_hb.admin.services.way_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
@@ -102,7 +102,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
     by_node = {node: parts for node, parts in replies.items() if parts.exists}
     unfinished = None if by_node or leaves_data else unfinished_way_back(session, name)
     if unfinished is not None:
-        _return_docker(session, name, by_node, unfinished)
+        _take_way_back(session, name, by_node, unfinished)
         return
     if not by_node:
         if not session.is_dry_run:
@@ -113,7 +113,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
     session.operator.require_shell_outside(session.root, name)
     back = None if leaves_data else way_back(session, name)
     if back is not None:
-        _return_docker(session, name, by_node, back)
+        _take_way_back(session, name, by_node, back)
         return
     for parts in replies.values():
         if parts.mounted_on:
@@ -139,7 +139,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         session.report(RESTART_LINE)
 
 
-def _return_docker(session: Session, name: str, by_node: Mapping[str, Parts], back: WayBack) -> None:
+def _take_way_back(session: Session, name: str, by_node: Mapping[str, Parts], back: WayBack) -> None:
     # The service is off by then, and its units have their data on this node.
     stopped = {node: replace(parts, is_loaded=False, mounts=()) for node, parts in by_node.items()}
     steps = [*back.before, *removal_steps(name, stopped), *back.after]
@@ -175,7 +175,9 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
             text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
             request = RequireMounts(name, parts.units, tuple(path for _, path in parts.mounts))
             steps.append(Step(text, On(node, request)))
-    steps += release_steps(name, {node: parts.replicas for node, parts in by_node.items()})
+    for node, parts in by_node.items():
+        for kind, layer in parts.own_layers:
+            steps += DISK_KINDS[kind].removal_steps(name, node, layer)
     for node in reversed(list(by_node)):
         removal = InOrder([On(node, ForgetPlans(name)), On(node, RemoveFile(name, keep=True))])
         steps.append(Step(f"remove its file on {node}", removal))

@@ -17,7 +17,7 @@ from opensvc_hb.admin.host.replicas import (
     WriteResource,
 )
 from opensvc_hb.admin.host.services import own_file_text
-from opensvc_hb.admin.kinds.replicated import making_text, resources_of, with_device
+from opensvc_hb.admin.kinds.replicated import ReplicatedDisk, making_text, with_device
 from opensvc_hb.admin.plan import Impact, On, Plan, Step, approve, run_plan
 from opensvc_hb.admin.services.replica_choice import NamedRoom, choose_room
 from opensvc_hb.admin.services.wanted import WantedService
@@ -33,7 +33,7 @@ POLL_S = 2.0
 
 def replicated_resources(session: Session, service: str) -> list[str]:
     text = own_file_text(session.root, service)
-    return resources_of(ResolvedConfig(parse(text, service, KEYS), service, session.node))
+    return ReplicatedDisk().layers(ResolvedConfig(parse(text, service, KEYS), service, session.node))
 
 
 def restore_replicas(session: Session, wanted: WantedService) -> bool:

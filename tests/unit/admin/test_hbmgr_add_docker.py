@@ -11,7 +11,7 @@ from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import engines
 from opensvc_hb.admin.kinds import docker
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
-from opensvc_hb.admin.services import docker_back
+from opensvc_hb.admin.services import way_back
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue, wanted_service
 from opensvc_hb.linux.containers import node_engine
@@ -36,8 +36,7 @@ def host(tmp_path, monkeypatch):
     node.service = SimpleNamespace(
         name="stacks", has_engine=True, loader=SimpleNamespace(root=None, node="n1")
     )
-    for module in (docker, docker_back):
-        monkeypatch.setattr(module, "engine_folders", lambda: EngineFolders(str(node.data), None))
+    monkeypatch.setattr(docker, "engine_folders", lambda: EngineFolders(str(node.data), None))
     mounts = lambda: [SimpleNamespace(mount_point=str(path)) for path in node.mounts]  # noqa: E731
     monkeypatch.setattr(docker, "read_mounts", mounts)
     monkeypatch.setattr(docker, "docker_containers", lambda: node.running)
@@ -139,7 +138,7 @@ def test_docker_as_a_whole_and_its_single_stacks_exclude_each_other(host):
 def disk(cluster, host, tmp_path, monkeypatch):
     """The mounted disk of a service that is off, with docker's directory and that of the stacks."""
     must = work.run_ok
-    for module in (work, docker_back):
+    for module in (work, way_back):
         monkeypatch.setattr(module, "run_ok", lambda *argv: argv[0] == "sync" or must(*argv))
     monkeypatch.setattr(DataDisk, "require_mounted", lambda _: None)
     bound = (str(host.data), str(tmp_path / "opt/stacks"))
@@ -150,8 +149,8 @@ def disk(cluster, host, tmp_path, monkeypatch):
 
 def copy_back(disk):
     session = SimpleNamespace(node="n1", report=lambda _: None)
-    docker_back.CopyAll(disk)(session)
-    docker_back.UseCopies(disk)(session)
+    way_back.CopyAll(disk, disk.bound[0])(session)
+    way_back.UseCopies(disk)(session)
 
 
 @pytest.mark.slow
@@ -173,7 +172,7 @@ def test_way_back_can_be_repeated_and_deletes_nothing(disk, host, tmp_path):
 
 @pytest.mark.slow
 def test_way_back_is_refused_without_room_or_with_files_that_have_no_place(disk, host, cluster, monkeypatch):
-    monkeypatch.setattr(docker_back.shutil, "disk_usage", lambda _: SimpleNamespace(free=-1))
+    monkeypatch.setattr(way_back.shutil, "disk_usage", lambda _: SimpleNamespace(free=-1))
     with pytest.raises(StepFailed, match="make room; --leave-data"):
         copy_back(disk)
     fill(cluster.disk, {"wiki/compose.yaml": ""})

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.admin.data.replica_settings import retiming_steps
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import blank_devices, replicas
 from opensvc_hb.admin.host.resource_file import resource_name, times_text, with_times
+from opensvc_hb.admin.kinds.replica_settings import retiming_steps
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import remove, replica_choice

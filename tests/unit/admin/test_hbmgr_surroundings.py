@@ -10,9 +10,10 @@ from opensvc_hb.admin.change import Bystanders, ServiceChange
 from opensvc_hb.admin.data import bystanders
 from opensvc_hb.admin.data.parents import MakeParents, parents_of
 from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.kinds import docker
 from opensvc_hb.admin.kinds import unit as unit_kind
 from opensvc_hb.admin.plan import Plan, Step, StepsFailed, run_plan
-from opensvc_hb.admin.services import add, docker_back, remove, surroundings
+from opensvc_hb.admin.services import add, remove, surroundings, way_back
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.service import jobs
 from opensvc_hb.linux.managers import packages
@@ -131,22 +132,20 @@ def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nod
         raise KeyboardInterrupt
 
     session = Session(nodes.root, SimpleNamespace(names=["n1"]), SimpleNamespace(report=print, result={}))
-    assert docker_back.unfinished_way_back(session, "db") is None
-    start = docker_back.StartDocker(("nginx",))
+    assert way_back.unfinished_way_back(session, "db") is None
+    start = way_back.StartAlone("docker", ("nginx",))
     with pytest.raises(StepsFailed):
         run_plan(session, Plan(["remove", "db"], ["db"], [Step("start", interrupt, is_final=True)], start))
-    assert [step.do for step in docker_back.unfinished_way_back(session, "db").after] == [start]
+    assert [step.do for step in way_back.unfinished_way_back(session, "db").after] == [start]
 
 
 @pytest.mark.usefixtures("lacking")
 def test_remove_names_the_jobs_that_end_and_the_units_that_no_boot_starts(nodes, monkeypatch):
     job = nodes.write("node/etc/cron.d/backup", "@daily root hbmgr status db --here || exit 0; backup")
-    monkeypatch.setattr(
-        docker_back, "unit_properties", lambda _, unit: {"wiki": "disabled"}.get(unit, "enabled")
-    )
+    monkeypatch.setattr(docker, "unit_properties", lambda _, unit: {"wiki": "disabled"}.get(unit, "enabled"))
     lines = []
     session = SimpleNamespace(root=nodes.root, node="n2", report=lines.append)
     remove._warn_of_guarded_jobs(session, "db")
-    docker_back.StartDocker(("nginx", "wiki"))._advise_on_boot(session)
+    docker._advise_on_boot(session, ("nginx", "wiki"))
     warned = [line.rpartition(": ")[2] for line in lines if line.startswith("warning")]
     assert warned == [str(job), "systemctl enable wiki"]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Mapping, Optional, Sequence
+from typing import Optional
 
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import programs, replicas
@@ -71,7 +71,7 @@ def _apply(path: Path, text: str) -> Adjusted:
 
 
 @dataclass(frozen=True)
-class _Adjust:
+class Adjust:
     """The work of editing one node's resource."""
 
     node: str
@@ -81,15 +81,6 @@ class _Adjust:
         problem = session.nodes.send(self.node, self.request).problem
         if problem is not None:
             session.report(f"warning: {self.node}: {problem}")
-
-
-def release_steps(service: str, resources_by_node: Mapping[str, Sequence[str]]) -> list[Step]:
-    steps = []
-    for node, resources in resources_by_node.items():
-        for resource in resources:
-            text = f"on {node}, let DRBD's resource {resource} work without the cluster, and without fencing"
-            steps.append(Step(text, _Adjust(node, ReleaseResource(service, resource))))
-    return steps
 
 
 def retiming_steps(session: Session, timeout_s: float) -> list[Step]:
@@ -102,5 +93,5 @@ def retiming_steps(session: Session, timeout_s: float) -> list[Step]:
         # This node is last, so that a repeated command finds the work again.
         for node in reversed(session.nodes.names):
             text = f"on {node}, derive the times in /etc/drbd.d/{path.name} from {timeout_s:g} s"
-            steps.append(Step(text, _Adjust(node, RetimeResource(path.stem, timeout_s)), is_final=True))
+            steps.append(Step(text, Adjust(node, RetimeResource(path.stem, timeout_s)), is_final=True))
     return steps

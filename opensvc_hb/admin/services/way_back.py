@@ -1,4 +1,4 @@
-"""How does `hbmgr remove` give a node its docker back? The directories are copied from the disk.
+"""How does `hbmgr remove` give a node an application back, such as its docker? It copies from the disk.
 
 The copies get their names only when all are complete. Then the directories on the disk are renamed, so that
 nothing takes them for the data again. Until the service's file is gone, a repeated command copies anew
@@ -20,23 +20,16 @@ from opensvc_hb.admin.data.existing import ExistingService
 from opensvc_hb.admin.data.maintenance import MaintenanceSteps, MountDisks
 from opensvc_hb.admin.data.work import copy_to_draft, delete_draft, use_draft
 from opensvc_hb.admin.errors import StepFailed
-from opensvc_hb.admin.host.programs import run_ok, stdout_of
-from opensvc_hb.admin.host.units import unit_properties
+from opensvc_hb.admin.host.programs import run_ok
+from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
 from opensvc_hb.admin.plan import GiveOrder, On, Step, stored_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
-from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.linux.clock import wait_until
-from opensvc_hb.linux.containers.interrupted import Interrupted
-from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT, UNITS, engine_folders, installed_units
-from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.kernel_files import names_in
-from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.parsing.printable import size_text
 
-DROP_IN_LIMIT_S = 60.0  # the daemon removes the drop-ins after it has read the services' files
 ROOM_MARGIN = 1.1  # a node with a full disk would be of no use
 _REASON = "hbmgr remove"
 _LEAVE = "--leave-data removes the service, and leaves its data on the disk"
@@ -48,23 +41,30 @@ class WayBack(NamedTuple):
     before: Sequence[Step]
     after: Sequence[Step]
     summary: str
-    start: StartDocker  # the plan stores it, because the last step runs when the service has no file any more
+    start: StartAlone  # the plan stores it, because the last step runs when the service has no file any more
 
 
 def way_back(session: Session, name: str) -> Optional[WayBack]:
-    """Return None unless the service has docker as a whole, on one disk as `hbmgr add` arranges it."""
-    if not has_engine(session.root, name):
-        return None
+    """Return None unless a kind of application needs directories back."""
+    for option, kind in APPLICATION_KINDS.items():
+        directories = kind.returning_directories(session.root, name)
+        if directories:
+            return _from_disk(session, name, option, directories)
+    return None
+
+
+def _from_disk(session: Session, name: str, kind: str, directories: Sequence[str]) -> Optional[WayBack]:
+    """Return None unless the directories are on one disk, as `hbmgr add` arranges it."""
     existing = ExistingService(session, name)
     disk = existing.data_disk(time.strftime(".removed-%Y%m%d-%H%M%S"))
     if disk is None or set(existing.mount_points) != {disk.mount, *disk.bound}:
         return None
-    if not all(is_below(folder, disk.bound) for folder in engine_folders().all):
+    if not all(is_below(folder, disk.bound) for folder in directories):
         return None
     node = session.node
     members = Loader(session.root, node).service(name).of_group("app")
     options = [member.resource.options for member in members if not member.disable]
-    start = StartDocker(tuple(str(each["unit"]) for each in options if "unit" in each))
+    start = StartAlone(kind, tuple(str(each["unit"]) for each in options if "unit" in each))
     last_part = _last_part(name, node, start)
     if not all(existing.texts.values()):  # an interrupted command has copied all, and removed a file
         return last_part
@@ -77,7 +77,11 @@ def way_back(session: Session, name: str) -> Optional[WayBack]:
         *([] if existing.holder else [stop]),
         maintenance.claim(),
         mount,
-        Step(f"copy {', '.join(disk.bound)} from {disk.device} to {node}", CopyAll(disk), DeleteCopies(disk)),
+        Step(
+            f"copy {', '.join(disk.bound)} from {disk.device} to {node}",
+            CopyAll(disk, directories[0]),
+            DeleteCopies(disk),
+        ),
         Step(
             f"use the copies; on the disk, rename the directories to *{disk.suffix}",
             UseCopies(disk),
@@ -94,14 +98,16 @@ def way_back(session: Session, name: str) -> Optional[WayBack]:
 def unfinished_way_back(session: Session, name: str) -> Optional[WayBack]:
     """Return what is left if a command was interrupted after it had removed the service's last file."""
     plan = stored_plan(session.root, "remove", name)
-    if plan is None or "units" not in plan.decisions:
+    if plan is None or "kind" not in plan.decisions:
         return None
-    return _last_part(name, session.node, StartDocker(tuple(plan.decisions["units"])))
+    return _last_part(name, session.node, StartAlone(plan.decisions["kind"], tuple(plan.decisions["units"])))
 
 
-def _last_part(name: str, node: str, start: StartDocker) -> WayBack:
-    step = Step(f"start {', '.join(['docker', *start.units])} on {node}", start, is_final=True)
-    summary = f"{name} is removed. Docker runs on {node} without the cluster, with all its data"
+def _last_part(name: str, node: str, start: StartAlone) -> WayBack:
+    step = Step(f"start {', '.join([start.kind, *start.units])} on {node}", start, is_final=True)
+    summary = (
+        f"{name} is removed. {start.kind.capitalize()} runs on {node} without the cluster, with all its data"
+    )
     return WayBack([], [step], summary, start)
 
 
@@ -114,6 +120,7 @@ class CopyAll:
     """Copy each directory of the disk beside its place on this node."""
 
     disk: DataDisk
+    data_directory: str  # either the disk or this node must have it
 
     def __call__(self, session: Session) -> None:
         disk = self.disk
@@ -124,7 +131,7 @@ class CopyAll:
         for folder in disk.bound:
             if Path(folder).is_mount():
                 raise StepFailed(f"{folder} is mounted: first hbmgr unmount {disk.service}")
-            if is_below(engine_folders().data, [folder]) and folder not in folders and not names_in(folder):
+            if is_below(self.data_directory, [folder]) and folder not in folders and not names_in(folder):
                 raise StepFailed(
                     f"{disk.device} no longer has {folder}: repeat this command where you began it"
                 )
@@ -179,35 +186,11 @@ class UseCopies:
 
 
 @dataclass(frozen=True)
-class StartDocker:
-    """Start docker, the containers that ran, and the units that have moved with it."""
+class StartAlone:
+    """Start the application, and the units that have moved with it."""
 
-    units: tuple[str, ...] = ()
+    kind: str
+    units: tuple[str, ...]
 
     def __call__(self, session: Session) -> None:
-        if not wait_until(lambda: not any(map(kind_of_drop_in, (*UNITS, *self.units))), DROP_IN_LIMIT_S):
-            raise StepFailed("the daemon has not released docker's units: see hbmgr status")
-        data_dir = engine_folders().data
-        interrupted = Interrupted(data_dir)
-        left = [stored for stored in stored_containers(data_dir) if stored in interrupted]
-        run_ok("systemctl", "daemon-reload")
-        run_ok("systemctl", "start", "--", *installed_units())
-        for stored in sorted(left, key=lambda each: each.container.started_at):
-            if not stdout_of("docker", "start", stored.container.id):
-                session.report(f"warning: {stored.name} has not started: docker start {stored.name}")
-        for unit in self.units:
-            run_ok("systemctl", "start", "--", unit)
-        self._advise_on_boot(session)
-
-    def _advise_on_boot(self, session: Session) -> None:
-        """The cluster has started the units whether they were enabled or not."""
-        units = (DOCKER_UNIT, *self.units)
-        disabled = " ".join(
-            unit for unit in units if unit_properties("UnitFileState", unit).strip() == "disabled"
-        )
-        if disabled:
-            session.report(
-                f"warning: a boot of {session.node} does not start all: systemctl enable {disabled}"
-            )
-        if self.units:
-            session.report(f"The other nodes have no data. There: systemctl disable {' '.join(self.units)}")
+        APPLICATION_KINDS[self.kind].start_alone(session, self.units)
