@@ -6,11 +6,12 @@ from typing import Optional
 
 from opensvc_hb.core.model.config import MonitorAction
 from opensvc_hb.core.model.instance import Instance, Move
-from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_node
+from opensvc_hb.core.storage.replica import mirror_peers
 
 MOVE_AFTER_S = 3.0  # `drbdadm adjust` may detach a disk for a moment
 
@@ -50,6 +51,8 @@ def why_needed(state: NodeState, instance: Instance) -> Optional[str]:
     """Return why a running service would have no data without this node; None if it would."""
     if _condition(state, instance) is not ReplicaCondition.ONLY_COPY:
         return None
+    if all(peer.liveness in OVERDUE_OR_LEFT for peer in mirror_peers(state, instance)):
+        return None  # no copy is under way, and the last node of a cluster may leave
     if instance.state in RUNNING and choose_node(state, (instance.service,), force=True).node:
         return None  # the peer has reported the end of a copy before our own watcher has
     if instance.state not in RUNNING and dependent_peer(state, instance) is None:

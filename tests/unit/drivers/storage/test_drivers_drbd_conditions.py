@@ -176,6 +176,14 @@ def test_node_with_the_only_good_copy_refuses_to_leave_and_to_stand_by(states):
     assert order.is_standby
 
 
+@pytest.mark.parametrize("liveness", [Liveness.LEFT, Liveness.UNKNOWN])
+def test_last_node_leaves_although_the_replica_of_the_absent_spare_is_outdated(liveness):
+    state = node(State.STARTED, report_of("UpToDate", "Outdated"), liveness=liveness)
+    after, effects = step(state, DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)
+    assert [reply.text for reply in only(effects, fx.Reply) if reply.code is ExitCode.REFUSED] == []
+    assert after.instances["svc1"].state is State.STOPPING
+
+
 @pytest.mark.parametrize(
     ("disk", "own_epoch", "variant"),
     [
