@@ -1,4 +1,4 @@
-"""The results of a release that today's tree changes on purpose. CHANGELOG.md names each of them.
+"""The results of a release that today's tree changes on purpose. docs/4-operate/upgrade.md names each one.
 
 Only a wrong result belongs here. New advice about a cluster that works is no reason to fail a command.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Mapping, NamedTuple, Optional, Sequence
 
+from tests import released
 from tests.lab.releases.release_facts import Difference
 
 
@@ -20,7 +21,23 @@ class Correction(NamedTuple):
     change: str
 
 
-CORRECTIONS: Mapping[str, Sequence[Correction]] = {}  # by the release's commit
+_LOSSY_COPY = "a copy that a takeover could not use in full counted as well"
+_LOSSY_STATES = "copy is incomplete|database is copied"
+_EMPTIED = "an empty source emptied the other node's copy"
+_SINCE_0_7 = (
+    Correction(_LOSSY_COPY, _LOSSY_STATES, "hbmgr health .*", ".*"),
+    # The warning is advisory, so these commands keep their exit codes.
+    Correction(_LOSSY_COPY, _LOSSY_STATES, "hbmgr (check|status|metrics).*", "(?!exit:).*"),
+)
+_SINCE_0_6 = (
+    Correction("`gateway` was ignored", ".*", "ip route get .*", "exit: 2 -> 0|output: nothing -> .* via .*"),
+    Correction(_EMPTIED, "source emptied", "svcmgr -s shop syncnodes --force", "exit: 0 -> 1"),
+    Correction(_EMPTIED, "source emptied", "ls .*", "output: nothing -> first second"),
+)
+CORRECTIONS: Mapping[str, Sequence[Correction]] = {  # by the release's commit
+    released.VERSION_0_5: (*_SINCE_0_6, *_SINCE_0_7),
+    released.LAST: _SINCE_0_7,
+}
 
 
 def wrong_result_of(
