@@ -8,7 +8,13 @@ import pytest
 
 from opensvc_hb.core.model.messages import SERVICE_TAGS, LeaseBlock
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
-from opensvc_hb.links.wire.lease_block import WRITER_FIELDS, LeaseSeal, NoLease, UnverifiedLease, parse_unverified
+from opensvc_hb.links.wire.lease_block import (
+    WRITER_FIELDS,
+    LeaseSeal,
+    NoLease,
+    UnverifiedLease,
+    parse_unverified,
+)
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
