@@ -34,6 +34,7 @@ class DockerHostBed(WitnessBed):
     node_links = tuple(networks)
     own_disk_mib = 1100 << 10
     service = "stacks"
+    unit = "docker"
     add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS}"
 
     def _make_node(self, name: str, number: int) -> Vm:
@@ -42,7 +43,9 @@ class DockerHostBed(WitnessBed):
         return node
 
     def _connect(self, node: Vm) -> None:
-        settings = NETWORK.replace(CLIENTS_LINK, DIRECT_LINK).format(address=f"{DIRECT_NETWORK}.{node.number}")
+        settings = NETWORK.replace(CLIENTS_LINK, DIRECT_LINK).format(
+            address=f"{DIRECT_NETWORK}.{node.number}"
+        )
         node.write(File.of(f"/etc/systemd/network/{DIRECT_LINK}.network", settings))
         super()._connect(node)
 
