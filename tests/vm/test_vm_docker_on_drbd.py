@@ -22,7 +22,7 @@ from tests.vm.vm import File
 from tests.vm.week.player import Player
 
 LARGE_DISK_LIMIT_S = 600.0
-ARCHIVE_UNIT = "[Service]\nStateDirectory=archive\nExecStart=/bin/sleep infinity\n"
+ARCHIVE_UNIT = "[Service]\nType=exec\nStateDirectory=archive\nExecStart=/bin/sleep infinity\n"
 RESOURCE_FILE = "/etc/drbd.d/stacks.res"
 RELEASED_RESOURCE = """\
 # Written by hbmgr add, the same on both nodes: docs/replicated-disk.md
@@ -98,8 +98,7 @@ def grow_and_cut_power(week):
     for prompt, line in re.findall(r"(?m)^    (both|n1)# +(.+)", recipe):
         type_on(week.pair if prompt == "both" else [week.active], line)
     week.wait_until_protected()
-    cut_power(week)
-    week.wait_until_served(3.0)
+    cut_power_with_carrier(week)
     assert size_bytes(week.spare) > old_bytes + (9 << 30)
 
 
@@ -121,7 +120,7 @@ def use_released_resource(week):
 
 
 def add_and_remove_large_disk(week):
-    """The second service gets 1 TiB. After `remove`, its disk takes a write that the other node never sees."""
+    """The second service gets 1 TiB. After `remove`, its disk takes a write without the other node."""
     first = week.bed.nodes[0]
     for node in week.pair:
         node.write(File.of("/etc/systemd/system/archive.service", ARCHIVE_UNIT))
@@ -150,8 +149,7 @@ EVENTS = (
     Event("the active node is isolated", isolate, Outcome.MAY_RESET, is_reported=True),
     Event("the clients' cable is pulled", pull_cable_of_clients, Outcome.MAY_MOVE, is_reported=True),
     Event("DRBD's cable is pulled", pull_cable_of_drbd, Outcome.UNTOUCHED),
-    Event("a power cut takes DRBD's carrier", cut_power_with_carrier, Outcome.MAY_MOVE, is_reported=True),
-    Event("the disk grows, and a power cut", grow_and_cut_power, Outcome.MAY_MOVE, is_reported=True),
+    Event("growth, and a power cut with the carrier", grow_and_cut_power, Outcome.MAY_MOVE, is_reported=True),
     Event("a resource of 0.6.0 loses its address", use_released_resource, Outcome.UNTOUCHED),
     Event("a large disk comes and goes", add_and_remove_large_disk, Outcome.UNTOUCHED),
 )
