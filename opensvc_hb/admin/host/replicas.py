@@ -384,7 +384,11 @@ class BeginFirstCopy(Request[None]):
             raise StepFailed(
                 f"a replica of {claim.resource} is not new, so none is overwritten: see drbdadm status"
             )
-        run_ok("drbdadm", "new-current-uuid", "--clear-bitmap", f"{claim.resource}/0")
+        try:
+            run_ok("drbdadm", "new-current-uuid", "--clear-bitmap", f"{claim.resource}/0")
+        except StepFailed:  # drbdadm gives up after 5 s, while the kernel goes on clearing a large bitmap
+            if not wait_until(lambda: states() == {UP_TO_DATE}, CONNECT_LIMIT_S, 0.5):
+                raise
         SetRole(self.service, claim.resource, "primary").answer(root, node)
 
 
