@@ -20,9 +20,10 @@ NODE_MIB = 1536
 GROUP = "vg0"
 STACKS_DIR = "/opt/stacks"
 STACK_NAMES = ("proxy", "blog", "vault")
-# User-mode Linux has no nftables for IP.
+# User-mode Linux has no nftables for IP. If it also lacks iptables, docker's proxy publishes the ports.
 ENABLE_DOCKER = """
 update-alternatives --quiet --set iptables /usr/sbin/iptables-legacy
+modprobe ip_tables || echo '{"iptables": false}' | install -D --mode 644 /dev/stdin /etc/docker/daemon.json
 systemctl enable --quiet --now containerd docker.socket docker
 """
 

@@ -23,6 +23,11 @@ from tests.vm.week.player import Player
 
 LARGE_DISK_LIMIT_S = 600.0
 ARCHIVE_UNIT = "[Service]\nType=exec\nStateDirectory=archive\nExecStart=/bin/sleep infinity\n"
+DROP_ARCHIVE_PORT = """
+tc qdisc add dev {link} ingress
+tc filter add dev {link} ingress protocol ip u32 match ip sport 7790 0xffff action drop
+tc filter add dev {link} ingress protocol ip u32 match ip dport 7790 0xffff action drop
+"""
 RESOURCE_FILE = "/etc/drbd.d/stacks.res"
 RELEASED_RESOURCE = """\
 # Written by hbmgr add, the same on both nodes: docs/replicated-disk.md
@@ -138,8 +143,8 @@ def add_and_remove_large_disk(week):
     screen = week.bed.type("sudo hbmgr remove archive --yes")
     type_on([first], re.search(r"drbdadm primary archive && mount .+", screen)[0])
     folder = first.status("findmnt --noheadings --first-only --output TARGET /dev/drbd1")
-    for direction in ("sport", "dport"):
-        type_on(week.pair, f"iptables --append INPUT --protocol tcp --{direction} 7790 --jump DROP")
+    for link in (CLIENTS_LINK, DIRECT_LINK):
+        type_on(week.pair, DROP_ARCHIVE_PORT.format(link=link))
     first.wait_for(lambda: first.status("drbdadm dstate archive") == "UpToDate/DUnknown", "it is cut off")
     type_on([first], f"echo new | dd of={folder}/new conv=fsync; umount {folder}; drbdadm secondary archive")
 
