@@ -11,8 +11,8 @@ import pytest
 
 from opensvc_hb.admin import plan
 from opensvc_hb.admin.data.directories import DirStats
-from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host import blank_devices
+from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.host import blank_devices, replicas
 from opensvc_hb.admin.host.blank_devices import MIB
 from opensvc_hb.admin.host.replicas import BeginFirstCopy, DiscardReplica
 from opensvc_hb.admin.kinds.replicated import with_device
@@ -62,6 +62,22 @@ def test_blank_room_of_a_new_disk_is_not_copied(cluster):
     output = replicate(cluster)
     assert output.endswith("Both nodes have all data")
     assert "are copied" not in output
+
+
+def test_add_goes_on_if_the_kernel_clears_a_large_bitmap_after_drbdadm_has_given_up(cluster, monkeypatch):
+    run_ok = replicas.run_ok
+    late_calls = []
+
+    def give_up_early(*argv):
+        run_ok(*argv)
+        if "--clear-bitmap" in argv:
+            late_calls.append(argv)
+            raise StepFailed("did not terminate within 5 seconds")
+
+    monkeypatch.setattr(replicas, "run_ok", give_up_early)
+    replicate(cluster)
+    assert len(late_calls) == 1
+    assert ["resource-and-stonith" in text for text in resource_files(cluster)] == [True, True]
 
 
 def test_enter_takes_the_blank_disk_of_one_node_and_the_volume_group_of_the_other(cluster, monkeypatch):
