@@ -148,14 +148,14 @@ class Login:
         return self._result_of(self.program(words, input_text), limit_s)
 
     def start(self, words: Sequence[str]) -> KeptProgram:
-        """Start a program there as root, for `ask`; raises Refused."""
+        """Start a program there as root, for `query`; raises Refused."""
         with self._explaining_errors(NO_TIME_LIMIT):
             return KeptProgram(_for_a_step(self.program(words, "\n")))
 
-    def ask(self, program: KeptProgram, line: str, limit_s: float) -> CommandResult:
+    def query(self, program: KeptProgram, line: str, limit_s: float) -> CommandResult:
         """Give that program a line, and return its answer; raises Refused if ssh fails."""
         with self._explaining_errors(limit_s):
-            return self._require_reached(program.ask(line, limit_s))
+            return self._require_reached(program.query(line, limit_s))
 
     def address(self) -> str:
         """Return the address to which ssh connects; raises Refused."""

@@ -53,7 +53,7 @@ class _SshClient:
         message = request.as_message()
         if request.needs_same_release:  # `setup` may know a node only by its address
             message["addressee"] = self._node
-        result = self._ask(json.dumps(message), request.limit_s)
+        result = self._send(json.dumps(message), request.limit_s)
         self._answered_at = boottime()
         json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
         if result.status == 0 and json_lines:
@@ -64,13 +64,13 @@ class _SshClient:
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
 
-    def _ask(self, line: str, limit_s: float) -> CommandResult:
+    def _send(self, line: str, limit_s: float) -> CommandResult:
         if not self._has_same_release:
             return self.login.run(_ANSWERING, line, limit_s)
         is_stale = boottime() > self._answered_at + SESSION_IDLE_MAX_S
         if self._session is None or is_stale or not self._session.is_running:
             self._session = self.login.start(_ANSWERING)
-        return self.login.ask(self._session, line, limit_s)
+        return self.login.query(self._session, line, limit_s)
 
 
 def parse_reply(host: str, request: Request[Any], line: str) -> Mapping[str, Any]:

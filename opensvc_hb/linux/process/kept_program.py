@@ -10,7 +10,7 @@ import weakref
 from opensvc_hb.linux.process.bounded_io import CommandResult, communicate, dismiss
 from opensvc_hb.linux.process.programs import Program
 
-END_MARK = "end of the answer\n"
+END_MARK = "\x04"  # the "end of transmission" of ASCII, which JSON escapes
 
 
 class KeptProgram:
@@ -29,7 +29,7 @@ class KeptProgram:
         stdin = self._process.stdin
         return stdin is not None and not stdin.closed and self._process.poll() is None
 
-    def ask(self, line: str, limit_s: float) -> CommandResult:
+    def query(self, line: str, limit_s: float) -> CommandResult:
         """Return the answer, with the status 0 unless the program has exited; raises as `Program.run`."""
         question, self._unsent = f"{self._unsent}{line}\n", ""
         stdout, stderr = communicate(
