@@ -44,6 +44,7 @@ CREATE_TABLE = """
 cd /; runuser -u postgres -- psql -q -c 'create user shop' -c 'create database shop owner shop' \
     -c '\\connect shop' -c 'set role shop' -c 'create table rows (number int)'
 """
+WEB_UNIT_FILE = "/usr/local/lib/systemd/system/web.service"  # a unit in /etc cannot be masked
 WEB_UNIT = """\
 [Service]
 StateDirectory=web
@@ -196,6 +197,6 @@ class CopiesBed(WitnessBed):
 
     def _start_application(self) -> None:
         for node in self.nodes:
-            node.write(_program(upload_server), File.of("/etc/systemd/system/web.service", WEB_UNIT))
+            node.write(_program(upload_server), File.of(WEB_UNIT_FILE, WEB_UNIT))
             node.run("systemctl enable --now web").check()
         self.nodes[0].write(File.of("/var/lib/web/0", "an upload from the time before the cluster\n"))
