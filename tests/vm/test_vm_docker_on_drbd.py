@@ -100,8 +100,12 @@ def grow_and_cut_power(week):
 
     old_bytes = size_bytes(week.active)
     recipe = excerpt("3-run/drbd.md#grow-the-disk").replace("web", week.bed.service)
-    for prompt, line in re.findall(r"(?m)^    (both|n1)# +(.+)", recipe):
-        type_on(week.pair if prompt == "both" else [week.active], line)
+    nodes_by_prompt = {"both": week.pair, "n1": [week.active], "n2": [week.spare]}
+    for prompt, line in re.findall(r"(?m)^    (both|n1|n2)# +(.+)", recipe):
+        type_on(nodes_by_prompt[prompt], line)
+    for node in week.pair:  # after a further growth, a boot looks for DRBD's own data by this record
+        recorded_size = node.read("/var/lib/drbd/drbd-minor-0.lkbd").split()[0]
+        assert recorded_size == node.status(f"blockdev --getsize64 /dev/{GROUP}/stacks")
     week.wait_until_protected()
     cut_power_with_carrier(week)
     assert size_bytes(week.spare) > old_bytes + (9 << 30)

@@ -71,7 +71,7 @@ DATA_BRIEFS = {
     "replica-split-brain": Brief(
         "The replicas of {service} have both changed (split brain).",
         "DRBD replicates nothing until you give one of them up.",
-        "To see the steps, which save both first:",
+        "To see the steps:",
     ),
     "replica-unusable": Brief(
         "The replica of {service} on {node} is not usable: {reason}.", "{node} cannot take over."
