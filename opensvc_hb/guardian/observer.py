@@ -46,9 +46,7 @@ class Observer:
             if not self._scanner.devices.query.wait(deadline):
                 if self._clock() + HELD_RETRY_S >= deadline:
                     break
-                self._sleep(
-                    HELD_RETRY_S
-                )  # the last query has failed, and the next one begins after this pause
+                self._sleep(HELD_RETRY_S)  # the last query has failed; the next one follows this pause
             stopped_names = proven_stopped(self._memory(), self.observe(order, now))
         return stopped_names
 
