@@ -14,14 +14,14 @@ END_MARK = "\x04"  # the "end of transmission" of ASCII, which JSON escapes
 
 
 class KeptProgram:
-    """A running program, which must exit at the end of its input. `close` also follows the last reference."""
+    """A running program, which must exit at the end of its input. That input ends with this object."""
 
     def __init__(self, program: Program) -> None:
         """Start the program; its `input_text` precedes the first question. Raises OSError."""
         self._program = program
         self._unsent = program.input_text or ""
         self._process = program._replace(input_text="").start()
-        self.close = weakref.finalize(self, dismiss, self._process)
+        weakref.finalize(self, dismiss, self._process)
 
     @property
     def is_running(self) -> bool:
