@@ -118,7 +118,7 @@ def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
             _record_duplicate(turn, f"it speaks on {event.link_id}", event.restarting_for_s)
         return
     for peer in list(turn.peers.values()):
-        if event.link_id in peer.links:
+        if event.link_id in peer.links and not _may_be_overtaken(turn, peer, event.link_id):
             # A query restarts the peer's timeout only if the peer was never heard, and only for a while: a
             # replayed query must not delay a takeover.
             since = turn.now if peer.name_queries.first_at is None else peer.name_queries.first_at
@@ -126,6 +126,12 @@ def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
             silent_from = turn.now if is_in_grace else peer.silent_from
             turn.put_peer(replace(peer, name_queries=NameQueries(since, turn.now), silent_from=silent_from))
             _note_unheard(turn, peer.node, event.hears_nobody)
+
+
+def _may_be_overtaken(turn: Turn, peer: Peer, link_id: str) -> bool:
+    """Tell whether a name query may be the peer's own, whose first beat was quicker on another link."""
+    link = peer.links[link_id]
+    return peer.heard and link.sequence == 0 and turn.now < peer.heard_since + link.timeout_s
 
 
 def _note_unheard(turn: Turn, node: str, is_unheard: bool) -> None:

@@ -327,6 +327,17 @@ def test_duplicate_check_probe_bearing_name_of_running_peer_reveals_a_clone_of_t
     assert (anew.peers["deb2"].duplicate_at, anew.peers["deb2"].name_queries.last_at) == (None, None)
 
 
+@pytest.mark.parametrize(("delay_s", "is_clone"), [(0.1, False), (TIMEOUT_S, True)])
+def test_name_query_that_a_first_beat_has_overtaken_on_another_link_is_no_clone(delay_s, is_clone):
+    config = make_config(links=("net", "unicast"))
+    entries = [make_entry(State.STOPPED)]
+    state = make_node(config, [make_instance(State.STARTED)], make_peer(config, entries))
+    state, _ = receive(state, make_beat(config, entries, sequence=1, incarnation=4))
+    state, _ = step(state, DuplicateNodeDetected(config.links_from("deb2")[1].id), NOW + delay_s)
+    state, _ = receive(state, make_beat(config, entries, sequence=2, incarnation=4), NOW + delay_s)
+    assert (state.peers["deb2"].duplicate_at is not None) == is_clone
+
+
 def test_duplicate_check_probe_from_peer_never_heard_before_counts_as_sign_of_life():
     link = make_config().links_from("deb2")[0].id
     for heard, since in ((False, NOW), (True, 0.0)):
