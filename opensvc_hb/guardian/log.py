@@ -125,6 +125,7 @@ class Log:
         except OSError:
             self._lost_count = lost_count + len(lines)  # the fork failed: the next flush logs the lost lines
             return
+        realtime.make_urgent(self._writer_pid)  # otherwise a release could starve it until the reset
         try:
             self._writer_pidfd = os.pidfd_open(self._writer_pid)
             self._selector.register(self._writer_pidfd, selectors.EVENT_READ, self._on_writer_exit)
@@ -151,7 +152,6 @@ class Log:
     ) -> None:
         """In the child: write the lines first, because the node may be reset next."""
         close_inherited_fds()
-        realtime.drop_priority()
         if lines or lost_count:
             self._append_lines(lines, lost_count)
         if unread is not None:

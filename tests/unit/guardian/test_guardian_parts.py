@@ -1008,6 +1008,21 @@ def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
     assert begun == [10.25, 10.3, 10.3]
 
 
+def test_writer_of_the_log_is_as_urgent_as_a_release(monkeypatch, tmp_path):
+    """Otherwise the lines that explain a reset wait for a processor until the node is reset."""
+    urgent_pids = []
+    monkeypatch.setattr(guardian_log.realtime, "make_urgent", urgent_pids.append)
+    with selectors.DefaultSelector() as selector:
+        log = guardian_log.Log(selector, str(tmp_path / "log"), lambda: 0.0)
+        log.write("one")
+        log.flush()
+        [writer_pid] = urgent_pids
+        assert os.waitid(os.P_PID, writer_pid, os.WEXITED | os.WNOWAIT).si_status == 0
+        [(key, _)] = selector.select(30)
+        key.data()
+    assert (tmp_path / "log").read_text().endswith(" one\n")
+
+
 def test_worker_that_begins_a_stop_during_the_search_is_not_killed(tmp_path):
     """The list of processes still has its idle name. An operator's retry must survive the guardian."""
     script = "import fcntl, sys; lock = open(sys.argv[1], 'w'); fcntl.flock(lock, fcntl.LOCK_EX)\n"
