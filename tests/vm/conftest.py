@@ -22,23 +22,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.built_packages import put_debs
+from tests import released
 from tests.evidence import on_failure
 from tests.vm.bed import Bed, LoneBed
 from tests.vm.image import copy_disk, digest_of, ensure_image
 from tests.vm.kept import kept
+from tests.vm.packages import built_packages, install_packages
 from tests.vm.qemu import QemuVm
 from tests.vm.readme_beds import ReadmeBed
 from tests.vm.unstable_kernel import UnstableUserModeVm, with_unstable_kernel
 from tests.vm.user_mode import UserModeVm, can_run
-from tests.vm.vm import File
 
 HERE = Path(__file__).resolve().parent
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
 LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
-INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install --yes /root/opensvc-hb*.deb"
-INSTALL_LIMIT_S = 300.0
 HAS_UNSTABLE_KERNEL = os.environ.get("VM_KERNEL") == "unstable"
 
 
@@ -88,9 +86,7 @@ def vm_workdir(pytestconfig):
 @pytest.fixture(scope="session")
 def packages(vm_workdir):
     """The Debian packages of a node without an OpenSVC agent, built from the tree."""
-    folder = Path(tempfile.mkdtemp(prefix="packages-", dir=vm_workdir))
-    put_debs(folder)
-    return [*folder.glob("opensvc-hb_*.deb"), *folder.glob("opensvc-hb-agent_*.deb")]
+    return built_packages(vm_workdir)
 
 
 @pytest.fixture(scope="session")
@@ -111,14 +107,14 @@ def new_bed(vm_image, vm_workdir, quickest_machine):
 
 
 @pytest.fixture
-def make_bed(new_bed, installed_disk, request):
+def make_bed(new_bed, request):
     """The same for one test, and with our packages. If the test fails, the machines' logs are kept."""
     with contextlib.ExitStack() as beds:
 
-        def make(kind=Bed):
+        def make(kind=Bed, root_disk=None):
             made = new_bed(kind, QemuVm) if request.node.get_closest_marker("qemu") else new_bed(kind)
             beds.enter_context(made)
-            made.install(installed_disk)
+            made.install(root_disk or request.getfixturevalue("installed_disk"))
             request.node.stash[BED] = made
             on_failure(request.node, made.save_evidence)
             return made
@@ -126,9 +122,8 @@ def make_bed(new_bed, installed_disk, request):
         yield make
 
 
-@pytest.fixture(scope="session")
-def installed_disk(vm_image, packages, new_bed):
-    """The disk of a machine on which our packages were installed, by apt, with nothing to download from.
+def _disk_with(packages, subject, image, new_bed):
+    """Return the disk of a machine on which these packages were installed.
 
     The disk is kept next to the image, under a digest of the image and the packages. So the other tests and
     stages do not install the same packages again.
@@ -139,14 +134,25 @@ def installed_disk(vm_image, packages, new_bed):
             machine = bed.deb1
             machine.power_on()
             machine.wait_booted()
-            machine.write(*(File(f"/root/{package.name}", package.read_bytes()) for package in packages))
-            machine.run(INSTALL, INSTALL_LIMIT_S).check()
+            install_packages(machine, packages)
             machine.run("systemctl poweroff")
             machine.wait_off()
             copy_disk(machine.root_disk, disk)
 
-    digest = digest_of([bytes(vm_image.directory), *(package.read_bytes() for package in packages)])
-    return kept("installed", digest, install)
+    digest = digest_of([bytes(image.directory), *(package.read_bytes() for package in packages)])
+    return kept(subject, digest, install)
+
+
+@pytest.fixture(scope="session")
+def installed_disk(vm_image, packages, new_bed):
+    """The disk of a machine with our packages."""
+    return _disk_with(packages, "installed", vm_image, new_bed)
+
+
+@pytest.fixture(scope="session")
+def released_disk(vm_image, vm_workdir, source_of, new_bed):
+    """The disk of a machine with the packages of the last release."""
+    return _disk_with(built_packages(vm_workdir, source_of(released.LAST)), "released", vm_image, new_bed)
 
 
 @pytest.fixture(scope="session")

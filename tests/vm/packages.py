@@ -1,0 +1,25 @@
+"""Our Debian packages on the machines, which have no OpenSVC agent and nothing to download from."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Sequence
+
+from tests.built_packages import TOP, put_debs
+from tests.vm.vm import File, Vm
+
+INSTALL_LIMIT_S = 300.0
+
+
+def built_packages(workdir: Path, source: Path = TOP) -> list[Path]:
+    folder = Path(tempfile.mkdtemp(prefix="packages-", dir=workdir))
+    put_debs(folder, source)
+    return [*folder.glob("opensvc-hb_*.deb"), *folder.glob("opensvc-hb-agent_*.deb")]
+
+
+def install_packages(machine: Vm, packages: Sequence[Path]) -> None:
+    files = [File(f"/root/{package.name}", package.read_bytes()) for package in packages]
+    machine.write(*files)
+    paths = " ".join(file.path for file in files)
+    machine.run(f"DEBIAN_FRONTEND=noninteractive apt-get install --yes {paths}", INSTALL_LIMIT_S).check()
