@@ -94,6 +94,25 @@ def cut_power_with_carrier(week):
     week.power_on(week.active)
 
 
+def assert_sizes_recorded(week):
+    """After a further growth, a boot looks for DRBD's own data by this record."""
+    for node in week.pair:
+        recorded_size = node.read("/var/lib/drbd/drbd-minor-0.lkbd").split()[0]
+        assert recorded_size == node.status(f"blockdev --getsize64 /dev/{GROUP}/stacks")
+
+
+def enlarge_only_the_volumes(week):
+    """The advice is typed before any resize, and first on the spare."""
+    type_on(week.pair, f"lvextend --size +100M {GROUP}/stacks")
+    advice = f"drbdadm -- --assume-clean resize {week.bed.service}"
+    for node in (week.spare, week.active):
+        assert advice in node.run("hbmgr check", 300).out
+        type_on([node], advice)
+        assert node.status(f"drbdadm dstate {week.bed.service}") == "UpToDate/UpToDate"
+        assert advice not in node.run("hbmgr check", 300).out
+    assert_sizes_recorded(week)
+
+
 def grow_and_cut_power(week):
     def size_bytes(node):
         return int(node.status(f"findmnt --noheadings --bytes --output SIZE --target {STACKS_DIR}"))
@@ -103,9 +122,7 @@ def grow_and_cut_power(week):
     nodes_by_prompt = {"both": week.pair, "n1": [week.active], "n2": [week.spare]}
     for prompt, line in re.findall(r"(?m)^    (both|n1|n2)# +(.+)", recipe):
         type_on(nodes_by_prompt[prompt], line)
-    for node in week.pair:  # after a further growth, a boot looks for DRBD's own data by this record
-        recorded_size = node.read("/var/lib/drbd/drbd-minor-0.lkbd").split()[0]
-        assert recorded_size == node.status(f"blockdev --getsize64 /dev/{GROUP}/stacks")
+    assert_sizes_recorded(week)
     week.wait_until_protected()
     cut_power_with_carrier(week)
     assert size_bytes(week.spare) > old_bytes + (9 << 30)
@@ -159,6 +176,7 @@ EVENTS = (
     Event("the clients' cable is pulled", pull_cable_of_clients, Outcome.MAY_MOVE, is_reported=True),
     Event("DRBD's cable is pulled", pull_cable_of_drbd, Outcome.UNTOUCHED),
     Event("growth, and a power cut with the carrier", grow_and_cut_power, Outcome.MAY_MOVE, is_reported=True),
+    Event("growth by the advice alone", enlarge_only_the_volumes, Outcome.UNTOUCHED),
     Event("a resource of 0.6.0 loses its address", use_released_resource, Outcome.UNTOUCHED),
     Event("a large disk comes and goes", add_and_remove_large_disk, Outcome.UNTOUCHED),
 )

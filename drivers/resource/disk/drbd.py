@@ -28,7 +28,14 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
-from opensvc_hb.linux.storage.drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse, split_brain_flag
+from opensvc_hb.linux.storage.drbd import (
+    QUERY_TIMEOUT_S,
+    UP_TO_DATE,
+    DrbdStatus,
+    has_unrecorded_growth,
+    parse,
+    split_brain_flag,
+)
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
@@ -78,7 +85,7 @@ class DiskDrbd(Resource):
 
     # The pause between attempts to become primary; twice as long between attempts to become secondary.
     retry_s: ClassVar[float] = 0.5
-    top: ClassVar[str] = "/"  # the root of /sys and /dev
+    top: ClassVar[str] = "/"  # the root of /sys, /dev and /var
     _retry_at: float = 0.0  # the earliest time for the next try to bring the DRBD resource up
 
     @property
@@ -152,9 +159,25 @@ class DiskDrbd(Resource):
             return
         for text, is_fatal in self._config_problems(result.stdout):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
-        if self.look() is None:
+        drbd_status = self.look()
+        if drbd_status is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
             yield Finding(f"{self.absent}; {remedy}", keyword="res")
+        elif any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):
+            yield self._growth_warning()
+
+    def _growth_warning(self) -> Finding:
+        """Advise a command that is also right if the kernel has not moved the metadata yet.
+
+        `drbdsetup check-resize` would then record a place without metadata. `drbdadm check-resize` would copy
+        all new room, and the spare could not take over until that ends.
+        """
+        cause = (
+            "DRBD has not recorded that its device has grown, and may boot with an old state; to record it "
+            "while the service runs"
+        )
+        fix = f"drbdadm -- --assume-clean resize {self.name}"
+        return Finding(cause, fix, Severity.WARNING, "res", is_advisory=True)
 
     def _config_problems(self, config_dump: str) -> Iterator[tuple[str, bool]]:
         units_output = self.context.run(units_argv(self.name), QUERY_TIMEOUT_S).stdout

@@ -10,6 +10,8 @@ import re
 from pathlib import Path
 from typing import Mapping, NamedTuple, Optional
 
+from opensvc_hb.linux.kernel_files import text_of
+
 QUERY_TIMEOUT_S = 10.0
 UP_TO_DATE = "UpToDate"
 OUTDATED = "Outdated"
@@ -17,6 +19,7 @@ DISKLESS = "Diskless"
 DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
+_SECTOR_BYTES = 512  # the unit of sizes in sysfs
 _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
     "Consistent": "its data here may be old: the other node was not seen since the boot",
@@ -38,6 +41,7 @@ class Volume(NamedTuple):
     peer_state: str
     replication: str = ""
     unsynced: Optional[float] = None
+    minor: str = ""  # the N of /dev/drbdN
 
 
 class DrbdStatus(NamedTuple):
@@ -116,6 +120,23 @@ def split_brain_flag(runtime: str, resource: str) -> Path:
     return Path(runtime) / f"{resource}.split-brain"
 
 
+def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
+    """Tell whether the attached device below a volume is larger than DRBD's tools have recorded.
+
+    The kernel moves the metadata to the new end at a resize on either node, and at a reconnection. It leaves
+    the old metadata valid. Only a resize on this node updates the record. If an attach finds no metadata at
+    the end, as after a further growth, it takes those at the recorded place, however old they are.
+    Without a record, as with external metadata, it takes none.
+
+    Source: drbd-utils, lk_bdev_save and v08_check_for_resize.
+    """
+    recorded_bytes = text_of(top / f"var/lib/drbd/drbd-minor-{volume.minor}.lkbd").partition("\t")[0]
+    if not recorded_bytes.isdecimal():
+        return False
+    sizes = map(text_of, top.glob(f"sys/block/drbd{volume.minor}/slaves/*/size"))
+    return any(size.isdecimal() and int(size) * _SECTOR_BYTES > int(recorded_bytes) for size in sizes)
+
+
 def unnoticed_loss_s(settings: str) -> float:
     """Return for how long DRBD may call a dead connection Connected; `settings` is from `drbdsetup show`.
 
@@ -148,7 +169,8 @@ def parse(text: str) -> Optional[DrbdStatus]:
         peer_device = peer_devices.get(device.get("volume", ""), {})
         disk_states = device.get("disk", "unknown"), peer_device.get("peer-disk", DISK_UNKNOWN)
         unsynced_fraction = _fraction(peer_device.get("out-of-sync", ""), device.get("size", ""))
-        volumes.append(Volume(*disk_states, peer_device.get("replication", ""), unsynced_fraction))
+        replication = peer_device.get("replication", "")
+        volumes.append(Volume(*disk_states, replication, unsynced_fraction, device.get("minor", "")))
     resource = objects_by_type["resource"][0]
     connection = objects_by_type.get("connection", [{}])[0].get("connection", "")
     return DrbdStatus(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))

@@ -1,11 +1,20 @@
 """The DRBD driver, with the output of DRBD 8.4 and 9."""
 
 import json
+from pathlib import Path
 
 import pytest
 
 from opensvc_hb.agent.replica_watch import ReplicaCheck
-from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Holding,
+    HoldingKind,
+    Occasion,
+    PersonNeededError,
+    Severity,
+    Status,
+)
 from opensvc_hb.linux.storage.drbd import parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
 from tests.unit.driver_loader import checked, converted, driver, module
@@ -312,3 +321,33 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
     assert 'global_filter = [ "r|^/dev/sdb$|" ]' in concern
     assert concern.prevents
     assert findings_for("/dev/drbd0") == ()
+
+
+@pytest.mark.parametrize(
+    ("record", "sectors", "warns"),
+    [
+        ("1048576\t/dev/vg0/web\nuuid:\t7B9F76B04C562D2D\n", 4096, True),
+        ("2097152\t/dev/vg0/web\nuuid:\t7B9F76B04C562D2D\n", 4096, False),
+        pytest.param("1048576\t/dev/vg0/web\n", None, False, id="detached"),
+        pytest.param(None, 4096, False, id="external metadata"),
+        pytest.param("", 4096, False, id="empty record"),
+    ],
+)
+@pytest.mark.parametrize("role", ["Primary", "Secondary"])
+def test_growth_that_drbd_has_not_recorded_is_a_warning(disk, monkeypatch, role, record, sectors, warns):
+    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
+    disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk,))
+    files = {"var/lib/drbd/drbd-minor-0.lkbd": record, "sys/block/drbd0/slaves/dm-0/size": sectors}
+    for name, content in files.items():
+        if content is not None:
+            Path(disk.top, name).parent.mkdir(parents=True)
+            Path(disk.top, name).write_text(str(content))
+    disk.recorder.transcript = [
+        ("drbdadm dump web", (0, DUMP, "")),
+        (" ".join(module("disk._drbd_settings").units_argv("web")), (0, units(), "")),
+        (LOOK, says(role)),
+    ]
+    found = [
+        (finding.fix, finding.severity, finding.is_advisory) for finding in disk.findings(Occasion.ROUND)
+    ]
+    assert found == [("drbdadm -- --assume-clean resize web", Severity.WARNING, True)] * warns
