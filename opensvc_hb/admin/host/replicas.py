@@ -147,6 +147,8 @@ class ReplicaFacts:
     text: str = field(default="", repr=False)  # the resource's file
     disk_state: Optional[str] = None  # None if the kernel lacks the resource
     needs_bytes: int = 0  # the size that the device of another replica must have
+    detached_device: Optional[str] = None  # the resource's device, if it is detached and still has a replica
+    taken_offers: tuple[Backing, ...] = ()  # the offered groups that have a volume of that name already
 
 
 @dataclass(frozen=True)
@@ -171,11 +173,13 @@ class SurveyReplicas(Request[ReplicaFacts]):
         minors = re.findall(r"(?:/dev/drbd|\bminor\s+)(\d+)", dump)
         minors += [name[4:] for name in names_in("/sys/block") if re.fullmatch(r"drbd\d+", name)]
         version = text_of(_MODULE / "version") or stdout_of("modinfo", "--field", "version", "drbd")
+        offers = self._offers(root, node, dump) if self.lists_room else []
+        is_detached = is_defined and (status is None or not status.has_disk)
         return ReplicaFacts(
             host_name=socket.gethostname(),
             handler=_hbmgr_path(),
             has_auto_promote=version.startswith("9"),
-            offers=tuple(self._offers(root, node, dump)) if self.lists_room else (),
+            offers=tuple(offers),
             used_minors=tuple(map(int, minors)),
             used_ports=tuple(map(int, re.findall(r"address\s[^;]*:(\d+)\s*;", dump))),
             has_resource=is_defined or path.exists() or status is not None,
@@ -183,6 +187,8 @@ class SurveyReplicas(Request[ReplicaFacts]):
             text=path.read_text() if path.exists() else "",
             disk_state=status.volumes[0].disk if status is not None and status.volumes else None,
             needs_bytes=_needs_bytes(self.resource, status),
+            detached_device=_device_with_replica(self.resource) if is_detached and self.lists_room else None,
+            taken_offers=tuple(offer for offer in offers if offer.group is not None and _has_volume(offer)),
         )
 
     def screened(self, document: Mapping[str, object]) -> Mapping[str, object]:
@@ -241,6 +247,14 @@ def _require_blank(path: str, claimed: set[str]) -> None:
     problem = blank_devices.why_not_blank(path, claimed)
     if problem is not None:
         raise StepFailed(f"{path} {problem}: a replica needs a blank device; see docs/3-run/drbd.md")
+
+
+def _has_metadata(device: str) -> bool:
+    return "drbd" in stdout_of("wipefs", "--no-act", "--noheadings", "--output", "TYPE", device).split()
+
+
+def _device_with_replica(resource: str) -> Optional[str]:
+    return next(filter(_has_metadata, stdout_of("drbdadm", "sh-ll-dev", resource).split()), None)
 
 
 def _needs_bytes(resource: str, status: Optional[DrbdStatus]) -> int:
@@ -336,8 +350,7 @@ class DiscardReplica(Request[None]):
     def _erase(self, claim: Claim) -> None:
         """After a boot, the name may stand for another device: only one with DRBD's metadata is erased."""
         device = claim.backing.path
-        signatures = stdout_of("wipefs", "--no-act", "--noheadings", "--output", "TYPE", device).split()
-        if "drbd" in signatures and blank_devices.backing_of(device) == claim.backing:
+        if _has_metadata(device) and blank_devices.backing_of(device) == claim.backing:
             blank_devices.erase_ends(device)
 
 

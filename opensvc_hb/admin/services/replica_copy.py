@@ -8,11 +8,13 @@ from __future__ import annotations
 import time
 
 from opensvc_hb.admin.errors import Refused, StepFailed
+from opensvc_hb.admin.host.blank_devices import Backing
 from opensvc_hb.admin.host.replicas import (
     CONNECT_LIMIT_S,
     Claim,
     MakeReplica,
     ReadProgress,
+    ReplicaFacts,
     SurveyReplicas,
     WriteResource,
 )
@@ -64,7 +66,13 @@ def _replacement_steps(session: Session, wanted: WantedService, resource: str) -
     source = facts[sources[0]]
     node = lacking[0]
     named = NamedRoom(wanted.replicate, session.nodes.names)
-    offers = session.nodes.send(node, SurveyReplicas(service, resource, named.name(node))).offers
+    found = session.nodes.send(node, SurveyReplicas(service, resource, named.name(node)))
+    if found.detached_device is not None and named.name(node) is None:
+        raise Refused(
+            f"{node} still has its replica on {found.detached_device}. If that disk works, run on {node}: "
+            f"drbdadm adjust {resource}; otherwise name other room with --replicate {node}=DEVICE"
+        )
+    offers = _free_offers(node, resource, found)
     session.report(
         f"{node} has no replica of {service}. If its device is intact, run there: drbdadm adjust {resource}"
     )
@@ -87,6 +95,18 @@ def _replacement_steps(session: Session, wanted: WantedService, resource: str) -
             impact=Impact.ERASES,
         ),
     ]
+
+
+def _free_offers(node: str, resource: str, facts: ReplicaFacts) -> list[Backing]:
+    """Leave out the groups that still have the former volume; raises Refused if there is no other room."""
+    offers = [offer for offer in facts.offers if offer not in facts.taken_offers]
+    if facts.taken_offers and not offers:
+        volume = facts.taken_offers[0].path
+        raise Refused(
+            f"{node} has {volume} already. If it is intact, run on {node}: drbdadm adjust {resource}; "
+            f"if it is blank, add --replicate {node}={volume}; if its disk has failed, remove it first"
+        )
+    return offers
 
 
 def await_copy(session: Session, service: str, resource: str) -> bool:

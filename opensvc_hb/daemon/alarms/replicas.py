@@ -53,6 +53,7 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             alarm = Finding.of(
                 "replica-unusable", ERROR, fix, service=name, peer=peer, reason=replica.problem
             )
+            alarm = alarm.with_facts(resources=" ".join(state.config.services[name].replicates))
             if replica.report.condition is ReplicaCondition.CATCHING_UP:
                 alarm = alarm.with_facts(is_healing="yes")
             yield alarm._replace(variant=variant)

@@ -188,7 +188,10 @@ _GUARDS = {
     "replica-unusable/held": (
         "it could not start here: {reason}; DRBD is not reconnected during a hold; to end the hold:"
     ),
-    "replica-unusable/disk": "it could not start here: {reason}; replace the disk, then:",
+    "replica-unusable/disk": (
+        "it could not start here: {reason}; if the disk works, run here: drbdadm attach {resources}; "
+        "otherwise replace it, then:"
+    ),
     "replica-unusable/runs": (
         "it works on the disk of {peer}, and fails without that node: {reason}; to move it there:"
     ),

@@ -76,7 +76,7 @@ class FakeDrbd:
 
     def erase(self, path):
         assert self.here.devices[path] in (BLANK, METADATA), f"{self.node}: {path} is erased"
-        assert self.here.disk is None
+        assert self.here.disk in (None, "Diskless")
         self.here.devices[path] = BLANK
 
     def run_ok(self, *argv):
@@ -97,6 +97,10 @@ class FakeDrbd:
         here = self.here
         if line.startswith("drbdsetup events2"):
             return self._events()
+        if line.startswith("drbdadm dump all"):
+            return "".join(path.read_text() for path in self.roots[self.node].top.glob("etc/drbd.d/*.res"))
+        if line.startswith("drbdadm sh-ll-dev"):
+            return self._backing()
         if line.startswith("drbdadm create-md"):
             assert here.devices[self._backing()] == BLANK, f"{self.node}: data are overwritten"
             here.devices[self._backing()] = METADATA
@@ -118,7 +122,7 @@ class FakeDrbd:
             assert here.role == "Primary"
             self.on_mkfs()
         elif line.startswith("wipefs"):
-            return here.devices[argv[-1]]
+            return here.devices.get(argv[-1])
         elif line.startswith("lvcreate"):
             here.devices[f"/dev/{argv[-1]}/web"] = BLANK
         elif line.startswith("lvremove"):

@@ -11,6 +11,7 @@ from opensvc_hb.admin.kinds.replica_settings import retiming_steps
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import remove, replica_choice
+from opensvc_hb.node.stored_plans import plans_folder
 from tests.unit.admin.add_cluster import NODES
 from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA
 from tests.unit.admin.replicated_cluster import (
@@ -125,3 +126,34 @@ def test_removed_service_leaves_a_disk_that_asks_no_handler(cluster, monkeypatch
     assert "hbmgr replica" not in text
     assert {"n1: drbdadm adjust web", "n2: drbdadm adjust web"} <= set(cluster.drbd.ran)
     assert contents(cluster) == [{"/dev/sdb": METADATA}] * 2
+
+
+def with_detached_volume(cluster, state="Diskless"):
+    n1, n2 = cluster.drbd.machines.values()
+    n1.groups = n2.groups = {"vg0": 50 * GIB}
+    replicate(cluster, "--replicate", "vg0:1G")
+    n2.disk = state
+    return n2
+
+
+@pytest.mark.parametrize("state", ["Diskless", None])
+def test_add_names_the_command_for_a_replica_that_is_only_detached(cluster, state):
+    n2 = with_detached_volume(cluster, state)
+    with pytest.raises(Refused, match=r"^n2 still has its replica on /dev/vg0/web.* drbdadm adjust web;"):
+        cluster.add()
+    assert list(plans_folder(cluster.roots["n1"]).glob("*")) == []
+    cluster.add("--replicate", "n2=/dev/sdb")
+    assert n2.devices == {"/dev/sdb": METADATA, "/dev/vg0/web": METADATA}
+
+
+def test_add_plans_no_volume_that_exists(cluster):
+    n2 = with_detached_volume(cluster)
+    n2.devices["/dev/vg0/web"] = "unreadable"
+    with pytest.raises(Refused, match=r"replica of n2: --replicate n2=/dev/sdb$"):
+        cluster.add()
+    with pytest.raises(Refused, match=r"^n2 has /dev/vg0/web already"):
+        cluster.add("--replicate", "vg0")
+    assert list(plans_folder(cluster.roots["n1"]).glob("*")) == []
+    del n2.devices["/dev/vg0/web"]
+    cluster.add("--replicate", "vg0")
+    assert n2.devices["/dev/vg0/web"] == METADATA

@@ -9,6 +9,7 @@ import pytest
 from opensvc_hb.agent import replica_watch
 from opensvc_hb.agent.replica_watch import ReplicaCheck, condition_of
 from opensvc_hb.cli.hbmgr import drbd_handler
+from opensvc_hb.cli.hbmgr.alarm_lines import alarm_lines
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import DaemonStopping, ReplicaReported, StandbyGiven, StopKind
 from opensvc_hb.core.model.messages import COPY_IS_OLD
@@ -23,6 +24,7 @@ from opensvc_hb.daemon.alarms.replicas import replica_alarms
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.drbd import parse
+from opensvc_hb.node.finding.entries import make_entries
 from tests.core_builders import NOW, make_entry, only
 from tests.unit.core.cluster.replica_node import node
 from tests.unit.drivers.storage import drbd_disk as drbd
@@ -141,6 +143,15 @@ def test_each_state_has_its_condition_its_alarm_and_its_move(disk, peer, conditi
     assert [alarm.variant for alarm in alarms_of(running)] == if_running
     move = wanted_move(running, running.instances["svc1"], NOW)
     assert (move and (move.rule_id, move.to)) == (("A10", "deb2") if condition == "disk failed" else None)
+
+
+def test_alarm_of_a_detached_disk_names_both_ways_back():
+    (alarm,) = alarms_of(node(State.STOPPED, report_of("Diskless", "UpToDate")))
+    (entry,) = make_entries([alarm._replace(node="deb1")], "deb1")
+    short = alarm_lines(entry, "deb1")
+    assert "drbdadm attach data" in alarm.line
+    assert "drbdadm attach data" in " ".join(short.text)
+    assert short.command == "hbmgr add svc1"
 
 
 def test_worst_disk_of_a_service_counts():
