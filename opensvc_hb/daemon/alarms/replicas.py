@@ -6,13 +6,13 @@ beginning with those that save the data of the discarded replica; none is ever r
 
 from __future__ import annotations
 
-from typing import Iterator, Optional
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.core.model.instance import Instance, LastOwner, Replica
 from opensvc_hb.core.model.messages import COPY_IS_OLD
-from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, NodeState
+from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
-from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.model.states import RUNNING, UP
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.good_copy import dependent_peer
 from opensvc_hb.core.storage.replica import MayWrite, mirror_peers, write_permit
@@ -24,10 +24,19 @@ DISCONNECT_GRACE_S = 5.0  # a replica that is disconnected for less time raises 
 _WITHOUT_DISK = (ReplicaCondition.DISK_FAILED, ReplicaCondition.NO_DATA)
 _WHOLE_BUT_UNFIT = (ReplicaCondition.UNPROVEN, ReplicaCondition.OUTDATED)
 _KERNEL_LOG = command("journalctl", "-k", "-g", "drbd")
-_RECOVERY_STEPS = """\
-{name}: {kept} {why}. What only {lost} has is lost in the last step: save it first.
-    {lost}# drbdadm down {resource} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {resource}) /mnt
-    {lost}# umount /mnt; drbdadm adjust {resource}
+_MOUNT_COPY = "drbdadm down {resource} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {resource}) /mnt"
+_SAVE_STEPS = """\
+{name}: {kept} has the service, and its copy stays. The third step LOSES what only {lost} has: save it first.
+    {lost}# {mount}
+    {lost}# umount /mnt; drbdadm adjust {resource}"""
+_COMPARE_STEPS = """\
+{name}: nothing shows which copy is newer, so you must choose. While the service is stopped, compare the files
+of both nodes, and save what you need. The second line lists the newest files.
+    both# {mount}
+    both# find /mnt -type f -printf '%T+ %p\\n' | sort | tail
+    both# umount /mnt; drbdadm adjust {resource}"""
+_CHOICE = "{word} keep the copy of {kept}, and LOSE what only {lost} has:"
+_DISCARD_STEPS = """\
     {lost}# drbdadm disconnect {resource}; drbdadm connect --discard-my-data {resource}
     {kept}# drbdadm adjust {resource}"""
 
@@ -98,24 +107,41 @@ def _stopped_case(
 
 
 def recovery_commands(state: NodeState) -> list[str]:
-    """Return the recovery commands for each replicated disk with a split brain."""
+    """Return the recovery commands for each replicated disk with a split brain; both nodes give the same."""
     commands = []
-    own_node = state.config.node
     for name, instance, replica, peer_node in _replicated_instances(state):
-        if not replica.report.is_split:
-            continue
-        runs_on_peer = any(
-            name in peer.table and peer.table[name].state in RUNNING for peer in mirror_peers(state, instance)
-        )
-        survivor = peer_node if runs_on_peer else own_node
-        victim = own_node if runs_on_peer else peer_node
-        is_up = runs_on_peer or instance.state in RUNNING
-        note = "has the service, and its copy stays" if is_up else f"keeps its copy here, or {victim}: choose"
-        for resource in state.config.services[name].replicates:
-            commands.append(
-                _RECOVERY_STEPS.format(name=name, kept=survivor, lost=victim, resource=resource, why=note)
-            )
+        if replica.report.is_split:
+            nodes = sorted((state.config.node, peer_node))
+            owner = _serving_node(state, instance)
+            for resource in state.config.services[name].replicates:
+                commands.append(_recovery_text(name, resource, nodes, owner))
     return commands
+
+
+def _serving_node(state: NodeState, instance: Instance) -> Optional[str]:
+    """Return the one node that serves clients now; None if there is none, or several, or that is unknown.
+
+    The epochs do not tell which copy is newer: they count failed starts, and miss a mount by hand.
+    """
+    nodes = [state.config.node] if instance.state in UP else []
+    for peer in mirror_peers(state, instance):
+        if peer.liveness not in (Liveness.ALIVE, Liveness.LEFT):
+            return None
+        if peer.state_of(instance.service) in UP:
+            nodes.append(peer.node)
+    return nodes[0] if len(nodes) == 1 else None
+
+
+def _recovery_text(name: str, resource: str, nodes: Sequence[str], owner: Optional[str]) -> str:
+    values = {"name": name, "resource": resource, "mount": _MOUNT_COPY.format(resource=resource)}
+    first, second = nodes
+    if owner is not None:
+        lost = second if owner == first else first
+        return f"{_SAVE_STEPS}\n{_DISCARD_STEPS}".format(kept=owner, lost=lost, **values)
+    parts = [_COMPARE_STEPS.format(**values)]
+    for word, kept, lost in (("Then either", first, second), ("Or", second, first)):
+        parts.append(f"{_CHOICE}\n{_DISCARD_STEPS}".format(word=word, kept=kept, lost=lost, **values))
+    return "\n".join(parts)
 
 
 def _replicated_instances(state: NodeState) -> Iterator[tuple[str, Instance, Replica, str]]:

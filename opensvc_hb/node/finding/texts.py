@@ -170,7 +170,7 @@ _GUARDS = {
     ),
     "replica-split-brain": (
         "its copies on {here} and {peer} have both changed and stay disconnected (split brain); for the "
-        "steps that save the data of both and reconnect them:"
+        "steps that reconnect them:"
     ),
     "replica-unusable": "it could not start here: {reason}",
     "replica-unusable/alone": (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -92,6 +93,45 @@ def test_split_brain_recovery_advice_keeps_replica_of_active_node():
     assert Daemon(node()).ask({"request": "replica"})["ways_out"] == []
 
 
+def split_brain_steps(state):
+    (text,) = Daemon(state).ask({"request": "replica"})["ways_out"]
+    return text
+
+
+def seen_from_deb2(state):
+    (peer,) = state.peers.values()
+    services = {name: replace(it, nodes=("deb1", "deb2")) for name, it in state.config.services.items()}
+    config = replace(state.config, node="deb2", services=services)
+    return replace(state, config=config, peers={"deb1": replace(peer, node="deb1")})
+
+
+@pytest.mark.parametrize(
+    ("on_deb1", "on_deb2", "kept"),
+    [
+        (State.STARTED, State.STOPPED, "deb1"),
+        (State.FROZEN_STOP, State.FROZEN_START, "deb2"),
+        (State.STOPPED, State.STOPPED, None),
+        (State.STOPPED, State.STARTING, None),
+        (State.STOP_FAILED, State.STOPPED, None),
+        (State.STARTED, State.STARTED, None),
+    ],
+)
+def test_both_nodes_print_the_same_steps_and_keep_only_a_copy_that_serves(on_deb1, on_deb2, kept):
+    split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
+    text = split_brain_steps(node(on_deb1, on_deb2, reported=split))
+    assert text == split_brain_steps(seen_from_deb2(node(on_deb2, on_deb1, reported=split)))
+    discarding = re.findall(r"(\w+)# .*--discard-my-data", text)
+    assert discarding == [name for name in ("deb2", "deb1") if name != kept]
+    assert ("you must choose" in text) is (kept is None)
+
+
+@pytest.mark.parametrize("states", [(State.STOPPED, State.STARTED), (State.STARTED, State.STOPPED)])
+def test_no_copy_is_chosen_while_the_other_node_is_silent(states):
+    split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
+    state = node(*states, reported=split, liveness=Liveness.UNKNOWN)
+    assert "you must choose" in split_brain_steps(state)
+
+
 def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
     def texts(state):
         return [
@@ -105,5 +145,5 @@ def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
         "are old"
     )
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
-    assert texts(node(reported=split))[0].endswith("and reconnect them: hbmgr replica split-brain")
+    assert texts(node(reported=split))[0].endswith("that reconnect them: hbmgr replica split-brain")
     assert texts(node(reported=ReplicaReported("svc1"))) == []
