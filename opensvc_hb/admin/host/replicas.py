@@ -443,6 +443,7 @@ class CopyProgress:
     is_complete: bool
     is_connected: bool
     share: float  # the part that both nodes have, from 0 to 1
+    disk_state: Optional[str] = None  # that of the node's own replica; None if the kernel lacks the resource
 
 
 @dataclass(frozen=True)
@@ -461,4 +462,4 @@ class ReadProgress(Request[CopyProgress]):
         volume = status.volumes[0]
         share = 0.0 if volume.unsynced is None else 1.0 - volume.unsynced
         is_connected = status.is_connected and DISKLESS not in (volume.disk, volume.peer_state)
-        return CopyProgress(volume.disk == volume.peer_state == UP_TO_DATE, is_connected, share)
+        return CopyProgress(volume.disk == volume.peer_state == UP_TO_DATE, is_connected, share, volume.disk)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.admin.host.blank_devices import Backing
@@ -13,6 +14,7 @@ from opensvc_hb.admin.host.replicas import (
     Claim,
     DiscardReplica,
     MakeReplica,
+    ReadProgress,
     RenewClaim,
     Replica,
     SetRole,
@@ -20,11 +22,13 @@ from opensvc_hb.admin.host.replicas import (
 from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
 from opensvc_hb.admin.kinds.replica_settings import Adjust, ReleaseResource
-from opensvc_hb.admin.plan import Impact, InOrder, On, Step
+from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work
 from opensvc_hb.admin.service_text import section_text
+from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.storage.drbd import UP_TO_DATE
 from opensvc_hb.parsing.printable import size_text
 
 SECTION = "disk#1"
@@ -94,7 +98,40 @@ class ReplicatedDisk(StorageKind):
 
     def removal_steps(self, service: str, node: str, layer: str) -> list[Step]:
         text = f"on {node}, let DRBD's resource {layer} work without the cluster, and without fencing"
-        return [Step(text, Adjust(node, ReleaseResource(service, layer)))]
+        work: list[Work] = [
+            WarnOfReplica(node, service, layer),
+            Adjust(node, ReleaseResource(service, layer)),
+        ]
+        return [Step(text, InOrder(work))]
+
+
+@dataclass(frozen=True)
+class WarnOfReplica:
+    """The work of saying that a node's replica may lack data: without the service, no alarm says so."""
+
+    node: str
+    service: str
+    resource: str
+
+    def __call__(self, session: Session) -> None:
+        try:
+            problem = self._problem(session)
+        except HbError as error:
+            problem = f"was not checked ({error}): see drbdadm status"
+        if problem is not None:
+            session.report(f"warning: the replica of {self.resource} on {self.node} {problem}")
+
+    def _problem(self, session: Session) -> Optional[str]:
+        replies = session.nodes.send_to_all(ReadProgress(self.service, self.resource))
+        own = replies[self.node]
+        good_nodes = [node for node, reply in replies.items() if reply.disk_state == UP_TO_DATE]
+        if self.node in good_nodes:
+            is_apart = len(good_nodes) > 1 and not own.is_connected
+            return "is not connected, and may differ from the other: see drbdadm status" if is_apart else None
+        state = own.disk_state or "down"
+        if not good_nodes:
+            return f"is {state}, and no node is known to have a good copy: see drbdadm status"
+        return f"is {state}: only {good_nodes[0]} has a good copy. Keep its disk, and use the data there"
 
 
 def _role(disk: WantedDisk, replica: Replica, role: str) -> On:

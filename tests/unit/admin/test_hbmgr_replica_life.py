@@ -112,14 +112,39 @@ def test_resource_counts_as_being_made_only_until_its_service_exists(cluster):
     assert not replicas.is_being_made(root, "web")
 
 
-def test_removed_service_leaves_a_disk_that_asks_no_handler(cluster, monkeypatch):
-    replicate(cluster)
+def remove_service(cluster, monkeypatch):
+    """Return the warnings."""
     status = {"services": {"web": {"service": "web"}}}
     monkeypatch.setattr("opensvc_hb.admin.data.parts.query_status", lambda _root: status)
     monkeypatch.setattr(remove, "give_order", lambda *_: "")
     monkeypatch.setattr(remove, "nodes_running", lambda *_: [])
     cluster.drbd.ran.clear()
-    cluster.type("remove")
+    return [line for line in cluster.type("remove").output if line.startswith("warning")]
+
+
+@pytest.mark.parametrize(
+    ("disks", "is_blocked", "warnings"),
+    [
+        (("UpToDate", "Inconsistent"), False, ["on n2 is Inconsistent: only n1 has a good copy"]),
+        (("Diskless", "UpToDate"), False, ["on n1 is Diskless: only n2 has a good copy"]),
+        (("UpToDate", "Outdated"), True, ["on n2 is Outdated: only n1 has a good copy"]),
+        (("Consistent", None), False, ["on n1 is Consistent, and no node", "on n2 is down, and no node"]),
+        (("UpToDate", "UpToDate"), True, ["on n1 is not connected", "on n2 is not connected"]),
+    ],
+)
+def test_remove_says_which_node_has_the_good_copy(cluster, monkeypatch, disks, is_blocked, warnings):
+    replicate(cluster)
+    cluster.drbd.is_blocked = is_blocked
+    for machine, disk in zip(cluster.drbd.machines.values(), disks):
+        machine.disk = disk
+    lines = remove_service(cluster, monkeypatch)
+    assert len(lines) == len(warnings)
+    assert all(warning in line for warning, line in zip(warnings, lines))
+
+
+def test_removed_service_leaves_a_disk_that_asks_no_handler(cluster, monkeypatch):
+    replicate(cluster)
+    assert remove_service(cluster, monkeypatch) == []
     text, other = resource_files(cluster)
     assert text == other
     assert "fencing dont-care;" in text
