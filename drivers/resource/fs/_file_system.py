@@ -47,6 +47,11 @@ from ._unmounting import Unmounter
 
 PROBE_TIMEOUT_S = 5.0
 MAX_UNMOUNT_ROUNDS = 3  # how often a stop rechecks for mounts that appeared during the unmount
+# mount ends its errors with these stock phrases. An alarm has room only for the end of a program's output.
+_MOUNT_FILLERS = (
+    (", missing codepage or helper program, or other error", ""),
+    ("dmesg(1) may have more information after failed mount system call.", "See dmesg."),
+)
 
 _MOUNT_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
 _DEV_TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
@@ -296,7 +301,7 @@ class FileSystem(Resource):
         argv = ["mount", "-t", self.type_to_mount(), *option_args, self.source_to_mount(), self.mnt]
         self.context.info(" ".join(argv))
         wait_for_mount = start_command(self.context, argv, self.context.limit_s("start"))
-        return lambda: require_ok(log_output(self.context, wait_for_mount())) and None
+        return lambda: _require_mounted(log_output(self.context, wait_for_mount()))
 
     def stop(self) -> None:
         """Unmount the file system everywhere; as a last resort, end the processes that use it."""
@@ -409,3 +414,10 @@ def _mount_point_findings(path: str) -> Iterator[Finding]:
     elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY:
         cause = f"mount point {path} does not exist, and {existing_dir} is not writable: create it"
         yield Finding(cause, keyword="mnt")
+
+
+def _require_mounted(result: CommandResult) -> None:
+    message = result.stderr
+    for filler, short_form in _MOUNT_FILLERS:
+        message = message.replace(filler, short_form)
+    require_ok(result._replace(stderr=message))

@@ -11,8 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Occasion, Status
+from opensvc_hb.cli.hbmgr.alarm_lines import alarm_lines
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage import disk_names, disks, mount_users, mounts
+from opensvc_hb.node.finding.entries import make_entries
+from opensvc_hb.node.finding.record import ERROR, Finding, command
 from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
@@ -548,6 +551,30 @@ def test_failed_mount_gives_one_line_error(machine, tmp_path):
     with pytest.raises(ActionError) as caught:
         made.start()
     assert str(caught.value) == "mount failed with status 32: mount: denied. dmesg(1) may"
+
+
+@pytest.mark.parametrize(
+    ("cause", "rest"),
+    [
+        (
+            "wrong fs type, bad option, bad superblock on /dev/drbd0",
+            ", missing codepage or helper program, or other error",
+        ),
+        ("can't read superblock on /dev/drbd0", ""),
+    ],
+)
+def test_short_alarm_of_a_failed_mount_shows_the_cause(machine, tmp_path, cause, rest):
+    hint = "       dmesg(1) may have more information after failed mount system call.\n"
+    answer = (32, "", f"mount: /srv/stacks-disk: {cause}{rest}.\n{hint}")
+    recorder = Recorder([(f"mount -t tmpfs none {tmp_path}", answer)])
+    made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
+    with pytest.raises(ActionError) as caught:
+        made.start()
+    retry = command("hbmgr", "retry", "stacks")
+    facts = {"detail": f"fs#1: {caught.value}", "times": "4 times", "left_s": 30}
+    alarm = Finding.of("start-retried", ERROR, retry, service="stacks", **facts)
+    (entry,) = make_entries([alarm._replace(node="n2")], "n2")
+    assert f"{cause}. See dmesg" in " ".join(alarm_lines(entry, "n2").text)
 
 
 def test_resource_label_shows_device_and_mount_point_and_outer_mount_sorts_first(machine):
