@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.core.model.instance import Instance, LastOwner, Replica
-from opensvc_hb.core.model.messages import COPY_IS_OLD
+from opensvc_hb.core.model.messages import COPY_IS_OLD, Entry
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
-from opensvc_hb.core.model.states import RUNNING, UP
+from opensvc_hb.core.model.states import RUNNING, UP, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.good_copy import dependent_peer
 from opensvc_hb.core.storage.replica import MayWrite, mirror_peers, write_permit
@@ -68,7 +68,7 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             yield alarm._replace(variant=variant)
         elif instance.state not in RUNNING:
             node = dependent_peer(state, instance)
-            if node is not None and state.peers[node].table[name].file_digest == COPY_IS_OLD:
+            if node is not None and _stays_on_old_copy(state.peers[node].table[name]):
                 fix = command("hbmgr", "switch", name)
                 yield Finding.of("replica-only-copy", ERROR, fix, service=name, subject=node)
         elif _blocks_writes(inputs, name, replica):
@@ -76,11 +76,17 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             yield Finding.of("replica-writes-wait", ERROR, fix, service=name, peer=peer)
 
 
+def _stays_on_old_copy(entry: Entry) -> bool:
+    return entry.file_digest == COPY_IS_OLD and entry.state is not State.STOPPING
+
+
 def _running_case(
-    _state: NodeState, instance: Instance, condition: ReplicaCondition
+    state: NodeState, instance: Instance, condition: ReplicaCondition
 ) -> tuple[str, Optional[Fix]]:
     """Return the variant of the alarm and its fix, for a service that runs here without a good replica."""
     if condition in (ReplicaCondition.DISK_FAILED, ReplicaCondition.CATCHING_UP):
+        if instance.state is State.STOPPING:  # it is leaving already, and needs no switch
+            return _stopped_case(state, instance, condition)
         return "runs", command("hbmgr", "switch", instance.service)
     return "no-data", _KERNEL_LOG
 

@@ -174,6 +174,12 @@ def test_spare_raises_an_alarm_while_the_service_depends_on_its_disk():
     assert (alarm.id, alarm.subject, alarm.command) == ("replica-only-copy", "deb2", "hbmgr switch svc1")
 
 
+def test_no_alarm_advises_a_switch_of_a_service_that_is_stopping():
+    assert alarms_of(with_only_copy(State.STOPPED, State.STOPPING)) == []
+    (alarm,) = alarms_of(node(State.STOPPING, report_of("Diskless", "UpToDate")))
+    assert alarm.variant == "disk"
+
+
 @pytest.mark.parametrize("states", [(State.STOPPED, State.STARTED), (State.STARTED, State.STOPPED)])
 def test_node_with_the_only_good_copy_refuses_to_leave_and_to_stand_by(states):
     state = with_only_copy(*states)
