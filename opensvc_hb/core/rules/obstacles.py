@@ -74,15 +74,15 @@ CANNOT_START_RULES: tuple[Rule, ...] = (
     Rule(
         "F1",
         Verdict.WITHDRAW,
-        "its file here is gone or wrong, another service wants the same, or its replicated disk "
-        "is not fit: withdraw",
+        "its file here is gone or wrong, it conflicts with another service, or its replica is unusable: "
+        "withdraw",
         Condition(own=OFFERING, obstructed=True),
     ),
     Rule(
         "F2",
         Verdict.HOLD,
-        "its file here is gone or wrong, another service wants the same, or its replicated disk is not "
-        "fit: it is not started until that is fixed",
+        "it waits for a repair: its file here is gone or wrong, it conflicts with another service, or its "
+        "replica is unusable",
         Condition(own=IDLE, obstructed=True),
     ),
 )
