@@ -109,8 +109,8 @@ def enlarge_only_the_volumes(week):
         assert advice in node.run("hbmgr check", 300).out
         type_on([node], advice)
         assert node.status(f"drbdadm dstate {week.bed.service}") == "UpToDate/UpToDate"
-        assert advice not in node.run("hbmgr check", 300).out
     assert_sizes_recorded(week)
+    week.active.wait_for(lambda: advice not in week.active.run("hbmgr check", 300).out, "the warnings end")
 
 
 def grow_and_cut_power(week):

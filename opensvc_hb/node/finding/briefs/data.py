@@ -95,9 +95,9 @@ DATA_BRIEFS = {
         "DRBD keeps trying. If this lasts, see why:",
     ),
     "replica-unusable/disk": Brief(
-        "The disk below the replica of {service} on {node} is detached, or has failed.",
+        "The disk of {service} on {node} is detached, or has failed.",
         "{node} cannot take over.",
-        "If it works, run there: drbdadm attach {resources}. If you replaced it:",
+        "If it works, run there: drbdadm attach {resources}; if it is new:",
     ),
     "replica-unusable/held": Brief(
         "The replica of {service} on {node} is not reconnected during a hold.",
