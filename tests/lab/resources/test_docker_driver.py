@@ -209,15 +209,17 @@ def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
 
 
 @pytest.mark.nightly
-def test_dead_docker_of_unmonitored_containers_is_reported_at_once(site):
-    """The periodic status of such a service comes only every 55 s."""
+@pytest.mark.parametrize("is_alone", [False, True], ids=["three", "one"])
+def test_dead_docker_of_unmonitored_containers_is_reported_at_once(site, is_alone):
+    """The periodic status of such a service comes only every 55 s. A single container is never down."""
     lab = site.lab
     node = lab.node("n1")
     site.bring_image(node)
     node.svcmgr("-s", SVC, "stop").check()
     lab.configure(8.0, [])
+    text = site.text().partition("[container#2]")[0] if is_alone else site.text()
     for each in lab.nodes:
-        each.write(f"etc/opensvc/{SVC}.env", f"{site.text()}\n[hb#0]\ntype = OpenHA\n")
+        each.write(f"etc/opensvc/{SVC}.env", f"{text}\n[hb#0]\ntype = OpenHA\n")
     lab.start_daemons()
     lab.hand_over(SVC)
 
@@ -228,6 +230,9 @@ def test_dead_docker_of_unmonitored_containers_is_reported_at_once(site):
     (daemon,) = site.processes(node)["dockerd"]
     node.machine.signal(daemon, signal.SIGKILL)
     lab.wait(is_reported, "an alarm names the dead docker", 15.0)
+    node.svcmgr("-s", SVC, "restart", "--cluster").check()  # as the alarm advises
+    lab.wait(lambda: not is_reported(), "the alarm has ended")
+    assert site.statuses(node)["container#1"] == ("up", "")
 
 
 @pytest.mark.nightly

@@ -1,5 +1,6 @@
 """The docker driver against a fake daemon: statuses, labels, messages, start and stop."""
 
+import contextlib
 import os
 import socket
 import subprocess
@@ -13,6 +14,8 @@ from opensvc_hb.agent.resource import ActionError, Occasion, Status
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.kernel_files import command_line
+from opensvc_hb.linux.tracking.started_flag import set_started
+from opensvc_hb.node.paths import Root
 from tests.unit.docker_service import DATA, FileSystem, Service, engine, label, named
 from tests.unit.driver_loader import alarms_of, checked, module
 from tests.unit.fake_engine import FakeContainer, SilentEngine, image_id, short_directory
@@ -179,23 +182,47 @@ def test_hung_docker_daemon_gives_warning_after_only_one_timeout(top):
     assert asked == 1
 
 
+@contextlib.contextmanager
+def process_with(*arguments):
+    """A process of a docker daemon, to all appearances: its command line names the daemon's own paths."""
+    process = subprocess.Popen(["sh", "-c", "read line", "docker", *arguments], stdin=subprocess.PIPE)
+    try:
+        wait_for(lambda: arguments[0] in command_line(process.pid), "the process has begun")
+        yield process
+    finally:
+        process.kill()
+        process.communicate()
+
+
 def test_container_processes_without_docker_daemon_give_warning(top):
     service = Service(top, count=2, private=True)
-    places = module("container._daemon_paths").private_daemon_paths(service.first.context, DATA)
-    # a shim, to all appearances: its command line names the daemon's own socket
-    address = f"{places.exec_root}/containerd/containerd.sock"
-    shim = subprocess.Popen(["sh", "-c", "read line", "shim", "-address", address], stdin=subprocess.PIPE)
-    try:
-        wait_for(lambda: address in command_line(shim.pid), "the shim has begun")
+    with process_with(f"{service.first.daemon.paths.exec_root}/containerd/containerd.sock") as shim:
         assert service.first.status() is Status.WARN
         assert service.first.messages == [
             "docker daemon is not running",
             f"what it ran goes on without it: {shim.pid} (sh)",
         ]
         assert service.containers[1].status() is Status.DOWN
-    finally:
-        shim.kill()
-        shim.communicate()
+
+
+@pytest.mark.parametrize("named_file", ["containerd.sock", "containerd.toml"], ids=["shim", "containerd"])
+def test_dead_docker_daemon_of_started_service_is_a_danger(top, named_file):
+    service = Service(top, count=2, private=True)
+    daemon = service.first.daemon
+    with process_with(f"{daemon.paths.exec_root}/containerd/{named_file}"):
+        assert alarms_of(service.first) == (), "a restart on a spare node would start the service twice"
+        Root(top).run.mkdir(parents=True, exist_ok=True)
+        set_started(Root(top), "svc1")
+        assert alarms_of(service.first) == (
+            "its docker daemon is not running, so nothing watches its containers: "
+            "svcmgr -s svc1 restart --cluster",
+        )
+        assert alarms_of(service.containers[1]) == ()
+        with daemon._hold_lock(daemon.paths.start_lock):
+            assert alarms_of(service.first) == (), "an action starts or ends the daemon"
+        with process_with(daemon.paths.exec_root, daemon.paths.pid_file):
+            assert alarms_of(service.first) == (), "a new daemon does not listen yet"
+    assert alarms_of(service.first) == (), "the container is down, which has its own alarm"
 
 
 def test_docker_socket_is_placed_in_run_directory_when_var_is_read_only(top, monkeypatch):
