@@ -22,6 +22,7 @@ from typing import Mapping, Optional
 from opensvc_hb.admin.cluster.files import shared_nets
 from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts, SetupRequest
+from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
 from opensvc_hb.admin.nodes.login import as_user, sudo_caller
@@ -317,7 +318,8 @@ def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], mo
             )
     for client, server in pairs:
         found = _find_server(session, nodes[client], nodes[server], facts[server], monitor)
-        steps += _pair_steps(session.root, nodes[client], server, facts[server], found)
+        sources = _source_addresses(session, nodes[client], nodes[server])
+        steps += _pair_steps(session.root, client, sources, server, facts[server], found)
     return steps
 
 
@@ -338,11 +340,16 @@ def _find_server(
     return found
 
 
+def _source_addresses(session: Session, client: SetupFacts, server: SetupFacts) -> str:
+    """Return the addresses of the client's interfaces that lead to the server; docker's bridges do not."""
+    # The kernel may later choose another address of such an interface.
+    interfaces = {source.interface for source in route_sources(session, client, server).values()}
+    return ",".join(entry.address for entry in client.addresses if entry.interface in interfaces)
+
+
 def _pair_steps(
-    root: Root, client: SetupFacts, server: str, facts: LoginFacts, found: SshServer
+    root: Root, node: str, sources: str, server: str, facts: LoginFacts, found: SshServer
 ) -> list[Step]:
-    node = client.node
-    sources = ",".join(entry.address for entry in client.addresses)
     authorize = Authorize(server, facts.user, node, f'restrict,from="{sources}"')
     addition = f"add to {facts.home}/{KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
     accept_text = f"on {server}, let root of {node} run any command as root, by sudo; {addition}"

@@ -42,8 +42,8 @@ def heartbeat_nets(
 
 def routed_nets(session: Session, own: SetupFacts, peer: SetupFacts) -> list[SharedNet]:
     """Return the pairs of addresses whose routes lead to each other, each interface once."""
-    own_sources = _sources(session, own, peer)
-    peer_sources = _sources(session, peer, own)
+    own_sources = route_sources(session, own, peer)
+    peer_sources = route_sources(session, peer, own)
     networks: list[SharedNet] = []
     for there in sorted(peer.addresses, key=lambda entry: ":" in entry.address):
         here = own_sources.get(there.address)
@@ -56,8 +56,9 @@ def routed_nets(session: Session, own: SetupFacts, peer: SetupFacts) -> list[Sha
     return networks
 
 
-def _sources(session: Session, sender: SetupFacts, receiver: SetupFacts) -> Mapping[str, Address]:
-    """An address that both nodes have belongs to a local bridge, such as docker's."""
+def route_sources(session: Session, sender: SetupFacts, receiver: SetupFacts) -> Mapping[str, Address]:
+    """Return the address from which `sender` would send to each address of `receiver`."""
+    # An address that both nodes have belongs to a local bridge, such as docker's.
     own = {entry.address for entry in sender.addresses}
     targets = tuple(entry.address for entry in receiver.addresses if entry.address not in own)
     return session.nodes.send(sender.node, FindRoutes(targets)).sources

@@ -1,8 +1,10 @@
 """`USER@NODE` with sudo, and nodes that reach each other only by a route."""
 
 import contextlib
+import ipaddress
 import os
 import pwd
+import re
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
@@ -122,9 +124,40 @@ def test_plan_shows_each_line_that_a_login_adds():
     plan = "\n".join(planned_logins(own_user, SshServer("198.51.100.2", 22)))
     assert "on n2, create the user opensvc-peer" in plan
     assert "on n1, create" not in plan
-    assert 'by sudo; add to /srv/admin/.ssh/authorized_keys: restrict,from="198.51.100.2,' in plan
+    assert 'by sudo; add to /srv/admin/.ssh/authorized_keys: restrict,from="198.51.100.2" ' in plan
     assert "on n2, let root of n1 run any command as root" in plan
     assert "add to /var/lib/opensvc-peer/.ssh/authorized_keys" in plan
+
+
+def test_key_is_accepted_only_from_the_interfaces_that_lead_to_the_other_node():
+    """The cluster's own network is on a bridge too, and only n1 has a network of a compose project."""
+
+    def host(number, *more):
+        lan = (Address("vmbr0", f"192.0.2.{number}", 24), Address("vmbr0", f"192.0.2.10{number}", 24))
+        addresses = (*lan, BRIDGE, Address("eth1", f"198.51.100.{number}", 24), *more)
+        return SetupFacts(f"n{number}", "/etc/opensvc/hb", addresses, (), {}, {}, runs=False)
+
+    nodes = {"n1": host(1, Address("br-0123456789ab", "172.18.0.1", 16)), "n2": host(2)}
+
+    def source(node, target):
+        for own in nodes[node].addresses:
+            if ipaddress.ip_address(target) in ipaddress.ip_network((own.address, own.prefix_length), False):
+                return own
+        return nodes[node].addresses[0]  # by the default route
+
+    def send(node, request):
+        if isinstance(request, FindRoutes):
+            return Routes({target: source(node, target) for target in request.targets})
+        if request.verb == "login server":
+            return SshServer(request.addresses[0], 22)
+        return LoginFacts("admin", "/srv/admin", True, (22,), (), True, ())
+
+    session = SimpleNamespace(node="n1", root=Root(Path("/")), nodes=SimpleNamespace(send=send))
+    plan = "\n".join(step.text for step in login_steps(session, "admin", nodes, ""))
+    assert re.findall(r'from="(.*)" KEY-OF-(n.)', plan) == [
+        ("192.0.2.1,192.0.2.101,198.51.100.1", "n1"),
+        ("192.0.2.2,192.0.2.102,198.51.100.2", "n2"),
+    ]
 
 
 def test_logins_that_work_need_no_step_and_a_closed_port_is_refused_first():
