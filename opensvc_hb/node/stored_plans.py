@@ -31,6 +31,11 @@ class StoredPlan(NamedTuple):
     def fix(self) -> Fix:
         return command("hbmgr", *self.command)
 
+    @property
+    def is_way_back(self) -> bool:
+        """Whether this `remove` gives the node an application back. Release 0.6.0 did not note that."""
+        return self.verb == "remove" and "kind" in self.decisions
+
 
 def plans_folder(root: Root) -> Path:
     return root.var / "hb/adding"
@@ -116,8 +121,8 @@ def _is_interrupted(root: Root, plan: StoredPlan) -> bool:
 def _finding_of(plan: StoredPlan) -> Finding:
     facts = {"name": plan.subject, "verb": plan.verb, "path": plan.path}
     subject = finding_subject(plan.verb, plan.subject)
-    # Without its plan, a command that moves data may not find them again. "units" is of docker's way back.
-    moves_data = plan.verb == "add" or bool(plan.decisions.get("text")) or "units" in plan.decisions
+    # Without its plan, a command that moves data may not find them again.
+    moves_data = plan.verb == "add" or bool(plan.decisions.get("text")) or plan.is_way_back
     kind = "needs-repair/unfinished-change" if moves_data else "needs-repair/unfinished"
     finding = Finding.of(kind, WARNING, plan.fix, service="", subject=subject, **facts)
     return finding if plan.verb == "add" else finding.as_advisory()

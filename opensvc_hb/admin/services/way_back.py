@@ -98,7 +98,7 @@ def _from_disk(session: Session, name: str, kind: str, directories: Sequence[str
 def unfinished_way_back(session: Session, name: str) -> Optional[WayBack]:
     """Return what is left if a command was interrupted after it had removed the service's last file."""
     plan = stored_plan(session.root, "remove", name)
-    if plan is None or "kind" not in plan.decisions:
+    if plan is None or not plan.is_way_back:
         return None
     return _last_part(name, session.node, StartAlone(plan.decisions["kind"], tuple(plan.decisions["units"])))
 

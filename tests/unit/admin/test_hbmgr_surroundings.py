@@ -18,6 +18,7 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.service import jobs
 from opensvc_hb.linux.managers import packages
 from opensvc_hb.linux.network.listeners import Listener
+from opensvc_hb.node.stored_plans import unfinished_removal
 from tests.unit.agent.comparison.compared_nodes import nodes
 
 __all__ = ["nodes"]
@@ -127,16 +128,31 @@ def test_missing_parent_gets_the_mode_of_the_first_node_and_others_stay(tmp_path
     assert [path.stat().st_mode & 0o777 for path in sorted(tmp_path.rglob("*"))] == [0o700, 0o710]
 
 
-def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nodes):
+def interrupted_remove(nodes, decisions):
+    """Return what a repeated command still does, and whether the finding offers to give the plan up."""
+
     def interrupt(_session):
         raise KeyboardInterrupt
 
     session = Session(nodes.root, SimpleNamespace(names=["n1"]), SimpleNamespace(report=print, result={}))
     assert way_back.unfinished_way_back(session, "db") is None
-    start = way_back.StartAlone("docker", ("nginx",))
     with pytest.raises(StepsFailed):
-        run_plan(session, Plan(["remove", "db"], ["db"], [Step("start", interrupt, is_final=True)], start))
-    assert [step.do for step in way_back.unfinished_way_back(session, "db").after] == [start]
+        run_plan(
+            session, Plan(["remove", "db"], ["db"], [Step("start", interrupt, is_final=True)], decisions)
+        )
+    finding = unfinished_removal(nodes.root, "db")
+    return way_back.unfinished_way_back(session, "db"), "to give it up" in finding.line
+
+
+def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nodes):
+    start = way_back.StartAlone("docker", ("nginx",))
+    rest, may_give_up = interrupted_remove(nodes, start)
+    assert ([step.do for step in rest.after], may_give_up) == ([start], False)
+
+
+def test_remove_without_decisions_is_no_way_back(nodes):
+    """Release 0.6.0 has stored each removal like this."""
+    assert interrupted_remove(nodes, None) == (None, True)
 
 
 @pytest.mark.usefixtures("lacking")

@@ -14,6 +14,8 @@ from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plan_path, unfinished_commands
 
+WAY_BACK = {"kind": "docker", "units": []}
+
 
 def interrupted_removal(folder, *words, decisions=None):
     root = Root(folder)
@@ -28,7 +30,7 @@ def turn_on(root, monkeypatch, exit_code=ExitCode.DONE, name="web"):
     return services._run_verb(make_parser(["on"]).parse_args(["on", name]), root)
 
 
-@pytest.mark.parametrize(("decisions", "may_give_up"), [(None, True), ({"units": []}, False)])
+@pytest.mark.parametrize(("decisions", "may_give_up"), [(None, True), (WAY_BACK, False)])
 def test_on_is_refused_with_one_line(tmp_path, monkeypatch, decisions, may_give_up):
     """Docker's way back has the disks mounted, and may have renamed their directories."""
     root = interrupted_removal(tmp_path, decisions=decisions)
@@ -45,7 +47,7 @@ def test_removal_of_a_stack_or_of_another_service_refuses_nothing(tmp_path, monk
 
 
 def test_failed_on_names_the_removal_of_another_node(tmp_path, monkeypatch, capsys):
-    [removal] = unfinished_commands(interrupted_removal(tmp_path / "n1", decisions={"units": []}))
+    [removal] = unfinished_commands(interrupted_removal(tmp_path / "n1", decisions=WAY_BACK))
     status = {"node": "n2", "findings": [encode_status(removal._replace(node="n1"))]}
     monkeypatch.setattr(orders, "query_status", lambda _root: status)
     monkeypatch.setattr(services, "order_progress", lambda *_: contextlib.nullcontext())
