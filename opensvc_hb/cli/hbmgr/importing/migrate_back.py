@@ -31,7 +31,7 @@ from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.daemon.openha.beside import MONITOR
+from opensvc_hb.daemon.openha.beside import MONITOR, Programs
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.atomic_file import replace_file
@@ -75,42 +75,19 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         openha_processes = job.programs()
         if MONITOR in (name for _, name in openha_processes):
             return _remaining_steps(job)
-        job.report(
-            "neither OpenHA nor opensvc-hb runs here: our daemon is started first, to find out which "
-            "services run"
-        )
-        migrate.stop_openha(openha_processes, job.programs)
-        _restore_our_daemon(job)
-        wait_until(lambda: not _silent_peers(job.status()), migrate.PEER_WAIT_S)
+        _restart_after_interruption(job, openha_processes)
     status = job.status()
-    local_states = {
-        name: service["instances"][job.node]["state"]
-        for name, service in status["services"].items()
-        if job.node in service["nodes"]
-    }
+    local_states = _local_states(job, status)
     _refuse_if_unsafe(job, status, local_states)
     running_names = [name for name, state in local_states.items() if state in UP]
     _end_our_daemon(job, running_names)
     in_openha = _services_in_openha(job, status)
-    try:
-        if _silent_peers(status):
-            dismiss_guardian(job.root)
-        for name in in_openha.intersection(local_states):
-            _write_state(job, name, State.STARTED if name in running_names else State.FROZEN_STOP)
-        old_mtimes = {name: _peer_mtime(job, status, name) for name in in_openha}
-        _run_openha(job)
-    except (HbError, OSError) as error:
-        _restore_our_daemon(job)
-        heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
-        raise MigrateFailed(f"{error}\n{heading} {job.command} --back") from error
+    old_mtimes = _hand_over(job, status, local_states, in_openha)
     _undo_unless_version_fits(job, status)
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
         run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
-    was_stopped = {name for name, state in local_states.items() if state == "STOPPED"}
-    if _silent_peers(status):  # only the import has frozen these
-        was_stopped = stopped_at_import(job.root) - set(running_names)
-    stopped_names = [name for name in local_states if name in was_stopped and name in in_openha]
+    stopped_names = [name for name in _names_to_unfreeze(job, status, local_states) if name in in_openha]
     steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running_names]
     return (*steps, *_unfreeze_services(job, status, stopped_names, old_mtimes))
 
@@ -127,6 +104,24 @@ def _require_usable_openha(job: Migration) -> None:
         raise MigrationRefused(f"OpenHA is not installed here ({job.source.init}): install its package first")
 
 
+def _restart_after_interruption(job: Migration, openha_processes: Programs) -> None:
+    """End what is left of OpenHA, and start our daemon, which knows the services' states."""
+    job.report(
+        "neither OpenHA nor opensvc-hb runs here: our daemon is started first, to find out which services run"
+    )
+    migrate.stop_openha(openha_processes, job.programs)
+    _restore_our_daemon(job)
+    wait_until(lambda: not _silent_peers(job.status()), migrate.PEER_WAIT_S)
+
+
+def _local_states(job: Migration, status: NodeStatus) -> dict[str, str]:
+    return {
+        name: service["instances"][job.node]["state"]
+        for name, service in status["services"].items()
+        if job.node in service["nodes"]
+    }
+
+
 def _end_our_daemon(job: Migration, running_names: list[str]) -> None:
     """Freeze the running services, so that they outlive our daemon, and end it."""
     for name in running_names:
@@ -137,6 +132,24 @@ def _end_our_daemon(job: Migration, running_names: list[str]) -> None:
     if is_locked(str(job.root.lock)):
         raise MigrateFailed("our daemon does not end: see its log, then again")
     job.report("opensvc-hb has ended; the services run on")
+
+
+def _hand_over(
+    job: Migration, status: NodeStatus, local_states: Mapping[str, str], in_openha: set[str]
+) -> dict[str, int]:
+    """Write the states and start OpenHA, or else our daemon again; return each `_peer_mtime` before that."""
+    try:
+        if _silent_peers(status):
+            dismiss_guardian(job.root)
+        for name in in_openha.intersection(local_states):
+            _write_state(job, name, State.STARTED if local_states[name] in UP else State.FROZEN_STOP)
+        old_mtimes = {name: _peer_mtime(job, status, name) for name in in_openha}
+        _run_openha(job)
+    except (HbError, OSError) as error:
+        _restore_our_daemon(job)
+        heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
+        raise MigrateFailed(f"{error}\n{heading} {job.command} --back") from error
+    return old_mtimes
 
 
 def _run_openha(job: Migration) -> None:
@@ -246,6 +259,14 @@ def _peer_mtime(migration: Migration, status: NodeStatus, name: str) -> int:
     """Return when OpenHA last recorded a report from the other node, 0 for never."""
     path = migration.source.state_file(name, other_node(migration, status, name))
     return path.stat().st_mtime_ns if path.exists() else 0
+
+
+def _names_to_unfreeze(job: Migration, status: NodeStatus, local_states: Mapping[str, str]) -> list[str]:
+    """Return the stopped services that only a migration has frozen, and no operator."""
+    if _silent_peers(status):  # only the import has frozen these
+        imported = stopped_at_import(job.root)
+        return [name for name, state in local_states.items() if name in imported and state not in UP]
+    return [name for name, state in local_states.items() if state == "STOPPED"]
 
 
 def _unfreeze_services(
