@@ -7,12 +7,15 @@ interval or its own failure output, such as `lab.wait`, calls `poll`.
 
 from __future__ import annotations
 
+import re
 import time
 from typing import Callable, Iterator, TypeVar
 
 LIMIT_S = 60.0
 """Reached by what never comes, only: a good run does not wait for it."""
 LOOK_S = 0.01
+# A command prints this line if it takes ten seconds. That depends on the host's load, so no result has it.
+PROGRESS_LINE = re.compile(r"(?m)^waiting: .*\n")
 
 Answer = TypeVar("Answer")
 

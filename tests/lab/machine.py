@@ -11,7 +11,6 @@ from __future__ import annotations
 import concurrent.futures
 import json
 import os
-import re
 import signal
 import socket
 import struct
@@ -24,9 +23,7 @@ from typing import Mapping, Optional, Sequence
 
 from tests.lab.programs import node_init
 from tests.nodes import LabError, Result
-
-# A command prints this line if it takes ten seconds. That depends on the host's load, so no result has it.
-PROGRESS_LINE = re.compile(r"(?m)^waiting: .*\n")
+from tests.waiting import PROGRESS_LINE
 
 NAMESPACES = ("unshare", "--fork", "--pid", "--net", "--uts", "--mount", "--mount-proc", "--ipc")
 CREDENTIALS = struct.Struct("3i")

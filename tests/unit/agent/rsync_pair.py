@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.unit.agent_site import Site
-from tests.waiting import LIMIT_S
+from tests.waiting import LIMIT_S, PROGRESS_LINE
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -67,7 +67,7 @@ class Pair:
         }
 
     def call(self, *arguments: str, site=None, module: str = "svcmgr"):
-        return subprocess.run(
+        done = subprocess.run(
             self.argv(*arguments, module=module),
             env=self.environment(site or self.n1),
             capture_output=True,
@@ -75,6 +75,8 @@ class Pair:
             timeout=LIMIT_S,
             check=False,
         )
+        done.stderr = PROGRESS_LINE.sub("", done.stderr)
+        return done
 
     def sync(self, *arguments: str, site=None):
         """Run syncnodes; returns the exit code and the log lines without their times."""
