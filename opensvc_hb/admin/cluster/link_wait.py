@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from typing import Optional
 
 from opensvc_hb.admin.cluster.requests import (
     SetupFacts,
@@ -14,6 +15,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.daemon_queries import query_status
+from opensvc_hb.node.status_types import NodeStatus
 
 LINK_POLL_S = 0.5
 LINKS_UP_SLACK_S = 10.0  # new links get this time to come up, after a new daemon's silence
@@ -30,7 +32,9 @@ def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
         if link.node in (own.node, peer.node) and (not link.type.is_unicast or link.address in addresses)
     ]
     timeout_s = max((link.timeout_s for link in links), default=0.0)
-    deadline = boottime() + _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
+    limit_s = _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
+    deadline = boottime() + limit_s
+    is_wait_reported = False
     while down_texts and boottime() < deadline:
         with contextlib.suppress(HbError):
             status = query_status(session.root)
@@ -38,7 +42,21 @@ def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
             advice = "is a firewall in between? See hbmgr links"
             down_links = [link for link in links if link.id not in up]
             down_texts = [f"{link.node} is not heard by {link.id}: {advice}" for link in down_links]
+            restart_s = _restart_left_s(status, peer.node)
+            if down_texts and restart_s:
+                # A new installation cannot know that its former daemon will not come back, and stays silent.
+                deadline = boottime() + restart_s + limit_s
+                if not is_wait_reported:
+                    session.report(f"waiting up to {restart_s:.0f} s: {peer.node} has announced a restart")
+                    is_wait_reported = True
         time.sleep(LINK_POLL_S if down_texts else 0.0)
     for line in down_texts:
         session.report(line)
     return not down_texts
+
+
+def _restart_left_s(status: NodeStatus, node: str) -> Optional[float]:
+    peer = status["peers"].get(node)
+    if peer is None or peer["liveness"] != "restarting":
+        return None
+    return peer["restarting_for_s"]
