@@ -27,10 +27,13 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.safe_paths import pinned
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.parsing.printable import size_text
 
 ROOM_MARGIN = 1.1  # a node with a full disk would be of no use
+# With `guard_jobs`, an empty directory counts as a mount point, and is removed, until the service has gone.
+_PLACEHOLDER = ".hbmgr-remove"
 _REASON = "hbmgr remove"
 _LEAVE = "--leave-data removes the service, and leaves its data on the disk"
 
@@ -64,7 +67,8 @@ def _from_disk(session: Session, name: str, kind: str, directories: Sequence[str
     node = session.node
     members = Loader(session.root, node).service(name).of_group("app")
     options = [member.resource.options for member in members if not member.disable]
-    start = StartAlone(kind, tuple(str(each["unit"]) for each in options if "unit" in each))
+    units = tuple(str(each["unit"]) for each in options if "unit" in each)
+    start = StartAlone(kind, units, tuple(disk.bound))
     last_part = _last_part(name, node, start)
     if not all(existing.texts.values()):  # an interrupted command has copied all, and removed a file
         return last_part
@@ -100,7 +104,9 @@ def unfinished_way_back(session: Session, name: str) -> Optional[WayBack]:
     plan = stored_plan(session.root, "remove", name)
     if plan is None or not plan.is_way_back:
         return None
-    return _last_part(name, session.node, StartAlone(plan.decisions["kind"], tuple(plan.decisions["units"])))
+    decisions = plan.decisions
+    start = StartAlone(decisions["kind"], tuple(decisions["units"]), tuple(decisions["directories"]))
+    return _last_part(name, session.node, start)
 
 
 def _last_part(name: str, node: str, start: StartAlone) -> WayBack:
@@ -181,6 +187,9 @@ class UseCopies:
             if rename_aside(folder, self.disk.suffix):
                 session.report(f"  {folder} had files: they are in {folder}{self.disk.suffix} now")
             use_draft(folder)
+            if not names_in(folder):
+                with pinned(folder) as directory:
+                    (directory / _PLACEHOLDER).touch(exist_ok=False)
             run_ok("sync", "--file-system", folder)
         self.disk.set_aside(folders)
 
@@ -191,6 +200,11 @@ class StartAlone:
 
     kind: str
     units: tuple[str, ...]
+    directories: tuple[str, ...]
 
     def __call__(self, session: Session) -> None:
+        for folder in self.directories:
+            if _PLACEHOLDER in names_in(folder):
+                with pinned(folder) as directory:
+                    (directory / _PLACEHOLDER).unlink()
         APPLICATION_KINDS[self.kind].start_alone(session, self.units)

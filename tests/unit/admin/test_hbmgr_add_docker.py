@@ -171,6 +171,19 @@ def test_way_back_can_be_repeated_and_deletes_nothing(disk, host, tmp_path):
 
 
 @pytest.mark.slow
+def test_empty_directory_that_comes_back_is_not_taken_for_a_mount_point(disk, cluster, tmp_path, monkeypatch):
+    folder = tmp_path / "opt/stacks"
+    (cluster.disk / f".hbmgr{folder}/rows").unlink()
+    copy_back(disk)
+    with pytest.raises(OSError, match="not empty"):
+        folder.rmdir()  # as `guard_jobs` does while the service exists
+    seen_at_start = []
+    monkeypatch.setattr(KIND, "start_alone", lambda *_: seen_at_start.append(list(folder.iterdir())))
+    way_back.StartAlone("docker", (), disk.bound)(None)
+    assert seen_at_start == [[]]
+
+
+@pytest.mark.slow
 def test_way_back_is_refused_without_room_or_with_files_that_have_no_place(disk, host, cluster, monkeypatch):
     monkeypatch.setattr(way_back.shutil, "disk_usage", lambda _: SimpleNamespace(free=-1))
     with pytest.raises(StepFailed, match="make room; --leave-data"):

@@ -145,7 +145,7 @@ def interrupted_remove(nodes, decisions):
 
 
 def test_remove_that_was_interrupted_after_the_last_file_still_starts_docker(nodes):
-    start = way_back.StartAlone("docker", ("nginx",))
+    start = way_back.StartAlone("docker", ("nginx",), ("/opt/stacks",))
     rest, may_give_up = interrupted_remove(nodes, start)
     assert ([step.do for step in rest.after], may_give_up) == ([start], False)
 

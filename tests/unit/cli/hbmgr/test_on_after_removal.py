@@ -14,7 +14,7 @@ from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plan_path, unfinished_commands
 
-WAY_BACK = {"kind": "docker", "units": []}
+WAY_BACK = {"kind": "docker", "units": [], "directories": []}
 
 
 def interrupted_removal(folder, *words, decisions=None):
