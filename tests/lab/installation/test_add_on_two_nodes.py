@@ -129,7 +129,8 @@ def test_killed_command_is_in_the_status_of_the_other_node_until_it_is_typed_aga
     readers.type(n1, f"hbmgr add shop --disk {DATA} --mount /srv/shop --mkfs --yes")
     readers.type(n1, "mkdir /srv/rows; echo 17 >/srv/rows/n; echo page >/srv/shop/index")
     move = "hbmgr move-data shop /srv/rows"
-    readers.type(n1, f"coproc {{ exec {move}; }}; grep -q '^.7/' <&${{COPROC[0]}}; kill -9 $COPROC_PID")
+    await_new_file = "while kill -0 $! && ! grep -qs /srv/rows /etc/opensvc/shop.env; do sleep 0.01; done"
+    readers.type(n1, f"{move} & {await_new_file}; kill -9 $!")
 
     def is_named():
         return move in json.dumps(n2.status()["findings"])
