@@ -23,7 +23,7 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ExitCode, HbError, plain_text
 from opensvc_hb.linux.json_records import to_json_value
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import StoredPlan, is_plan_running, plan_lock_name, plan_path, stored_plans
 
@@ -154,7 +154,7 @@ def forget_plans(root: Root, subject: str, verbs: Optional[Container[str]] = Non
     for plan in stored_plans(root):
         is_meant = plan.subject == subject and (verbs is None or plan.verb in verbs)
         if is_meant and not is_plan_running(root, plan):
-            plan.path.unlink(missing_ok=True)
+            remove_file(plan.path)
 
 
 def mark_finished(session: Session, verb: str, subject: str) -> None:
@@ -202,14 +202,12 @@ def _store(session: Session, plan: Plan, subject: str) -> None:
         return
     for earlier in stored_plans(session.root):
         if (earlier.verb, earlier.subject) == (verb, subject) and earlier.path != path:  # of release 0.5.0
-            earlier.path.unlink()
+            remove_file(earlier.path)
 
 
 def _delete(root: Root, plan: Plan) -> None:
     for subject in plan.subjects:
-        path = plan_path(root, plan.command[0], subject)
-        if path.exists():  # on a read-only disk, even the removal of a missing file fails
-            path.unlink()
+        remove_file(plan_path(root, plan.command[0], subject))
 
 
 def run_steps(session: Session, steps: Sequence[Step]) -> list[object]:

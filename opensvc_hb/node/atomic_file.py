@@ -1,8 +1,8 @@
 """Atomic replacement of a small file: a reader sees either the old content or the new.
 
-Every file that must survive `kill -9`, a power cut or a full disk is written by
-`replace_file`. The store is the one exception: it writes in place, since a replacement
-needs free space (see `daemon/store/store_file.py`, which uses this module only to make its file).
+Every file that must survive `kill -9`, a power cut or a full disk is written by `replace_file`, and removed
+by `remove_file`. The store is the one exception: it writes in place, since a replacement needs free space
+(see `daemon/store/store_file.py`, which uses this module only to make its file).
 Nothing here reads, creates directories or takes locks.
 """
 
@@ -62,3 +62,10 @@ def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[tup
         raise WriteError(path, error) from error
     finally:
         temp_path.unlink(missing_ok=True)
+
+
+def remove_file(path: Path) -> None:
+    """Remove a file, if it exists, so that no power cut brings it back; raises OSError."""
+    if os.path.lexists(path):  # on a read-only disk, even the removal of a missing file fails
+        path.unlink(missing_ok=True)
+        sync_directory(path.parent)

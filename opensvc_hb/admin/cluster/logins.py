@@ -33,7 +33,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
 OWN_USER = "opensvc-peer"
@@ -168,7 +168,7 @@ class SetOwnUser(SetupRequest[None]):
     def answer(self, root: Root, node: str) -> None:
         exists = account_of(OWN_USER) is not None
         if not self.is_wanted:
-            SUDO_FILE.unlink(missing_ok=True)
+            remove_file(SUDO_FILE)
             if exists:
                 run_ok("userdel", "--force", "--remove", OWN_USER)
             return
@@ -210,7 +210,7 @@ class AcceptKey(SetupRequest[None]):
         if has_line:
             users.append(self.user)
         if not users:
-            path.unlink(missing_ok=True)
+            remove_file(path)
             return
         path.parent.mkdir(0o755, parents=True, exist_ok=True)
         replace_file(path, "".join(f"{user}\n" for user in users).encode(), 0o644)
@@ -273,7 +273,7 @@ class ForgetLogin(SetupRequest[None]):
 
     def answer(self, root: Root, node: str) -> None:
         for path in _login_files(root, self.peer):
-            path.unlink(missing_ok=True)
+            remove_file(path)
 
 
 @dataclass(frozen=True)

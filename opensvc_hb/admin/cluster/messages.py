@@ -23,7 +23,7 @@ from opensvc_hb.daemon.incidents.wording import cluster_label
 from opensvc_hb.errors import HbError, WrongInvocation
 from opensvc_hb.linux import apprise
 from opensvc_hb.linux.managers.package_manager import install_command
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, url_path
 from opensvc_hb.node.paths import Root
 
@@ -138,6 +138,6 @@ class StoreUrl(Request[None]):
 
     def answer(self, root: Root, node: str) -> None:
         if self.url is None:
-            url_path(root).unlink(missing_ok=True)
+            remove_file(url_path(root))
         else:
             replace_file(url_path(root), f"{self.url}\n".encode(), SECRET_MODE)

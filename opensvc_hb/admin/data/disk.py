@@ -38,7 +38,7 @@ from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.safe_paths import UnsafeLink, other_writer, pinned, pinned_directory, real_path
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below, written_files
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plans_folder
 from opensvc_hb.parsing.printable import size_text
@@ -226,7 +226,7 @@ class DataDisk:
                 self._delete_copy(mnt, directory)
             self._write_extra_dirs(mnt, removed=unused_copies)
             self._mark_finished(mnt)
-        self._finished_copies_file.unlink()
+        remove_file(self._finished_copies_file)
 
     def is_at_its_place(self) -> bool:
         return os.path.ismount(os.path.realpath(self.mount))

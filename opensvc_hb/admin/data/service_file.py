@@ -34,7 +34,7 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.last_disks import forget_last_disks
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
@@ -110,7 +110,7 @@ class WriteFile(Request[Written]):
                 reason = reply.get("error") or reply.get("text")
                 raise StepFailed(f"the daemon does not take the service: {reason}")
         if service.agent is not None:
-            service.agent.service_flag(service.name).unlink(missing_ok=True)
+            remove_file(service.agent.service_flag(service.name))
         return Written(str(service.path))
 
 
@@ -135,7 +135,7 @@ class RemoveFile(Request[Removed]):
             if self.keep:
                 removed_services_dir(root).mkdir(0o700, parents=True, exist_ok=True)
                 replace_file(removed_services_dir(root) / path.name, path.read_bytes(), 0o600)
-            path.unlink()
+            remove_file(path)
         for link in (root.etc / f"{name}{suffix}" for suffix in ("", CLUSTER_SUFFIX, ".stonith")):
             if link.is_symlink():
                 link.unlink()

@@ -21,6 +21,7 @@ from opensvc_hb.admin.kinds.table import DescribeDisk, require_usable_disk
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.safe_paths import pinned, pinned_entry
+from opensvc_hb.node.atomic_file import remove_file
 
 _DRAFT = ".hbmgr-new"  # appended to the name of a copy until all copies are complete
 
@@ -106,7 +107,7 @@ class KeepCopies:
     service: str
 
     def __call__(self, session: Session) -> None:
-        copies_file(session.root, self.service).unlink(missing_ok=True)
+        remove_file(copies_file(session.root, self.service))
 
 
 @dataclass(frozen=True)

@@ -39,7 +39,7 @@ from opensvc_hb.linux.storage.drbd import (
     DrbdStatus,
     parse,
 )
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plans_folder
 from opensvc_hb.parsing.text_file import split_columns
@@ -104,10 +104,7 @@ def _claim_path(root: Root, service: str) -> Path:
 
 def end_claim(root: Root, service: str) -> None:
     """From now on the service may write to the replica."""
-    path = _claim_path(root, service)
-    if path.exists():
-        path.unlink()
-        run_ok("sync", str(path.parent))
+    remove_file(_claim_path(root, service))
 
 
 def _claim_of(root: Root, service: str) -> Optional[Claim]:
@@ -342,7 +339,7 @@ class DiscardReplica(Request[None]):
                 run_ok("drbdadm", "down", claim.resource)
             if claim.backing.group is None:
                 self._erase(claim)
-            path.unlink()
+            remove_file(path)
         if claim.backing.group is not None and _has_volume(claim.backing, f" && lv_tags={{{_tag(claim)}}}"):
             run_ok("lvremove", "--yes", claim.backing.path)
         end_claim(root, self.service)

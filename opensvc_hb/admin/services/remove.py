@@ -27,6 +27,7 @@ from opensvc_hb.core.model.edge import DRILL_REASON
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
+from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root
 
 _UNCHANGED_TEXT = "nothing was stopped or removed"
@@ -87,7 +88,7 @@ class ForgetPlans(Request[None]):
 
     def answer(self, root: Root, node: str) -> None:
         forget_plans(root, self.service)
-        copies_file(root, self.service).unlink(missing_ok=True)
+        remove_file(copies_file(root, self.service))
 
 
 def remove_service(session: Session, name: str, leaves_data: bool = False) -> None:

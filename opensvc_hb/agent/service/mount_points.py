@@ -29,7 +29,7 @@ from opensvc_hb.linux.safe_paths import pinned_entry
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
@@ -138,7 +138,7 @@ class MountPoints:
                 file.parent.mkdir(exist_ok=True)
                 replace_file(file, content, 0o644)
             else:
-                file.unlink()
+                remove_file(file)
         except (HbError, OSError) as error:
             problem = f"a job may find an empty mount point, because {file} was not renewed"
             yield Trouble(str(file), f"{problem}: {error}")
@@ -153,7 +153,7 @@ def forget_removed_services(root: Root) -> None:
     svcnames = list_services(root)
     kept = {rules_file(root, svcname) for svcname in svcnames}
     for file in set(root.top.glob(BOOT_RULES.format("*"))) - kept:
-        file.unlink(missing_ok=True)
+        remove_file(file)
     for svcname in set(names_in(root.var / _RESERVES)).difference(svcnames):
         reserve = root.var / _RESERVES / svcname
         with contextlib.suppress(OSError):  # empty directories do no harm, and the next reading tries again

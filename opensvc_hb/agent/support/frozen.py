@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from opensvc_hb.node.atomic_file import sync_directory
+from opensvc_hb.node.atomic_file import remove_file, sync_directory
 from opensvc_hb.node.paths import Root
 
 REFUSAL_TEXT = "Abort action for frozen service"
@@ -37,6 +37,4 @@ def freeze(root: Root, svcname: str) -> None:
 
 def thaw(root: Root, svcname: str) -> None:
     """Remove the service's freeze flag; the node's flag, if set, remains."""
-    service_flag(root, svcname).unlink(missing_ok=True)
-    if root.var.is_dir():
-        sync_directory(root.var)
+    remove_file(service_flag(root, svcname))

@@ -29,7 +29,7 @@ from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import NOT_COPIED, HbError
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
 _WRITE_FILE = 'mkdir -p "${1%/*}" && echo "$2" >"$1"'
@@ -185,8 +185,8 @@ def _resources_of(members: Sequence[ServiceResource]) -> list[SyncResource]:
 
 def forget_last_copy(root: Root, node: str, svcname: str) -> None:
     """Before a start: a start after a failed move has no new epoch, but its programs write again."""
-    with contextlib.suppress(OSError):  # there is no such record, or the disk has an alarm of its own
-        (root.var / last_copy_name(node, svcname)).unlink()
+    with contextlib.suppress(OSError):  # the disk has an alarm of its own
+        remove_file(root.var / last_copy_name(node, svcname))
 
 
 @contextlib.contextmanager

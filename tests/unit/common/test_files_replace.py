@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.node import atomic_file
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -72,3 +73,13 @@ def test_full_disk_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
     )
     assert finished.stdout == "old file\n", finished.stderr
     assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] == resource.RLIM_INFINITY
+
+
+def test_removal_is_written_through_and_a_missing_file_needs_no_write(tmp_path, monkeypatch):
+    flushed = []
+    monkeypatch.setattr(atomic_file, "sync_directory", lambda folder: flushed.append(list(folder.iterdir())))
+    path = tmp_path / "plan"
+    path.write_text("{}")
+    for _ in range(2):
+        atomic_file.remove_file(path)
+    assert flushed == [[]]
