@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import Callable, ContextManager, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Finding, Resource, ResourceContext
-from opensvc_hb.client import is_locked
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers import docker_api
 from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
@@ -106,9 +105,10 @@ class PrivateDaemon:
 
     def has_died(self) -> bool:
         """Tell whether dockerd has ended by itself, and has left its containerd or a container behind."""
-        if is_locked(self.paths.start_lock):  # an action starts or ends it
-            return False
-        roles = {process.role for process in self.leftovers()}
+        with _lock_file(self.paths.start_lock) as lock_fd:
+            if not try_lock(lock_fd, fcntl.LOCK_SH):  # an action starts or ends it
+                return False
+            roles = {process.role for process in self.leftovers()}
         return bool(roles) and Role.DAEMON not in roles
 
     def start_obstacle(self) -> Optional[Finding]:

@@ -19,6 +19,7 @@ DISKLESS = "Diskless"
 DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
+_MAJOR = "147"  # of its block devices
 _SECTOR_BYTES = 512  # the unit of sizes in sysfs
 _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
@@ -113,6 +114,14 @@ class DrbdStatus(NamedTuple):
         if self.is_split:
             return "both copies have changed (split brain)"
         return ""
+
+
+def is_secondary(device_number: str, proc_path: Path) -> bool:
+    """Tell whether DRBD 8.4 calls the device `major:minor` secondary; no program can then write to it."""
+    major, _, minor = device_number.partition(":")
+    if major != _MAJOR:
+        return False
+    return re.search(rf"(?m)^ *{minor}: cs:\S+ ro:Secondary/", text_of(proc_path / "drbd")) is not None
 
 
 def split_brain_flag(runtime: str, resource: str) -> Path:
