@@ -58,6 +58,7 @@ class Measures:
         self._kill_deadline = 0.0
         self._released: set[str] = set()  # services whose release has succeeded
         self._late_releases: set[str] = set()  # services whose last release may only remove addresses
+        self._storage_releases: set[str] = set()  # services whose last release has more than addresses
         self._stop_retry_at = 0.0
         self._release_retry_at: dict[str, float] = {}  # by service
 
@@ -191,6 +192,9 @@ class Measures:
         if not may_write:
             self._late_releases.add(service)
             holdings = self._scanner.holdings.still_held(holdings)
+        self._storage_releases.discard(service)
+        if any(holding.kind is not HoldingKind.ADDRESS for holding in holdings):
+            self._storage_releases.add(service)
         if holdings:
             release = partial(self._release_holdings, Release(svcname, holdings, deadline))
             self.releases.add_release(service, svcname, _STOP_RETRY_S + max(0.0, left_s), release)
@@ -266,4 +270,4 @@ class Measures:
 
     def is_releasing(self, service: str) -> bool:
         """Tell whether a release runs that may write to a disk."""
-        return self.releases.is_stopping(service) and service not in self._late_releases
+        return self.releases.is_stopping(service) and service in self._storage_releases
