@@ -11,6 +11,7 @@ from opensvc_hb.admin.cluster.requests import (
 )
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.core.model.config import Link
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.linux.clock import boottime
@@ -25,12 +26,7 @@ _SILENT_TIMEOUTS = 2  # for this many timeouts, a new daemon may listen for anot
 def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
     """Wait until the links of two nodes are up; report those that are not."""
     down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
-    addresses = {entry.address for entry in own.addresses + peer.addresses}
-    links = [
-        link
-        for link in read_monitor(session.root.hb / "monitor", cluster_nodes(session.root))
-        if link.node in (own.node, peer.node) and (not link.type.is_unicast or link.address in addresses)
-    ]
+    links = _links_between(session, own, peer)
     timeout_s = max((link.timeout_s for link in links), default=0.0)
     limit_s = _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
     deadline = boottime() + limit_s
@@ -38,10 +34,7 @@ def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
     while down_texts and boottime() < deadline:
         with contextlib.suppress(HbError):
             status = query_status(session.root)
-            up = {link["id"] for link in status["links"] if link["status"] == "UP"}
-            advice = "is a firewall in between? See hbmgr links"
-            down_links = [link for link in links if link.id not in up]
-            down_texts = [f"{link.node} is not heard by {link.id}: {advice}" for link in down_links]
+            down_texts = _down_texts(status, links)
             restart_s = _restart_left_s(status, peer.node)
             if down_texts and restart_s:
                 # A new installation cannot know that its former daemon will not come back, and stays silent.
@@ -53,6 +46,21 @@ def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
     for line in down_texts:
         session.report(line)
     return not down_texts
+
+
+def _links_between(session: Session, own: SetupFacts, peer: SetupFacts) -> list[Link]:
+    addresses = {entry.address for entry in own.addresses + peer.addresses}
+    return [
+        link
+        for link in read_monitor(session.root.hb / "monitor", cluster_nodes(session.root))
+        if link.node in (own.node, peer.node) and (not link.type.is_unicast or link.address in addresses)
+    ]
+
+
+def _down_texts(status: NodeStatus, links: list[Link]) -> list[str]:
+    up_ids = {link["id"] for link in status["links"] if link["status"] == "UP"}
+    advice = "is a firewall in between? See hbmgr links"
+    return [f"{link.node} is not heard by {link.id}: {advice}" for link in links if link.id not in up_ids]
 
 
 def _restart_left_s(status: NodeStatus, node: str) -> Optional[float]:

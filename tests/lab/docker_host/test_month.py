@@ -67,6 +67,7 @@ class Month(WholeHost):
         assert "n2: it runs containers of its own (printer)" in refusal
         self.n2.run("docker rm --force printer")
         output = self.n1.run(recipe_line(f"hbmgr add {SERVICE}"), LIMIT_S, presses_enter=True)
+        assert "The other nodes cannot run docker any more" in output
         assert "warning" not in output
         self.expect_data()
         self.expect_green()
