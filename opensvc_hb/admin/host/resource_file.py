@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import re
+from typing import Optional
 
 # `all` means every resource, and the others are words of DRBD's language. Quotes in our file are not enough,
 # because `drbdadm adjust` also parses what the kernel reports. LVM reserves `snapshot` and `pvmove`.
@@ -64,3 +65,13 @@ def without_cluster(text: str) -> str:
     if not OUR_HANDLER.search(text):
         return text
     return re.sub(r"\bfencing\s+resource-[a-z-]+\s*;", "fencing dont-care;", OUR_HANDLER.sub("", text))
+
+
+def with_device(text: str, host_name: str, path: str) -> Optional[str]:
+    """Return a resource's file with another device for one node; None if it has no simple place for that."""
+    sections = list(re.finditer(rf'\bon\s+"?{re.escape(host_name)}"?\s*\{{([^{{}}]*)\}}', text))
+    if len(sections) != 1 or re.search(r"\bvolume\s", text):
+        return None
+    section = sections[0]
+    body = re.sub(r"\s*(?<![\w-])disk\s+[^;]+;", "", section[1])
+    return f'{text[: section.start(1)]} disk "{path}";{body}{text[section.end(1) :]}'

@@ -230,6 +230,7 @@ class StorageKind:
     """A layer between a device and a service's file system."""
 
     name = ""  # its name between nodes
+    is_filled_after_start = False  # True if the other nodes get their data while the service runs
 
     def described(self, root: Root, node: str, service: str, name: str, facts: DiskFacts) -> DiskFacts:
         """Return the facts of a disk with those of this layer. Changes nothing."""
@@ -251,11 +252,21 @@ class StorageKind:
         """Return the steps that leave the disk to the service's start."""
         return []
 
-    # -- its way out ------------------------------------------------------------------------------
+    # -- its part of a service that exists ------------------------------------------------------
 
     def layers(self, config: ResolvedConfig) -> list[str]:
         """Return the names of the layers of this kind in a service's file."""
         return []
+
+    def await_filled(self, session: Session, service: str, layer: str) -> bool:
+        """Show the progress until each node has all data; return False if the operator ends the wait."""
+        return True
+
+    def repair_steps(self, session: Session, service: str, layer: str, rooms: Sequence[str]) -> list[Step]:
+        """Return the steps for a node that has lost its layer; the operator has named `rooms` for it."""
+        return []
+
+    # -- its way out ------------------------------------------------------------------------------
 
     def activations(self, layer: str) -> list[str]:
         """Return the commands that a person needs before a mount without the cluster."""

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from dataclasses import dataclass
-from typing import Optional
+from typing import Optional, Sequence
 
-from opensvc_hb.admin.host.blank_devices import Backing
 from opensvc_hb.admin.host.programs import RunCommands
 from opensvc_hb.admin.host.replicas import (
     BeginFirstCopy,
@@ -21,6 +19,8 @@ from opensvc_hb.admin.host.replicas import (
 )
 from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
+from opensvc_hb.admin.kinds.replica_copy import await_copy, replacement_steps
+from opensvc_hb.admin.kinds.replica_room import making_text
 from opensvc_hb.admin.kinds.replica_settings import Adjust, ReleaseResource
 from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work
 from opensvc_hb.admin.service_text import section_text
@@ -29,7 +29,6 @@ from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.drbd import UP_TO_DATE
-from opensvc_hb.parsing.printable import size_text
 
 SECTION = "disk#1"
 
@@ -38,6 +37,7 @@ class ReplicatedDisk(StorageKind):
     """The DRBD resource below a file system."""
 
     name = "drbd"
+    is_filled_after_start = True
 
     def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
         if disk.replica is None:
@@ -93,6 +93,12 @@ class ReplicatedDisk(StorageKind):
                     resources.append(value_of(config, section, "res"))
         return resources
 
+    def await_filled(self, session: Session, service: str, layer: str) -> bool:
+        return await_copy(session, service, layer)
+
+    def repair_steps(self, session: Session, service: str, layer: str, rooms: Sequence[str]) -> list[Step]:
+        return replacement_steps(session, service, layer, rooms)
+
     def activations(self, layer: str) -> list[str]:
         return [f"drbdadm primary {layer}"]
 
@@ -143,11 +149,6 @@ def _claims(disk: WantedDisk, replica: Replica) -> dict[str, Claim]:
     return {node: Claim(replica.resource, end.backing, text) for node, end in replica.ends.items()}
 
 
-def making_text(node: str, backing: Backing) -> str:
-    kind = "the blank" if backing.group is None else "the new volume"
-    return f"on {node}, make a replica on {kind} {backing.path} ({size_text(backing.size_bytes)})"
-
-
 def resource_text(replica: Replica, secret: str) -> str:
     """Return DRBD's file. The secret lets no other host connect; it encrypts nothing."""
     fencing = "        fencing resource-and-stonith;"
@@ -179,13 +180,3 @@ def resource_text(replica: Replica, secret: str) -> str:
             f'    on "{end.host_name}" {{ disk "{end.backing.path}"; address {address}:{replica.port}; }}'
         )
     return "\n".join([*lines, "}", ""])
-
-
-def with_device(text: str, host_name: str, path: str) -> Optional[str]:
-    """Return a resource's file with another device for one node; None if it has no simple place for that."""
-    sections = list(re.finditer(rf'\bon\s+"?{re.escape(host_name)}"?\s*\{{([^{{}}]*)\}}', text))
-    if len(sections) != 1 or re.search(r"\bvolume\s", text):
-        return None
-    section = sections[0]
-    body = re.sub(r"\s*(?<![\w-])disk\s+[^;]+;", "", section[1])
-    return f'{text[: section.start(1)]} disk "{path}";{body}{text[section.end(1) :]}'

@@ -8,7 +8,12 @@ from typing import Callable, Iterable, Mapping, TypeVar
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.disks import device_of, persistent_paths
-from opensvc_hb.admin.host.services import APPLICATION_KEYWORDS, WHOLE_DOCKER, configured_values
+from opensvc_hb.admin.host.services import (
+    APPLICATION_KEYWORDS,
+    WHOLE_DOCKER,
+    configured_values,
+    own_file_text,
+)
 from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, StorageKind, WantedDisk
 from opensvc_hb.admin.kinds.compose import ComposeKind
 from opensvc_hb.admin.kinds.container import ContainerKind, ImageKind
@@ -20,9 +25,12 @@ from opensvc_hb.admin.kinds.script import ScriptKind
 from opensvc_hb.admin.kinds.unit import UnitKind
 from opensvc_hb.admin.kinds.volume_group import VolumeGroup
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.storage.disks import disk_at
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import parse
 
 APPLICATION_KINDS: Mapping[str, ApplicationKind] = {
     kind.option: kind
@@ -51,6 +59,12 @@ def of_application_kinds(question: Callable[[ApplicationKind], Iterable[Answer]]
 
 def of_disk_kinds(question: Callable[[StorageKind], Iterable[Answer]]) -> list[Answer]:
     return list(chain.from_iterable(map(question, DISK_KINDS.values())))
+
+
+def storage_layers(root: Root, node: str, service: str) -> list[tuple[StorageKind, str]]:
+    """Return the kind and the name of each layer in a service's file on this node."""
+    config = ResolvedConfig(parse(own_file_text(root, service), service, KEYS), service, node)
+    return [(kind, layer) for kind in DISK_KINDS.values() for layer in kind.layers(config)]
 
 
 def unmanaged_programs(root: Root, node: str) -> dict[str, tuple[str, ...]]:

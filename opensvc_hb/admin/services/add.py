@@ -34,10 +34,21 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import own_program
 from opensvc_hb.admin.host.reservations import DoTrialStep, TrialStep
+from opensvc_hb.admin.kinds.base import StorageKind
 from opensvc_hb.admin.kinds.copies import LOSS_TEXT
 from opensvc_hb.admin.kinds.disk import usable_bytes
-from opensvc_hb.admin.kinds.table import of_application_kinds
-from opensvc_hb.admin.plan import GiveOrder, On, Plan, Step, StepsFailed, approve, mark_finished, results_of
+from opensvc_hb.admin.kinds.table import of_application_kinds, storage_layers
+from opensvc_hb.admin.plan import (
+    GiveOrder,
+    On,
+    Plan,
+    Step,
+    StepsFailed,
+    approve,
+    mark_finished,
+    results_of,
+    run_plan,
+)
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import shown_text
@@ -50,7 +61,6 @@ from opensvc_hb.admin.services.protection_choice import (
     manual_takeover_steps,
     risk_steps,
 )
-from opensvc_hb.admin.services.replica_copy import await_copy, replicated_resources, restore_replicas
 from opensvc_hb.admin.services.reservation_trial import DiskStep, config_of, end_killed_trial
 from opensvc_hb.admin.services.surroundings import report_surroundings
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
@@ -79,10 +89,27 @@ def add_service(session: Session, wanted: WantedService, questions: AddQuestions
         if not join_stacks(session, wanted):
             AddCommand(session, cluster, wanted, questions).execute()
     if session.operator.changed and choose_agent(session.root).active is None:
-        for resource in replicated_resources(session, wanted.name):
-            is_copied = await_copy(session, wanted.name, resource)
-            if is_copied and session.node in nodes_running(session.root, wanted.name):
+        for kind, layer in _layers_to_fill(session, wanted.name):
+            is_filled = kind.await_filled(session, wanted.name, layer)
+            if is_filled and session.node in nodes_running(session.root, wanted.name):
                 sync_to_peers(session, wanted.name)
+
+
+def _layers_to_fill(session: Session, service: str) -> list[tuple[StorageKind, str]]:
+    layers = storage_layers(session.root, session.node, service)
+    return [(kind, layer) for kind, layer in layers if kind.is_filled_after_start]
+
+
+def _repair_storage(session: Session, wanted: WantedService) -> bool:
+    """Offer to repair the first layer that a node has lost; tell whether there is one."""
+    name = wanted.name
+    for kind, layer in storage_layers(session.root, session.node, name):
+        steps = kind.repair_steps(session, name, layer, wanted.replicate)
+        if steps:
+            if approve(session, steps):
+                run_plan(session, Plan(["add", name], [name], steps))
+            return True
+    return False
 
 
 @dataclass(frozen=True)
@@ -95,8 +122,8 @@ class StartNewService:
         KeepCopies(self.service)(session)
         wait_for_first_reports(session.root, self.service)
         GiveOrder("on", self.service, "hbmgr add")(session)
-        # Until the first copy of a replicated disk has ended, a sync is refused.
-        if not replicated_resources(session, self.service):
+        # Until each node has all data of the disk, a sync is refused.
+        if not _layers_to_fill(session, self.service):
             sync_to_peers(session, self.service)
 
 
@@ -158,7 +185,7 @@ class AddCommand:
             steps += self._first_sync.steps(session)
         if not steps:
             mark_finished(session, "add", name)
-            if self._draft.own_facts.dialect or not restore_replicas(session, self._wanted):
+            if self._draft.own_facts.dialect or not _repair_storage(session, self._wanted):
                 session.report(f"{name} exists on all nodes: nothing to do")
             return
 

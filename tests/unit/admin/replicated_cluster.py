@@ -3,7 +3,8 @@
 import shutil
 from types import SimpleNamespace
 
-from opensvc_hb.admin.services import add, replica_copy
+from opensvc_hb.admin.kinds import replica_copy
+from opensvc_hb.admin.services import add
 from opensvc_hb.links.wire import keyring
 from tests.unit.admin import data_cluster as data
 from tests.unit.admin.fake_drbd import FakeDrbd

@@ -15,7 +15,7 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import blank_devices, replicas
 from opensvc_hb.admin.host.blank_devices import MIB
 from opensvc_hb.admin.host.replicas import BeginFirstCopy, DiscardReplica
-from opensvc_hb.admin.kinds.replicated import with_device
+from opensvc_hb.admin.host.resource_file import with_device
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add
 from opensvc_hb.errors import HbError

@@ -6,6 +6,7 @@ DRBD copies by itself from the replica that is up to date to one without data, s
 from __future__ import annotations
 
 import time
+from typing import Sequence
 
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.blank_devices import Backing
@@ -18,41 +19,18 @@ from opensvc_hb.admin.host.replicas import (
     SurveyReplicas,
     WriteResource,
 )
-from opensvc_hb.admin.host.services import own_file_text
-from opensvc_hb.admin.kinds.replicated import ReplicatedDisk, making_text, with_device
-from opensvc_hb.admin.plan import Impact, On, Plan, Step, approve, run_plan
-from opensvc_hb.admin.services.replica_choice import NamedRoom, choose_room
-from opensvc_hb.admin.services.wanted import WantedService
+from opensvc_hb.admin.host.resource_file import with_device
+from opensvc_hb.admin.kinds.replica_room import NamedRoom, choose_room, making_text
+from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.drbd import DISKLESS, UP_TO_DATE
-from opensvc_hb.parsing.ini import parse
 
 POLL_S = 2.0
 
 
-def replicated_resources(session: Session, service: str) -> list[str]:
-    text = own_file_text(session.root, service)
-    return ReplicatedDisk().layers(ResolvedConfig(parse(text, service, KEYS), service, session.node))
-
-
-def restore_replicas(session: Session, wanted: WantedService) -> bool:
-    """Give a node a new replica if it lacks one; tell whether one does."""
-    name = wanted.name
-    for resource in replicated_resources(session, name):
-        steps = _replacement_steps(session, wanted, resource)
-        if steps:
-            if approve(session, steps):
-                run_plan(session, Plan(["add", name], [name], steps))
-            return True
-    return False
-
-
-def _replacement_steps(session: Session, wanted: WantedService, resource: str) -> list[Step]:
+def replacement_steps(session: Session, service: str, resource: str, rooms: Sequence[str]) -> list[Step]:
     """Return the steps that give a node without a replica a new one; raises Refused."""
-    service = wanted.name
     facts = session.nodes.send_to_all(SurveyReplicas(service, resource, lists_room=False))
     for node, found in facts.items():
         if found.obstacle:
@@ -65,7 +43,7 @@ def _replacement_steps(session: Session, wanted: WantedService, resource: str) -
         raise Refused(f"no node has a replica of {service} that is known to be up to date: see hbmgr status")
     source = facts[sources[0]]
     node = lacking[0]
-    named = NamedRoom(wanted.replicate, session.nodes.names)
+    named = NamedRoom(rooms, session.nodes.names)
     found = session.nodes.send(node, SurveyReplicas(service, resource, named.name(node)))
     if found.detached_device is not None and named.name(node) is None:
         raise Refused(
