@@ -163,8 +163,13 @@ class DiskDrbd(Resource):
         if drbd_status is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
             yield Finding(f"{self.absent}; {remedy}", keyword="res")
-        elif any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):
-            yield self._growth_warning()
+            return
+        try:
+            if any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):
+                yield self._growth_warning()
+        except OSError as error:
+            cause = f"DRBD's record of its device's size in /var/lib/drbd cannot be read: {error.strerror}"
+            yield Finding(cause, "", Severity.UNKNOWN, "res")
 
     def _growth_warning(self) -> Finding:
         """Advise a command that is also right if the kernel has not moved the metadata yet.

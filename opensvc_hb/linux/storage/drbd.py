@@ -135,11 +135,15 @@ def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
     The kernel moves the metadata to the new end at a resize on either node, and at a reconnection. It leaves
     the old metadata valid. Only a resize on this node updates the record. If an attach finds no metadata at
     the end, as after a further growth, it takes those at the recorded place, however old they are.
-    Without a record, as with external metadata, it takes none.
+    Without a record, as with external metadata, it takes none. An unreadable record raises OSError.
 
     Source: drbd-utils, lk_bdev_save and v08_check_for_resize.
     """
-    recorded_bytes = text_of(top / f"var/lib/drbd/drbd-minor-{volume.minor}.lkbd").partition("\t")[0]
+    record = top / f"var/lib/drbd/drbd-minor-{volume.minor}.lkbd"
+    try:
+        recorded_bytes = record.read_text(encoding="ascii", errors="replace").partition("\t")[0]
+    except FileNotFoundError:
+        return False
     if not recorded_bytes.isdecimal():
         return False
     sizes = map(text_of, top.glob(f"sys/block/drbd{volume.minor}/slaves/*/size"))

@@ -335,19 +335,30 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
 )
 @pytest.mark.parametrize("role", ["Primary", "Secondary"])
 def test_growth_that_drbd_has_not_recorded_is_a_warning(disk, monkeypatch, role, record, sectors, warns):
-    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
-    disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk,))
     files = {"var/lib/drbd/drbd-minor-0.lkbd": record, "sys/block/drbd0/slaves/dm-0/size": sectors}
     for name, content in files.items():
         if content is not None:
             Path(disk.top, name).parent.mkdir(parents=True)
             Path(disk.top, name).write_text(str(content))
+    found = [
+        (finding.fix, finding.severity, finding.is_advisory)
+        for finding in _findings_of_a_round(disk, monkeypatch, role)
+    ]
+    assert found == [("drbdadm -- --assume-clean resize web", Severity.WARNING, True)] * warns
+
+
+def test_unreadable_record_of_the_size_is_unknown(disk, monkeypatch):
+    Path(disk.top, "var/lib/drbd/drbd-minor-0.lkbd").mkdir(parents=True)
+    [finding] = _findings_of_a_round(disk, monkeypatch, "Secondary")
+    assert finding.severity is Severity.UNKNOWN
+
+
+def _findings_of_a_round(disk, monkeypatch, role):
+    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
+    disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk,))
     disk.recorder.transcript = [
         ("drbdadm dump web", (0, DUMP, "")),
         (" ".join(module("disk._drbd_settings").units_argv("web")), (0, units(), "")),
         (LOOK, says(role)),
     ]
-    found = [
-        (finding.fix, finding.severity, finding.is_advisory) for finding in disk.findings(Occasion.ROUND)
-    ]
-    assert found == [("drbdadm -- --assume-clean resize web", Severity.WARNING, True)] * warns
+    return list(disk.findings(Occasion.ROUND))
