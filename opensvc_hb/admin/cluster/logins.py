@@ -153,8 +153,8 @@ class RemoveKey(SetupRequest[None]):
     verb = "login remove key"
 
     def answer(self, root: Root, node: str) -> None:
-        _key_path(root).with_suffix(".pub").unlink(missing_ok=True)
-        _key_path(root).unlink(missing_ok=True)
+        remove_file(_key_path(root).with_suffix(".pub"))
+        remove_file(_key_path(root))
 
 
 @dataclass(frozen=True)

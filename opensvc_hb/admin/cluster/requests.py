@@ -31,7 +31,7 @@ from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.process.programs import STDOUT, Program
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
 from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.installed_agent import choose_agent
@@ -287,7 +287,7 @@ class TakeFilesBack(SetupRequest[None]):
             if file.name in previous:
                 _write_files(root, [previous[file.name]])
             else:
-                (root.hb / file.name).unlink()
+                remove_file(root.hb / file.name)
 
 
 @dataclass(frozen=True)

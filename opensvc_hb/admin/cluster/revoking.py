@@ -32,6 +32,7 @@ from opensvc_hb.agent.support.remote import LOGIN_SUFFIX
 from opensvc_hb.client import is_locked
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root
 
 
@@ -71,7 +72,7 @@ class RevokeLogins(SetupRequest[None]):
             SetOwnUser(False).answer(root, node)
         for peer in self.peers:  # these files go last, so that a repeated command finds the rest
             ForgetLogin(peer).answer(root, node)
-            accounts_file(root, peer).unlink(missing_ok=True)
+            remove_file(accounts_file(root, peer))
         with contextlib.suppress(OSError):  # other logins remain
             root.logins.rmdir()
 

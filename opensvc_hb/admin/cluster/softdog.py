@@ -16,7 +16,7 @@ from opensvc_hb.admin.host.programs import run_ok, stdout_of
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.guardian.watchdog import SOFTDOG_IDENTITY, Facts, read_facts
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
 UNIT = "opensvc-hb-softdog.service"
@@ -85,4 +85,4 @@ class ForgetSoftdog(Request[None]):
         path = root.top / _UNIT_FOLDER / UNIT
         if path.exists():
             run_ok("systemctl", "disable", UNIT)
-            path.unlink()
+            remove_file(path)

@@ -22,7 +22,7 @@ from opensvc_hb.agent.service.change import link_svcmgr_command
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.systemd_unit import Unit
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, choose_agent
 from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
@@ -122,7 +122,7 @@ def remove_links(agent: InstalledAgent, config: ResolvedConfig) -> None:
     scripts_dir = Path(config.file.path).with_suffix(".d")
     ours = [link for link, target in links.items() if link.is_symlink() and str(link.readlink()) == target]
     for path in (*stub_scripts, *(link for link in ours if link != scripts_dir)):
-        path.unlink(missing_ok=True)
+        remove_file(path)
     with contextlib.suppress(OSError):
         for directory in (*(stub_path.parent for stub_path in stub_scripts), scripts_dir.resolve()):
             directory.rmdir()

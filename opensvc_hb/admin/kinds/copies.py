@@ -18,6 +18,7 @@ from opensvc_hb.agent.config.sync_schedule import source_mark_name
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.databases import Database, database_of
+from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root
 
 TIMER = "opensvc-hb-sync.timer"
@@ -93,7 +94,7 @@ class BeginCopies(Request[None]):
         for pattern in (f"{name}!*", f"*/{name}!*", f"*/{name}.sync.*", f"*/{name}.last-copy"):
             for path in (root.var / "sync").glob(pattern):
                 if not path.is_dir():
-                    path.unlink()
+                    remove_file(path)
         if node == self.source:
             mark = root.var / source_mark_name(name)
             mark.parent.mkdir(parents=True, exist_ok=True)

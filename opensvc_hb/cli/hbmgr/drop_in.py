@@ -8,7 +8,7 @@ from pathlib import Path
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
 
@@ -29,7 +29,7 @@ def install(root: Root, unit: str, drop_in_text: str) -> None:
 def remove(root: Root, unit: str) -> None:
     path = _drop_in_path(root, unit)
     if path.exists():
-        path.unlink()
+        remove_file(path)
         with contextlib.suppress(OSError):  # the directory may hold other drop-ins
             path.parent.rmdir()
         reload_systemd(root)

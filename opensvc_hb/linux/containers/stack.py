@@ -17,7 +17,7 @@ from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.docker_networks import Network
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 
 
 @dataclass(frozen=True)
@@ -126,4 +126,4 @@ class KeptStacks:
             self.keep(stack)
 
     def forget(self, project: str) -> None:
-        self._path(project).unlink(missing_ok=True)
+        remove_file(self._path(project))

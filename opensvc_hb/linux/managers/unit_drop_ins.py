@@ -22,7 +22,7 @@ from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, RELOAD_LIMIT_S, Run
 from opensvc_hb.linux.managers.unit_quoting import condition_path, quoted_word
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.ownership import Holding, HoldingKind, timer_slack_of
 
 UNIT_FOLDER = Path("/etc/systemd/system")
@@ -163,7 +163,7 @@ class DropIns:
         return any(was_changed)
 
     def _remove(self, unit: str) -> None:
-        self.path_of(unit).unlink()
+        remove_file(self.path_of(unit))
         with contextlib.suppress(OSError):  # the folder may have other drop-ins
             self.path_of(unit).parent.rmdir()
 

@@ -14,7 +14,7 @@ from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.disks import Disk, DiskKind, all_disks, through_multipath
-from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 from opensvc_hb.node.ownership import UsedDisk
 
 _BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -55,7 +55,7 @@ def write_last_disk(path: Path, last: LastDisk) -> None:
         replace_file(path, json.dumps(record).encode(), 0o644)
     except (OSError, WriteError):
         with contextlib.suppress(OSError):  # a read-only disk has an alarm of its own
-            path.unlink()
+            remove_file(path)
 
 
 def has_last_disks(var: str, svcname: str) -> bool:
