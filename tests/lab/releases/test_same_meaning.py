@@ -26,6 +26,7 @@ TimeoutStartSec=infinity
 SERVICE = f"""\
 [DEFAULT]
 nodes = n1 n2
+service_type = PRD
 [hb#0]
 type = OpenHA
 [ip#1]
