@@ -202,6 +202,7 @@ class SharedDiskWeek(DatabaseWeek):
 
     bed_kind = SharedDiskBed
     traits = Trait.KERNELS | Trait.NAS | Trait.DATA_DISK
+    is_reserved = True
 
     def begin(self) -> None:
         """Both nodes get the line of fstab that earlier releases advised."""
@@ -220,5 +221,6 @@ class SharedDiskWeek(DatabaseWeek):
     def wait_until_protected(self) -> None:
         """The NAS must confirm the reservation, too."""
         super().wait_until_protected()
-        question = f"sg_persist --read-reservation {self.bed.data_disk}"
-        self.spare.wait_for(lambda: "Key=" in self.spare.status(question), "the disk is reserved")
+        if self.is_reserved:
+            question = f"sg_persist --read-reservation {self.bed.data_disk}"
+            self.spare.wait_for(lambda: "Key=" in self.spare.status(question), "the disk is reserved")

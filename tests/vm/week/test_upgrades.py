@@ -10,11 +10,17 @@ from tests.vm.packages import install_packages
 from tests.vm.week.kernel_week import CopiesWeek, ReplicatedWeek, SharedDiskWeek
 
 
+class UnreservedDiskWeek(SharedDiskWeek):
+    """The `add` of 0.6.0 reserves no disk, and an upgrade changes no service's file."""
+
+    is_reserved = False
+
+
 def _version_on(node):
     return (node.daemon_status() or {}).get("version")
 
 
-@pytest.mark.parametrize("kind", [SharedDiskWeek, ReplicatedWeek, CopiesWeek])
+@pytest.mark.parametrize("kind", [UnreservedDiskWeek, ReplicatedWeek, CopiesWeek])
 def test_upgrade_restarts_no_service_and_the_cluster_survives_a_power_cut(
     make_bed, released_disk, packages, kind
 ):
