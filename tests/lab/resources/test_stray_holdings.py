@@ -11,13 +11,15 @@ from tests.lab.shared_disk import SharedDisk
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 MOUNT = "mkdir -p /srv/look; mount -o ro,noload {device} /srv/look"
+# The lab keeps the device open, so its cache could answer a plain read without any I/O.
+READ = "dd if={device} of=/dev/null iflag=direct bs=4096 count=1"
 STAY = "echo $$ >/run/stray.pid; exec sleep 600"
 END = "kill $(cat /run/stray.pid)"
 # How the node gets it, what the alarm says, and how it is released.
 WAYS = (
     (MOUNT, "mounted on /srv/look", "umount /srv/look"),
     (f"unshare --mount sh -c '{MOUNT}; {STAY}'", "mounted in the namespace of", END),
-    (f"exec 3<>{{device}}; head -c 1 <&3; {STAY}", "open for writing by", END),
+    (f"exec 3<>{{device}}; {READ}; {STAY}", "open for writing by", END),
     ("ip address add 10.99.99.1/32 dev eth2", "address 10.99.99.1", "ip address del 10.99.99.1/32 dev eth2"),
 )
 
