@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import subprocess
+from pathlib import Path
 
 from tests.vm.vm import Vm
 
@@ -22,6 +23,12 @@ KERNEL_SETTINGS = (
     "norandmaps",
 )
 TRANSLATED_CODE_MIB = 1024  # if this cache is full, qemu translates everything again
+
+
+def _has_kvm() -> bool:
+    """Some hosts have /dev/kvm without the processor's support. Debian's kernel does not boot on that KVM."""
+    has_support = bool({"vmx", "svm"} & set(Path("/proc/cpuinfo").read_text().split()))
+    return has_support and os.access("/dev/kvm", os.R_OK | os.W_OK)
 
 
 class QemuVm(Vm):
@@ -61,7 +68,7 @@ class QemuVm(Vm):
         words = [
             *self._launcher(),
             *("qemu-system-x86_64", "-nodefaults", "-no-user-config"),
-            *(("-accel", "kvm") if os.access("/dev/kvm", os.R_OK | os.W_OK) else ()),
+            *(("-accel", "kvm") if _has_kvm() else ()),
             # If KVM fails, qemu takes the next accelerator.
             *("-accel", f"tcg,tb-size={TRANSLATED_CODE_MIB}", "-cpu", "Nehalem"),
             *("-m", str(self.memory_mib), "-no-reboot"),
