@@ -22,6 +22,7 @@ import pytest
 
 from tests.stage_results import results_folder
 
+LABS = pytest.StashKey()  # the lab of a test, whose logs go into the report of a failure
 NAME_MAX = 150
 FILE_MAX_BYTES = 20 << 20
 """A larger file is a disk image, or a log of which the end is enough."""

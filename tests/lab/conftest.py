@@ -10,14 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.evidence import copy_files, on_failure
+from tests.evidence import LABS, copy_files, on_failure
 from tests.lab.agent_lab import RealAgentLab
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import SUITE
 from tests.lab.lab import BaseLab, Lab
 from tests.lab.lease.resets import JUDGE
 
-LABS = pytest.StashKey()
 NODE_ROOTS = ("*", "*/changed", "cluster*/*")
 """In a test's directory: the files of a node, of a node with an OpenSVC agent, and of one of several labs."""
 NODE_FILES = ("var/log/**/*", "var/lib/opensvc/**/*", "etc/opensvc/**/*")

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import LABS
 
+from tests.evidence import LABS
 from tests.lab.lab import TREE, Lab, Node
 from tests.lab.programs import node_devices
 from tests.lab.ssh_node import SshNodes

@@ -9,9 +9,9 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from conftest import LABS
 
 from opensvc_hb.node.installed_agent import Family
+from tests.evidence import LABS
 from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL, make_tree
 from tests.lab.lab_config import ProbeService

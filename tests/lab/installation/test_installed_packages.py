@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import LABS
 
 from opensvc_hb.daemon.configuration.directories import STATE_FOLDERS
 from tests import released
 from tests.built_packages import put_debs
+from tests.evidence import LABS
 from tests.lab.agents.trees import make_tree
 from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem, InstalledLab
 from tests.lab.lab_config import ProbeService

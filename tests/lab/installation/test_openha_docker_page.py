@@ -11,10 +11,10 @@ import textwrap
 from pathlib import Path
 
 import pytest
-from conftest import LABS
 
 from opensvc_hb.node.installed_agent import Family
 from tests.documented import excerpt
+from tests.evidence import LABS
 from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL
 from tests.lab.docker_node import FOREVER, DockerNodes, write_image

@@ -19,9 +19,9 @@ import sys
 import time
 
 import pytest
-from conftest import LABS
 
 from tests.documented import excerpt
+from tests.evidence import LABS
 from tests.lab.docker_node import write_image
 from tests.lab.lab import TREE
 from tests.lab.programs import attach_and_detach

@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 
 import pytest
-from conftest import LABS
 
+from tests.evidence import LABS
 from tests.lab.lease_scene import decisions, guardian_log, now, places, ready, wait_for_takeover
 from tests.lab.vote_lab import WAY, VoteLab
 

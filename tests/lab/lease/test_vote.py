@@ -6,9 +6,9 @@ import random
 import shutil
 
 import pytest
-from conftest import LABS
 
 from tests.etcd_bed import Etcd, folder_in_memory
+from tests.evidence import LABS
 from tests.lab.lease_scene import (
     alarms,
     assert_handed_over,

@@ -11,8 +11,8 @@ import time
 from pathlib import Path
 
 import pytest
-from conftest import LABS
 
+from tests.evidence import LABS
 from tests.lab.lab import LATE_S, TREE, Lab
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import now

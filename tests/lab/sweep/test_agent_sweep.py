@@ -17,9 +17,9 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
-from conftest import LABS
 
 from opensvc_hb.node.installed_agent import Family
+from tests.evidence import LABS
 from tests.lab.agents.trees import PYTHON, REAL, make_tree
 from tests.lab.programs import agent_typist
 from tests.lab.sweep.sweep_lab import SweepLab
