@@ -204,6 +204,7 @@ class Bed:
             if command and not NOT_TYPED.search(command):
                 place = "n2" if finding["text"].endswith(f"on n2: {command}") else finding["node"] or "n1"
                 result = shell(self.lab.node(place), command)
+                print(f"{place}# {command}")
                 assert result.status == 0 or command == "hbmgr check", result
                 return
 

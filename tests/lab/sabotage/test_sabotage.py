@@ -98,7 +98,7 @@ def test_error_that_only_a_round_finds_keeps_a_planned_move_away(workdir, needs_
         assert "no user opensvc-web" in refused.out + refused.err
         assert bed.is_served()
         # A heartbeat brings the cause, and n2's report brings its fix a moment later.
-        assert comes_true(lambda: any(it["command"] for it in bed.findings(n1, way.says)))
+        assert comes_true(lambda: any("useradd" in it["command"] for it in bed.findings(n1, way.says)))
         bed.repair(way, bed.findings(n1, way.says))
         bed.wait_until_well("after the fix")
         n1.hbmgr("switch", "web").check()
