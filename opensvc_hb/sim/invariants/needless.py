@@ -47,7 +47,7 @@ class Fact(enum.Enum):
     STUBBORN = enum.auto()  # a service has something that a kill does not end, or the guardian cannot see
     ENDING = enum.auto()  # its guardian has rightly begun to end the services
     PILL = enum.auto()  # it reads a poison pill; `suspend` judges whether it should obey
-    DISKS_TAKEN = enum.auto()  # a service that it guards has lost its reserved disks
+    DISKS_TAKEN = enum.auto()  # a service that it runs or guards has lost its reserved disks
     CLONED = enum.auto()  # two machines have one name
     RETIMED = enum.auto()  # a node's timeout changes
     WAITS_IN_VAIN = enum.auto()  # it has a suspended replica, whose writes will not go on
@@ -154,10 +154,14 @@ class NeedChecker:
         if any(each.is_on and each.name != each.config.node for each in self._world.hosts.values()):
             yield Fact.CLONED
         order = host.guardian.memory.order
+        guarded = [] if order is None else [name for name, _ in order.services]
+        # Rule K1 also stops a service for which the guardian has no order.
+        if any(
+            (host.name, name) in self._world.reservations.disks_lost_at for name in (*guarded, *host.running)
+        ):
+            yield Fact.DISKS_TAKEN
         if order is None:
             return
-        if any((host.name, name) in self._world.reservations.disks_lost_at for name, _ in order.services):
-            yield Fact.DISKS_TAKEN
         for service in host.runner.suspended:
             has_waited_long = host.guardian.clock() >= order.until + RECONNECT_S
             is_alone = any(not self._world.hosts[node].is_on for node in self._witness.confirmed_dead)
