@@ -132,7 +132,8 @@ def _likeness(finding: Finding, in_detail: bool) -> Hashable:
     if finding.id == "peer-lacks-service":
         facts.pop("file", None)
     if finding.id == "data-not-copied" and finding.variant in ("", "away", "back", "kept", "unheard"):
-        reason = facts.get("reason") if in_detail else None  # it has the age of each copy
+        shows_reason = in_detail and finding.variant in ("", "unheard")
+        reason = facts.get("reason") if shows_reason else None  # it has the age of each copy
         return _kind(finding), facts.get("peer"), reason, facts.get("files")  # of any [sync#N]
     subject = "" if _has_service_as_subject(finding) else finding.subject
     return _kind(finding), finding.severity, bool(finding.service), subject, frozenset(facts.items()), quoted

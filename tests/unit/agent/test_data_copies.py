@@ -310,3 +310,13 @@ def test_frequent_copy_needs_a_running_service_and_keeps_its_interval_unless_a_n
     assert send("b", is_urgent=False) == (True, True)
     assert send("c", is_urgent=False) == (True, False)
     assert send("d", is_urgent=True) == (True, True)
+
+
+@pytest.mark.parametrize("variant", ["away", "back", "kept", "doubted"])
+def test_finding_of_a_late_copy_keeps_its_released_fact_beside_a_note(variant):
+    document = {
+        "resources": {"sync#1": {"status": "warn", "log": "warn: no last copy"}},
+        "copy_reports": [("sync#1", f"data-not-copied/{variant}", {"peer": "deb2"})],
+    }
+    [finding] = copy_alarms("svc", "svc", read_status(document))
+    assert (finding.variant, finding.facts["reason"]) == (variant, "no last copy")
