@@ -141,7 +141,6 @@ def source_emptied(clusters):
 def node_dead(clusters):
     clusters.both(lambda cluster: cluster.node("n2").kill())
     clusters.wait_for_states("shop", "STARTED", "UNKNOWN", ["n1"])
-    clusters.type("n1", COPY)  # otherwise each cluster's timer decides whether a copy has failed yet
     look(clusters, "n1")
 
 
