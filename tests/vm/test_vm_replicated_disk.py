@@ -207,6 +207,8 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     for name, command in others:
         nodes[name].run(command, 120).check()
     cluster.wait_fit(deb2)
+    assert deb1.state(WEB) == "FROZEN_START"
+    deb1.run(f"hbmgr on {WEB}").check()  # ends the hold
     cluster.writes(deb1)
     assert deb1.state(WEB) == "STARTED"
     assert "split brain" not in deb1.run("hbmgr status").out
