@@ -14,6 +14,7 @@ from functools import cache
 from typing import NamedTuple
 
 from opensvc_hb.core.model import events, node_state
+from opensvc_hb.core.model.guardian_schedule import RECHECK_S
 from opensvc_hb.sim.cluster import inboxes
 
 TODAY = "opensvc_hb"
@@ -28,6 +29,8 @@ class Release(NamedTuple):
 LAST = Release("52bba97a", "last_hb", heeds_promises=True)
 RELEASE_0_5 = Release("47421736", "hb_0_5", heeds_promises=False)
 RELEASES = (LAST, RELEASE_0_5)
+# Today's records need these fields, which 0.6.0 lacks. The world only asks whether a recheck is under way.
+_NEW_FIELDS = {node_state.Recheck: {"limit_s": RECHECK_S, "peers": {}, "waived": frozenset()}}
 
 
 @cache
@@ -59,7 +62,8 @@ def _translate(thing, package):
     if isinstance(thing, tuple):
         return partner(*(_translate(part, package) for part in thing))
     names = _common_fields(kind, partner)
-    return partner(**{name: _translate(getattr(thing, name), package) for name in names})
+    fields = {name: _translate(getattr(thing, name), package) for name in names}
+    return partner(**{**_NEW_FIELDS.get(partner, {}), **fields})
 
 
 class _ReleasedState:
