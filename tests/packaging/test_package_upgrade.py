@@ -46,7 +46,9 @@ for package in /packages/today/opensvc-hb_*.deb /packages/today/opensvc-hb-agent
 done
 look
 cd /packages/today
-apt-get install --fix-broken --yes ./opensvc-hb_*.deb ./opensvc-hb-agent_*.deb >/tmp/upgraded 2>&1
+# There is no network here, so apt could not fetch a recommended package.
+apt-get install --fix-broken --no-install-recommends --yes ./opensvc-hb_*.deb ./opensvc-hb-agent_*.deb \\
+    >/tmp/upgraded 2>&1 || { cat /tmp/upgraded; exit 1; }
 grep '^Unpacking opensvc-hb' /tmp/upgraded
 look
 dpkg -i --force-overwrite --force-depends /packages/release/*.deb >/dev/null 2>&1
