@@ -168,7 +168,11 @@ class DiskDrbd(Resource):
             if any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):
                 yield self._growth_warning()
         except OSError as error:
-            cause = f"DRBD's record of its device's size in /var/lib/drbd cannot be read: {error.strerror}"
+            record = error.filename or "/var/lib/drbd"  # only a failed open names its file
+            cause = (
+                f"DRBD's record of its device's size cannot be read ({record}: {error.strerror}); "
+                "repair that file before the disk grows"
+            )
             yield Finding(cause, "", Severity.UNKNOWN, "res")
 
     def _growth_warning(self) -> Finding:

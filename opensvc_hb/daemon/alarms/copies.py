@@ -44,7 +44,8 @@ def _all_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Findi
             "data-not-copied", WARNING, fix, service=name, subject=copy.rid, reason=copy.detail
         )
         # A driver's note has better words. Programs that read 0.6.0's JSON still need the key `reason`.
-        findings[finding.key] = findings.get(finding.key, finding).with_facts(reason=copy.detail)
+        shown = findings.get(finding.key, finding)
+        findings[finding.key] = shown.with_facts(reason=copy.detail)
     for finding in findings.values():
         fails_commands = finding.id == "data-not-copied" and finding.subject in needed_rids
         yield finding._replace(is_advisory=not fails_commands)

@@ -265,10 +265,7 @@ def test_programs_are_started_in_one_way():
 
 
 def test_no_file_refers_to_a_path_outside_the_repository():
-    """A tutorial's real screen names the keys of its user admin, which lie on the reader's server."""
-    outside = re.compile(
-        r"(?<![\w.])/(?:work|home/(?!admin/\.ssh/)\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b"
-    )
+    outside = re.compile(r"(?<![\w.])/(?:work|home/\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b")
     wrong = [
         f"{_name(path)}:{number}: {line.strip()[:80]}"
         for path, text in _text_files()

@@ -351,6 +351,7 @@ def test_unreadable_record_of_the_size_is_unknown(disk, monkeypatch):
     Path(disk.top, "var/lib/drbd/drbd-minor-0.lkbd").mkdir(parents=True)
     [finding] = _findings_of_a_round(disk, monkeypatch, "Secondary")
     assert finding.severity is Severity.UNKNOWN
+    assert "drbd-minor-0.lkbd" in finding.cause
 
 
 def _findings_of_a_round(disk, monkeypatch, role):
