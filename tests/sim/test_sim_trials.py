@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from itertools import product
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
@@ -15,7 +14,6 @@ from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.disks import Disk
 from opensvc_hb.sim.conversation import format_replay_script
 from opensvc_hb.sim.invariants.checker import ONE_INSTANCE, Checker, Violation
-from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET, NEEDLESS_STOP
 from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.nodes import MACHINE_PAUSE_SHARE
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -29,26 +27,6 @@ MADE_SHORT_ONCE = pytest.mark.xdist_group("made short")
 
 STEPS = 2_500
 LONG_STEPS = 60_000
-
-
-class KnownFault(NamedTuple):
-    trial: int
-    invariant: str
-    reason: str
-
-
-class KnownFaultSeen(AssertionError):
-    """A long run has ended at its known fault, and at no other one."""
-
-
-KNOWN_FAULTS = {  # by profile and seed
-    (Profile.CONFIRMED, 2026): KnownFault(
-        24, NEEDLESS_RESET, "a node without its lease shuts down, and its frozen service gets no time to stop"
-    ),
-    (Profile.WEEK, 2026): KnownFault(
-        20, NEEDLESS_STOP, "a shutdown ends the recheck after a stall, so the services are killed"
-    ),
-}
 
 OPENING = (
     ScriptLine(0.0, "boot deb1"),
@@ -91,15 +69,9 @@ def test_safety_invariants_hold_in_simulation_under_every_fault_profile(profile)
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 @pytest.mark.parametrize("seed", [1, 2026, 4028925356])
-def test_safety_invariants_hold_in_long_simulation(request, profile, seed):
+def test_safety_invariants_hold_in_long_simulation(profile, seed):
     """The seeds are fixed, so only a change of the code can cause a failure. `make sim` draws new ones."""
     done = run(profile, seed, LONG_STEPS)
-    known = KNOWN_FAULTS.get((profile, seed))
-    if known is not None:
-        request.applymarker(pytest.mark.xfail(reason=known.reason, raises=KnownFaultSeen, strict=True))
-        if done.failure is not None and done.failed_trial == known.trial:
-            assert done.failure.violation.invariant == known.invariant
-            raise KnownFaultSeen(done.failure.violation)
     assert done.failure is None, f"seed {seed}, trial {done.failed_trial}: {done.failure.violation}"
 
 

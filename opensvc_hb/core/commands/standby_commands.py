@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Mapping, Optional
 
+from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Phase
@@ -153,6 +154,8 @@ def _evacuate(turn: Turn, order: StandbyOrder) -> None:
         return
     running = [name for name in stuck if turn.instances[name].state in UP]
     for name in filter(turn.admit, running):
+        if renewal.stop_awaits_lease(turn.current(), turn.instances[name], turn.now):
+            continue
         instance, end_state = pending_stop.prepare_stop(turn.instances[name], Purpose.OPERATOR)
         begin_stop(turn, instance, Purpose.OPERATOR, end_state, order.text, "Y7", "operator")
     if not running and None not in move_problems.values():

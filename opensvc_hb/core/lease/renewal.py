@@ -25,9 +25,10 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Lease, NodeState, Phase, Recheck, SlotWrite
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.claimants import awaits_restart, can_claim, has_no_claimant
 from opensvc_hb.core.queries.snapshot import sent_at
-from opensvc_hb.core.queries.summarise import needs_lease, summary_of
+from opensvc_hb.core.queries.summarise import is_shared, needs_lease, summary_of
 from opensvc_hb.core.rules.situation import LeaseLoss
 from opensvc_hb.core.turn import Turn
 
@@ -66,6 +67,14 @@ def is_lease_valid(state: NodeState, now: float) -> bool:
     if lease.until is None:
         return not uses_lease(state)
     return not lease.is_expired and now < lease.until
+
+
+def stop_awaits_lease(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether a frozen service runs on without the lease, which its stop would need."""
+    # The guardian's deadlines have passed, so it would kill that stop at once, and might reset the node.
+    if instance.state is not State.FROZEN_START or not is_shared(state, instance.service):
+        return False
+    return not needs_lease(state, instance) and not is_lease_valid(state, now)
 
 
 def is_lease_known(state: NodeState) -> bool:

@@ -46,6 +46,8 @@ STALL_INTERVALS = 4.0
 STALL_MAX_S = 2.0
 STALL_SLACK_S = 0.1
 
+_RECHECKING_PHASES = (Phase.RUNNING, Phase.LEAVING)  # a node that leaves needs its lease for the stops
+
 
 def gap_limit_s(state: NodeState) -> float:
     return min(STALL_INTERVALS * state.config.beat_interval_s, STALL_MAX_S) + STALL_SLACK_S
@@ -54,7 +56,7 @@ def gap_limit_s(state: NodeState) -> float:
 def can_recheck(state: NodeState) -> bool:
     """Tell whether this daemon would recheck its lease after a stall, or is doing so."""
     lease = state.lease
-    if state.phase is not Phase.RUNNING or state.dup_check is not None or lease.renewed_at is None:
+    if state.phase not in _RECHECKING_PHASES or state.dup_check is not None or lease.renewed_at is None:
         return False
     if lease.is_expired and lease.recheck is None:
         return False

@@ -46,12 +46,13 @@ def on_stop(turn: Turn, event: DaemonStopping) -> None:
         )
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
-    is_verifying = turn.state.phase is Phase.VERIFYING  # the last heartbeat needs all states known
+    # The last heartbeat needs all states known. After a stall, the services must first be permitted to go on.
+    must_wait = turn.state.phase is Phase.VERIFYING or turn.state.lease.recheck is not None
     turn.state = replace(
         turn.state,
-        shutdown=Shutdown(event.command_id, event.kind if is_verifying else None, may_stay=may_stay),
+        shutdown=Shutdown(event.command_id, event.kind if must_wait else None, may_stay=may_stay),
     )
-    if is_verifying:
+    if must_wait:
         return
     turn.mark_all_dirty()
     if event.kind is not StopKind.RESTART:
@@ -63,6 +64,13 @@ def on_stop(turn: Turn, event: DaemonStopping) -> None:
     reason = f"the peers are asked to wait {restart_within_s:g} s"
     turn.journal("", "node", "the daemon stops, services run on", reason)
     _send_final_beat(turn, Phase.RESTARTING)
+
+
+def resume_deferred(turn: Turn) -> None:
+    """Begin a shutdown that has waited for the probes, or for the recheck after a stall."""
+    waiting = turn.state.shutdown
+    if waiting.deferred is not None:
+        on_stop(turn, DaemonStopping(waiting.deferred, waiting.command_id))
 
 
 def _journal_outages(turn: Turn) -> None:
@@ -207,14 +215,26 @@ def _stop_instances(turn: Turn) -> None:
         _stop_instance(turn, instance)
     phase_until = turn.state.shutdown.phase_until
     is_phase_over = phase_until is not None and turn.now >= phase_until
-    running_names = [
-        instance.service for instance in turn.instances.values() if instance.state in RUNS_OR_CHANGES
-    ]
-    if (running_names or turn.postponed) and not is_phase_over:
+    running = [instance for instance in turn.instances.values() if instance.state in RUNS_OR_CHANGES]
+    unstoppable = [instance for instance in running if _awaits_lease_in_vain(turn, instance)]
+    if (len(running) > len(unstoppable) or turn.postponed) and not is_phase_over:
         return
-    if running_names:
-        turn.journal("", "alarm", "leaving with instances not ended", ", ".join(running_names))
+    for instance in unstoppable:
+        reason = "it is frozen, and its stop needs the lease, which this node has lost"
+        turn.journal(instance.service, "alarm", "it is left running", reason)
+    if running:
+        names = ", ".join(instance.service for instance in running)
+        turn.journal("", "alarm", "leaving with instances not ended", names)
     _send_final_beat(turn, Phase.LEFT)
+
+
+def _awaits_lease_in_vain(turn: Turn, instance: Instance) -> bool:
+    """Tell whether the lease that a stop needs has had a whole timeout to come back."""
+    state = turn.current()
+    if not renewal.stop_awaits_lease(state, instance, turn.now):
+        return False
+    lost_at = max(state.lease.until or 0.0, state.stalled_at or 0.0, state.started_at)
+    return turn.now >= lost_at + turn.config.longest_timeout_s
 
 
 def _stop_instance(turn: Turn, instance: Instance) -> None:
@@ -227,7 +247,7 @@ def _stop_instance(turn: Turn, instance: Instance) -> None:
         return
     if instance.state not in UP and not _has_active_resources(instance):
         return
-    if not turn.admit(instance.service):
+    if renewal.stop_awaits_lease(turn.current(), instance, turn.now) or not turn.admit(instance.service):
         return
     instance = turn.cancel_probe(instance, stops=True)
     if instance.action is None:

@@ -12,9 +12,9 @@ from typing import Mapping, Optional
 
 from opensvc_hb.core.lease import pledge, poison_pill
 from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
-from opensvc_hb.core.lifecycle.shutdown import on_stop
+from opensvc_hb.core.lifecycle.shutdown import resume_deferred
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.events import DaemonStarted, DaemonStopping
+from opensvc_hb.core.model.events import DaemonStarted
 from opensvc_hb.core.model.instance import Freeze, Instance, LastOwner, Purpose
 from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.model.monitored_resources import MonitoredResources
@@ -335,5 +335,4 @@ def finish_probing(turn: Turn) -> None:
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
         turn.send()
         turn.mark_all_dirty()
-        if turn.state.shutdown.deferred is not None:
-            on_stop(turn, DaemonStopping(turn.state.shutdown.deferred, turn.state.shutdown.command_id))
+        resume_deferred(turn)

@@ -419,7 +419,7 @@ class Shutdown:
     """The request to stop this daemon. Only `shutdown` fills it."""
 
     command_id: Optional[int] = None  # the command that is answered at the exit; None for a signal
-    deferred: Optional[StopKind] = None  # the kind of a stop that waits until all services are probed
+    deferred: Optional[StopKind] = None  # the kind of a stop that waits for the probes, or for a recheck
     awaits_slots_since: Optional[float] = None  # since when the exit waits for the slots; None if it need not
     phase_until: Optional[float] = None  # the time when the present phase ends at the latest
     may_stay: bool = False  # whether the shutdown is cancelled if a service does not stop
