@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import logging
 import os
 from dataclasses import replace
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
@@ -42,6 +43,8 @@ from opensvc_hb.node.comparison_records import (
 )
 from opensvc_hb.node.finding.checks import short_line, with_sync_fix, without_fix
 from opensvc_hb.node.finding.record import Finding
+
+log = logging.getLogger("daemon")
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -275,6 +278,9 @@ class NodeComparer(Worker):
         tasks = self._tasks(state, to_compare, is_full_round)
         began_at = boottime()
         results = self._run_worker(tasks)
+        unanswered = results.unanswered(tasks)
+        if unanswered and not self._is_incomplete:
+            _log_unanswered(unanswered, boottime() - began_at)
         self._last_inputs = inputs
         # A result does not count if its service has come to this node during the round.
         still_stopped = self._peer_descriptions(self._published.state or state, key_id)
@@ -285,7 +291,7 @@ class NodeComparer(Worker):
             self._is_incomplete = False
             self._pace.note_round(boottime(), results.cpu_s or boottime() - began_at)
             self._note_start_errors(results)
-        self._is_incomplete = self._is_incomplete or not results.answers_all(tasks)
+        self._is_incomplete = self._is_incomplete or bool(unanswered)
         if self.start_errors or self._is_incomplete:
             self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
 
@@ -379,6 +385,15 @@ class NodeComparer(Worker):
         self._own_document = document
         if not self.documents.publish(encode_document(document)):  # the document is too large
             self.documents.publish(encode_document(replace(document, descriptions={})))
+
+
+def _log_unanswered(tasks: Sequence[str], round_s: float) -> None:
+    """The status only says that a result is missing, and names the spare even if the fault is here."""
+    further = f" and {len(tasks) - 1} more" if len(tasks) > 1 else ""
+    text = (
+        "%s%s gave no result in a round of %.0f s, and will be repeated: look for a high load or a hung disk"
+    )
+    log.warning(text, tasks[0], further, round_s)
 
 
 def running_here(state: NodeState) -> list[str]:

@@ -97,12 +97,14 @@ class RoundResults:
     observed: Sequence[Finding] = ()
     cpu_s: float = 0.0
 
-    def answers_all(self, tasks: RoundTasks) -> bool:
-        return (
-            set(tasks.to_describe).issubset(self.descriptions)
-            and set(tasks.to_compare).issubset(self.differences)
-            and set(tasks.to_check).issubset(self.checked)
-        )
+    def unanswered(self, tasks: RoundTasks) -> list[str]:
+        """Return the tasks that have no result, in words."""
+        texts = [f"the description of {name}" for name in tasks.to_describe if name not in self.descriptions]
+        texts += [f"the comparison of {name}" for name in tasks.to_compare if name not in self.differences]
+        texts += [
+            f"the check of {name or 'this node'}" for name in tasks.to_check if name not in self.checked
+        ]
+        return texts
 
 
 @dataclass(frozen=True)

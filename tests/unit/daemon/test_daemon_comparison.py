@@ -155,6 +155,22 @@ def test_failed_node_setup_comparison_gives_unknown_result(pair):
     assert list(n1.findings) == list(n2.findings) == ["unknown"]
 
 
+def test_round_without_a_result_is_logged_once_until_a_round_succeeds(pair, caplog):
+    n1, n2 = pair
+
+    def warnings_after_round(run_round):
+        caplog.clear()
+        n1.comparisons._run_round = run_round
+        n1.comparisons.refresh(lambda _reply: None)
+        exchange(n1, n2)
+        return [record.args[0] for record in caplog.records]
+
+    assert warnings_after_round(lambda reply: reply(None)) == ["the description of db"]
+    assert warnings_after_round(lambda reply: reply(None)) == []
+    assert warnings_after_round(n1.work) == []
+    assert warnings_after_round(lambda reply: reply(None)) == ["the description of db"]
+
+
 def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path):
     node = Node("n1", "n2", tmp_path, nodes=("n1",))
     node.turn(node)
