@@ -66,9 +66,15 @@ class StackHost:
         node.wait_state(SERVICE, "STARTED", LIMIT_S)
         wait_until_none(self.missing_words)
 
+    def container_pids(self, node: Server) -> list[str]:
+        """Ask the kernel: docker lists a killed container until it has cleaned up, for a second or more."""
+        files = "/sys/fs/cgroup/system.slice/docker-*.scope/cgroup.procs"
+        return node.status(f"cat {files} 2>/dev/null").split()
+
     def expect_nothing_on(self, node: Server) -> None:
-        assert not node.run("docker ps --quiet")
+        assert self.container_pids(node) == []
         assert f"/srv/{SERVICE}-disk" not in node.status("cat /proc/1/mountinfo")
+        wait_until_none(lambda: node.run("docker ps --quiet"))
 
     def expect_protected(self) -> None:
         """Have the nodes compare themselves now; then neither may have a finding."""

@@ -140,6 +140,7 @@ class Story(StackHost):
             "cp /opt/blog/compose.yaml /opt/blog/good.yaml; echo broken >/opt/blog/compose.yaml; sync"
         )
         blog_folders = self.folders.pop("blog")
+        assert self.container_pids(self.n2)
         self.n2.set_cable(is_connected=False)
         self.n2.set_disks(["hb"], are_connected=False)
         wait_until_none(lambda: "" if ADDRESS in self.n1.status("ip address") else "n1 has not the address")
