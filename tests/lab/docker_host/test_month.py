@@ -272,9 +272,6 @@ class Month(WholeHost):
         assert "manager-manager-1" in self.active.run("docker ps")
         self.active.shut_down()
         self.active.power_on()
-        self.active.wait("systemctl show --property SubState --value docker", "running")
-        # Docker alone may try this container before the one whose network it shares, and then gives up.
-        self.active.run("docker start vpn-loader-1", LIMIT_S)
         wait_until_none(lambda: self.missing_words(own_address))
         self.spare.run("systemctl start docker; docker ps", LIMIT_S)
 
