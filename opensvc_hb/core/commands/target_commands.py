@@ -193,6 +193,12 @@ def _off_or_hold_reply(
         elif node in legacy_nodes and state not in wanted:
             verb = "freeze-stop" if goal is TargetState.OFF else "freeze-start"
             errors.append(f"{node} runs it with a program that knows no such word: {verb} it there")
+        elif node == turn.config.node and goal is TargetState.OFF and _stop_awaits_lease(turn, instance):
+            svcname = turn.config.services[name].svcname
+            errors.append(
+                f"it runs on {node} until that node has its lease again, without which the stop would be "
+                f"killed: repair the links, or stop it with svcmgr -s {svcname} --cluster stop"
+            )
         elif state is State.FROZEN_START and goal is TargetState.OFF:
             words = (
                 unfreeze_words(turn.state, name) if node == turn.config.node else ("hbmgr", "unfreeze", name)
@@ -207,6 +213,11 @@ def _off_or_hold_reply(
     states_text = ", ".join(f"{state.name} on {node}" for node, state in states.items())
     exit_code = ExitCode.UNKNOWN if maybe_up else ExitCode.DONE
     return exit_code, "; ".join([f"{goal.value}: {states_text}", *reply_notes])
+
+
+def _stop_awaits_lease(turn: Turn, instance: Instance) -> bool:
+    """Tell whether only the missing lease keeps a held service from stopping here."""
+    return matching_rule(turn.current(), instance, turn.now).when.leased is False
 
 
 def _may_run_on(peer: Peer, instance: Instance) -> bool:

@@ -220,7 +220,11 @@ def _stop_instances(turn: Turn) -> None:
     if (len(running) > len(unstoppable) or turn.postponed) and not is_phase_over:
         return
     for instance in unstoppable:
-        reason = "it is frozen, and its stop needs the lease, which this node has lost"
+        svcname = turn.config.services[instance.service].svcname
+        reason = (
+            "it is frozen, and its stop needs the lease, which this node has lost: "
+            f"stop it with svcmgr -s {svcname} --cluster stop"
+        )
         turn.journal(instance.service, "alarm", "it is left running", reason)
     if running:
         names = ", ".join(instance.service for instance in running)

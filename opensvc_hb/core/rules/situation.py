@@ -137,7 +137,7 @@ class Situation:
     all_up: bool = False  # the last probe found all resources up here
     target: Optional[TargetState] = None  # the service's target; None if no operator has set one
     by_target: bool = False  # the freeze was automatic (target off or held, or a new service), not manual
-    leased: bool = True  # the lease is valid, so a FROZEN_START instance could be unfrozen and run on
+    leased: bool = True  # the lease is valid, so a FROZEN_START instance could be unfrozen or stopped
     retry_requested: bool = False  # an operator set a target after the start or stop had failed
     # the node has booted since the service ran here, and no action has touched the service since
     booted: bool = False

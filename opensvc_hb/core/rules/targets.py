@@ -18,7 +18,14 @@ TARGET_OFF_RULES: tuple[Rule, ...] = (
         "D2",
         Verdict.STOP,
         "the service was held, and its target is off now: it stops here",
-        Condition(own=states(State.FROZEN_START), target=OFF, by_target=True, stopping=False, refused=False),
+        Condition(
+            own=states(State.FROZEN_START),
+            target=OFF,
+            by_target=True,
+            leased=True,
+            stopping=False,
+            refused=False,
+        ),
     ),
 )
 
@@ -42,6 +49,15 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         alarm=True,
         outcome="it stops when that ends",
         outcome_is_advice=True,
+    ),
+    Rule(
+        "D14",
+        Verdict.HOLD,
+        "the service's target is off, but it runs on until this node has its lease, without which its stop "
+        "would be killed",
+        Condition(own=states(State.FROZEN_START), target=OFF, by_target=True, leased=False, stopping=False),
+        alarm=True,
+        outcome="repair the networks, the disk or etcd",
     ),
     Rule(
         "D4",

@@ -35,7 +35,7 @@ _CONFIRM_DEAD = "hbmgr confirm-dead {peer} --reason {reason}"
 
 _ADVICE_BY_RULE: Mapping[str, _Advice] = {
     **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2", "H5"), _Advice("why", "hbmgr events {name}")),
-    **dict.fromkeys(("H4", "D10", "S7"), _Advice("look", "hbmgr links")),
+    **dict.fromkeys(("H4", "D10", "D14", "S7"), _Advice("look", "hbmgr links")),
     **dict.fromkeys(("D6", "O10"), _Advice("look", _STATUS)),
     **dict.fromkeys(("D12", "D13"), _Advice("agent", "svcmgr -s {svcname} {release}")),
     **dict.fromkeys(("O6", "S5"), _Advice("repair", _RETRY)),

@@ -61,7 +61,9 @@ def _disobeys_target(core: NodeState, instance: Instance, target_state: TargetSt
     is_running = state is State.FROZEN_START
     # a lease that this step's own beat has renewed counts only from the next step on
     has_lease = renewal.is_lease_valid(core, core.step_at) and core.lease.renewed_at != core.step_at
-    return is_running if target_state is TargetState.OFF else not is_running or has_lease
+    if is_running:
+        return has_lease  # without it, the service may neither stop nor leave its freeze
+    return target_state is TargetState.ON
 
 
 def _is_frozen_by_target(instance: Instance) -> bool:

@@ -30,6 +30,10 @@ RULE_BRIEFS = {
         "{node} reaches neither all nodes nor {guard}.",
         "{service} [stays|stay] in maintenance mode until it does.",
     ),
+    "D14": Brief(
+        "{node} reaches neither all nodes nor {guard}.",
+        "{service} should be off, but [runs|run] on until it does.",
+    ),
     **dict.fromkeys(
         ("D12", "D13"),
         Brief("The OpenSVC agent of {node} has {service} frozen or disabled.", "It refuses the stop."),

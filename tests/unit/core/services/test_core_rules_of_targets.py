@@ -73,13 +73,14 @@ def test_service_set_to_off_or_hold_is_never_started():
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
-def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
+def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it_or_its_stop_would_be_killed():
     for situation, rule in with_targets():
         runs = situation.own in (State.STARTED, State.STARTING, State.FROZEN_START)
         if situation.target is TargetState.OFF and runs and not situation.stopping:
-            is_operators = situation.own is State.FROZEN_START and not situation.by_target
+            stays = situation.own is State.FROZEN_START and not (situation.by_target and situation.leased)
             ends = rule.verdict in (Verdict.STOP, Verdict.YIELD)
-            assert ends != is_operators or rule.verdict is Verdict.YIELD, situation
+            assert ends != stays or rule.verdict is Verdict.YIELD, situation
+            assert ends or rule.alarm, situation
 
 
 def test_stop_that_agent_would_refuse_is_deferred_and_reported():
