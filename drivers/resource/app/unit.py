@@ -270,8 +270,11 @@ class UnitApp(ExternallyManagedResource):
         service_max_s = self._timeout_s("stop")
         if unit_stop_s > service_max_s:
             unit_max = "no limit" if unit_stop_s == float("inf") else f"{unit_stop_s:.0f} s"
-            limits = f"systemd gives {name} {unit_max} to stop, the service {service_max_s:.0f} s"
-            yield f"{limits}: then it is killed"
+            yield (
+                f"{name} is killed if its stop takes more than {service_max_s:.0f} s, although systemd gives "
+                f"it {unit_max}. Only if it can need longer, raise stop_timeout in [DEFAULT], and this "
+                "section's timeout if it has one"
+            )
 
     @property
     def _is_hb_managed(self) -> bool:

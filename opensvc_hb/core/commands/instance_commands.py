@@ -42,6 +42,7 @@ from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.ranking import choose_node, nodes_before
 from opensvc_hb.core.queries.relations import nodes_in, states_by_node
+from opensvc_hb.core.queries.remedy import direct_stop
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import (
@@ -446,6 +447,8 @@ def _lease_allows_run(turn: Turn, instance: Instance, event: CommandGiven) -> bo
         "this node does not hold its lease now, so it would be stopped here at once: see hbmgr status, and "
         "repair the networks, the disk or etcd first, or confirm the silent nodes dead"
     )
+    if instance.state is State.FROZEN_START:
+        reason += f". To stop it now: {direct_stop(state, instance.service)}"
     _reply_error(turn, event, ExitCode.REFUSED, reason)
     return False
 

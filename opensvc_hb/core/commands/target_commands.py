@@ -27,7 +27,7 @@ from opensvc_hb.core.model.states import (
 )
 from opensvc_hb.core.model.target import TargetState, next_target
 from opensvc_hb.core.queries.owners import rivals
-from opensvc_hb.core.queries.remedy import command_for_peer, unfreeze_words
+from opensvc_hb.core.queries.remedy import command_for_peer, direct_stop, unfreeze_words
 from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
 from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
 from opensvc_hb.core.rules.situation import Rule, Verdict
@@ -194,10 +194,9 @@ def _off_or_hold_reply(
             verb = "freeze-stop" if goal is TargetState.OFF else "freeze-start"
             errors.append(f"{node} runs it with a program that knows no such word: {verb} it there")
         elif node == turn.config.node and goal is TargetState.OFF and _stop_awaits_lease(turn, instance):
-            svcname = turn.config.services[name].svcname
             errors.append(
                 f"it runs on {node} until that node has its lease again, without which the stop would be "
-                f"killed: repair the links, or stop it with svcmgr -s {svcname} --cluster stop"
+                f"killed: repair the links, or stop it with {direct_stop(turn.state, name)}"
             )
         elif state is State.FROZEN_START and goal is TargetState.OFF:
             words = (

@@ -21,6 +21,7 @@ from opensvc_hb.core.model.states import CANCELLABLE, RUNNING, RUNS_OR_CHANGES, 
 from opensvc_hb.core.peers import restart_promises
 from opensvc_hb.core.queries.claimants import awaits_restart, has_leased_services
 from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.remedy import direct_stop
 from opensvc_hb.core.queries.summarise import resources_up
 from opensvc_hb.core.queries.takeover_candidates import outage_reason
 from opensvc_hb.core.turn import Turn, begin_stop
@@ -77,7 +78,7 @@ def _journal_outages(turn: Turn) -> None:
     """Journal which services no other node will take over when this node leaves, and why."""
     for name, instance in turn.instances.items():
         why_down = outage_reason(turn.current(), name) if instance.state in RUNS_OR_CHANGES else ""
-        if why_down:
+        if why_down and not renewal.stop_awaits_lease(turn.current(), instance, turn.now):
             log_kind = "alarm" if listed_peers(turn.current(), name) else "node"
             turn.journal(name, log_kind, "it will be down: this node leaves, and no other takes it", why_down)
 
@@ -185,6 +186,10 @@ def _exit_daemon(turn: Turn, acknowledgement: str) -> None:
         outages = _outage_texts(turn)
         if outages:
             text += f"; nobody takes {', '.join(outages)}"
+        for instance in turn.instances.values():
+            if renewal.stop_awaits_lease(turn.current(), instance, turn.now):
+                exit_code = ExitCode.FAILED
+                text += f"; {instance.service} is left running: {_why_left_running(turn, instance)}"
     turn.journal("", "node", "the daemon exits", text)
     if turn.state.phase is Phase.RESTARTING:
         renewal.extend_for_restart(turn)
@@ -202,11 +207,11 @@ def _outage_texts(turn: Turn) -> list[str]:
 
 
 def _running_texts(turn: Turn) -> list[str]:
-    """Return the instances that may still run although the node leaves, each with its state."""
+    """Return the instances whose stop has not ended although the node leaves, each with its state."""
     return [
         f"{name} ({instance.state.name})"
         for name, instance in turn.instances.items()
-        if instance.state in RUNNING
+        if instance.state in RUNNING and not renewal.stop_awaits_lease(turn.current(), instance, turn.now)
     ]
 
 
@@ -220,16 +225,16 @@ def _stop_instances(turn: Turn) -> None:
     if (len(running) > len(unstoppable) or turn.postponed) and not is_phase_over:
         return
     for instance in unstoppable:
-        svcname = turn.config.services[instance.service].svcname
-        reason = (
-            "it is frozen, and its stop needs the lease, which this node has lost: "
-            f"stop it with svcmgr -s {svcname} --cluster stop"
-        )
-        turn.journal(instance.service, "alarm", "it is left running", reason)
+        turn.journal(instance.service, "alarm", "it is left running", _why_left_running(turn, instance))
     if running:
         names = ", ".join(instance.service for instance in running)
         turn.journal("", "alarm", "leaving with instances not ended", names)
     _send_final_beat(turn, Phase.LEFT)
+
+
+def _why_left_running(turn: Turn, instance: Instance) -> str:
+    remedy = direct_stop(turn.state, instance.service)
+    return f"it is frozen, and its stop needs the lease, which this node has lost: stop it with {remedy}"
 
 
 def _awaits_lease_in_vain(turn: Turn, instance: Instance) -> bool:

@@ -47,6 +47,11 @@ def unfreeze_words(state: NodeState, name: str) -> tuple[str, ...]:
     return ("hbmgr", "unfreeze", name)
 
 
+def direct_stop(state: NodeState, name: str) -> str:
+    """Return the command that stops a frozen service here without the daemon, and so without the lease."""
+    return f"svcmgr -s {state.config.services[name].svcname} --cluster stop"
+
+
 def command_for_peer(peer: Peer, service: str) -> str:
     """Return the command to type on a peer to clear its instance's state; "" if there is none."""
     peer_entry = peer.table.get(service)

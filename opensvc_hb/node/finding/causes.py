@@ -97,6 +97,7 @@ class Causes:
     """The causes among some findings. Of two equal causes, that of the reader's node is chosen."""
 
     def __init__(self, findings: Sequence[Finding], own_node: str, folds_alarms: bool) -> None:
+        self._own_node = own_node
         self._folds_alarms = folds_alarms
         self._by_service: dict[str, list[Finding]] = defaultdict(list)
         by_cable: dict[tuple[str, str], list[Finding]] = defaultdict(list)
@@ -154,6 +155,8 @@ class Causes:
         if alarm.id == "stop-failed":  # nothing can unmount a replica whose writes wait
             waits = self._found(alarm.service, ["replica-writes-wait"])
             return [wait for wait in waits if wait.node == alarm.node]
+        if (alarm.id, alarm.subject) == ("peer-silent", self._own_node):  # the reader's node is not down
+            return [each for each in self._found("", ["peer-one-way"]) if each.subject == alarm.node]
         if alarm.id == "peer-degraded":
             return [fault for fault in self._found("", _NODE_FAULT_IDS) if fault.node == alarm.subject]
         if alarm.id == "cannot-start" and alarm.subject == "file":

@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
-from opensvc_hb.agent.resource import ActionError, Cause, Status
+from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
 from opensvc_hb.agent.service.holdings import belongings_of
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.queries.status_record import read_status
@@ -104,6 +104,13 @@ def test_stated_time_limit_ends_a_slow_start(tmp_path):
     systemd.slow_starts = 1
     with pytest.raises(TimedOutError):
         app.start()
+
+
+@pytest.mark.parametrize(("unit_limit", "is_advised"), [("infinity", True), ("1min", True), ("30s", False)])
+def test_check_advises_a_longer_stop_only_if_systemd_would_wait_longer(tmp_path, unit_limit, is_advised):
+    app, _systemd = unit_app(tmp_path, {"TimeoutStopUSec": unit_limit}, timeout="30")
+    advice = [finding for finding in app.findings(Occasion.CHECK) if "stop_timeout" in finding.cause]
+    assert len(advice) == is_advised
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,9 @@ def downtime_warnings(status: NodeStatus, verb: str, services: Optional[Sequence
         peer_blockers = [reason for node, reason in start_blockers.items() if node != own_node]
         if service["instances"][own_node]["state"] not in _RUNNING_STATES or not all(peer_blockers):
             continue
-        if verb != "stop" or start_blockers.get(own_node):
+        if _stop_awaits_lease(status, service):
+            lines.append(_lease_text(name, service))
+        elif verb != "stop" or start_blockers.get(own_node):
             reason = "; ".join(peer_blockers) or "no other node may run it"
             lines.append(f"{name}: it will be down, since nobody takes it: {reason}")
     return lines
@@ -59,7 +61,9 @@ def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     wait_texts = []
     rule_texts = []
     for name, service in _selected(status, services):
-        if service["rule"]["id"]:
+        if _stop_awaits_lease(status, service):
+            rule_texts.insert(0, _lease_text(name, service))
+        elif service["rule"]["id"]:
             rule_texts.append(f"{name}: {service['rule']['sentence']}")
         for node, instance in service["instances"].items():
             action = instance.get("action")
@@ -70,6 +74,19 @@ def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     wait_texts = wait_texts or rule_texts
     overflow_note = f" (and {len(wait_texts) - 1} more)" if len(wait_texts) > 1 else ""
     return f"{wait_texts[0]}{overflow_note}" if wait_texts else ""
+
+
+def _stop_awaits_lease(status: NodeStatus, service: ServiceStatus) -> bool:
+    """Tell whether a frozen service runs on here without the lease, which its stop would need."""
+    lease = status.get("lease")
+    if lease is None or service["instances"][status["node"]]["state"] != "FROZEN_START":
+        return False
+    return len(service["nodes"]) > 1 and (lease["broken"] or lease["left_s"] == 0)
+
+
+def _lease_text(name: str, service: ServiceStatus) -> str:
+    remedy = f"svcmgr -s {service['service']} --cluster stop"
+    return f"{name}: it runs on, because its stop needs the lease; to stop it now: {remedy}"
 
 
 def _action_text(action: ActionStatus) -> str:

@@ -61,6 +61,25 @@ def test_progress_line_shows_why_command_is_waiting_when_no_action_runs():
 
 
 @pytest.mark.parametrize(
+    ("lease", "nodes", "awaits_lease"),
+    [
+        ({"left_s": 0.0, "broken": False}, ["n1", "n2"], True),
+        ({"left_s": None, "broken": True}, ["n1", "n2"], True),
+        ({"left_s": 2.5, "broken": False}, ["n1", "n2"], False),
+        ({"left_s": 0.0, "broken": True}, ["n1"], False),
+        (None, ["n1", "n2"], False),
+    ],
+)
+def test_frozen_service_without_the_lease_is_said_to_run_on(lease, nodes, awaits_lease):
+    isolated = status("FROZEN_START", action=None, held_by="O5", against={"n2": "n2 is not heard"})
+    isolated["lease"] = lease
+    isolated["services"]["web"]["nodes"] = nodes
+    [warning] = waiting.downtime_warnings(isolated, "leave", ["web"])
+    for line in (warning, waiting.waiting_text(isolated, ["web"])):
+        assert line.endswith("svcmgr -s web.svc --cluster stop") == awaits_lease
+
+
+@pytest.mark.parametrize(
     ("verb", "here", "there", "is_down"),
     [
         ("stop", "", "n2 has left", False),
