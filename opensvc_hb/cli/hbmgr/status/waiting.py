@@ -59,7 +59,7 @@ def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
         probe_flags = [bool(service["rule"]["id"]) for service in status["services"].values()]
         return f"the daemon is starting, and has checked {sum(probe_flags)} of {len(probe_flags)} services"
     wait_texts = []
-    rule_texts = []
+    rule_texts: list[str] = []
     for name, service in _selected(status, services):
         if _stop_awaits_lease(status, service):
             rule_texts.insert(0, _lease_text(name, service))
