@@ -261,7 +261,9 @@ def next_actions(
         actions.append(ResetNode(alive))
     new_memory = replace(memory, levels=levels, killed_at=killed_at, waiting=waiting)
     if live_svcs or waiting:
-        return new_memory, tuple(actions), now + poll_s
+        # A check between a kill and its reset, as for a new order, must not put that reset off.
+        reset_times = [killed_at[name] + poll_s for name, _ in live_svcs if levels.get(name) is Level.ABORTED]
+        return new_memory, tuple(actions), min([now + poll_s, *(at for at in reset_times if at > now)])
     # Everything has stopped, but a daemon that resumes may still begin a stop, which must end in time.
     abort_at = order.at(ABORT_SHARE)
     return new_memory, tuple(actions), abort_at if now < abort_at else None

@@ -76,6 +76,15 @@ def test_guardian_past_its_deadline_only_kills_processes_and_runs_no_stop_script
     assert next_actions(watch, {"web": HOLDS}, ORDER.at(1.55))[1] == (RESET,)
 
 
+def test_check_between_a_late_kill_and_its_reset_does_not_delay_the_reset():
+    killed_at = ORDER.at(1.5)
+    memory = apply_order(GuardianMemory(), ORDER, ORDER.at(0.0))
+    memory, _, _ = next_actions(memory, {"web": RUNS}, killed_at)
+    memory, deeds, next_at = next_actions(memory, {"web": HOLDS}, killed_at + ORDER.poll_s / 2)
+    assert (deeds, next_at) == ((), killed_at + ORDER.poll_s)
+    assert next_actions(memory, {"web": HOLDS}, next_at)[1] == (RESET,)
+
+
 def test_daemon_that_resumes_after_the_end_of_its_service_causes_no_reset():
     """Its last renewal arrives only now, and it begins a stop of its own."""
     memory, _, _ = next_actions(
