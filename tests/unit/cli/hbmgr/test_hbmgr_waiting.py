@@ -70,7 +70,7 @@ def test_progress_line_shows_why_command_is_waiting_when_no_action_runs():
         (None, ["n1", "n2"], False),
     ],
 )
-def test_frozen_service_without_the_lease_is_said_to_run_on(lease, nodes, awaits_lease):
+def test_warning_names_the_stop_for_a_frozen_service_without_the_lease(lease, nodes, awaits_lease):
     isolated = status("FROZEN_START", action=None, held_by="O5", against={"n2": "n2 is not heard"})
     isolated["lease"] = lease
     isolated["services"]["web"]["nodes"] = nodes
