@@ -1,4 +1,4 @@
-"""Trials in which `make sim` has found a fault. A fault that remains is a strict expected failure."""
+"""Trials in which the simulator has found a fault. A fault that remains is a strict expected failure."""
 
 from __future__ import annotations
 
@@ -23,6 +23,11 @@ def expect_no_fault(trial, known_invariant):
 
 def test_failed_stop_after_a_stall_does_not_delay_the_reset():
     assert run_trial(Profile.STALLS, 428281579930, 10, nodes=2).violation is None
+
+
+def test_held_service_obeys_off_as_soon_as_the_lease_returns():
+    plots = ("target_against_freeze", "given_back_without_a_lease")
+    assert run_trial(Profile.TARGETS, 138, 8, plots, nodes=2).violation is None
 
 
 @pytest.mark.xfail(

@@ -61,8 +61,8 @@ class Summary:
     idle: tuple[str, ...] = ()  # instances that a decision may start
     in_maintenance: tuple[str, ...] = ()  # FROZEN_START instances
     awaiting_exemption: tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers
-    # FROZEN_START instances whose target is on: they wait for this node's lease
-    awaiting_unfreeze: tuple[str, ...] = ()
+    # FROZEN_START instances whose target is on or off: they need this node's lease to obey it
+    awaiting_lease: tuple[str, ...] = ()
     awaiting_retry: tuple[str, ...] = ()  # instances whose failed start will be retried
     with_waiters: tuple[str, ...] = ()  # instances for whose outcome an operator waits
     with_uninformed_peers: tuple[str, ...] = ()  # a peer may run these, unaware that this node has them too

@@ -197,7 +197,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "idle": instance.state in IDLE,
         "in_maintenance": instance.state is State.FROZEN_START,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
-        "awaiting_unfreeze": instance.state is State.FROZEN_START and _is_target_on(instance),
+        "awaiting_lease": instance.state is State.FROZEN_START and _is_target_on_or_off(instance),
         "awaiting_retry": instance.state is State.START_FAILED and instance.next_start.failure is not None,
         "with_waiters": instance.pending,
         "with_uninformed_peers": instance.uninformed,
@@ -213,6 +213,10 @@ def _starts_from_down(instance: Instance) -> bool:
 
 def _is_target_on(instance: Instance) -> bool:
     return instance.target is not None and instance.target.state is TargetState.ON
+
+
+def _is_target_on_or_off(instance: Instance) -> bool:
+    return instance.target is not None and instance.target.state is not TargetState.HELD
 
 
 def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
