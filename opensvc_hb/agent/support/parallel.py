@@ -25,7 +25,7 @@ from typing import Any, Callable, NamedTuple, NoReturn, Optional, Sequence
 
 from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.process.terminate import ended_within
+from opensvc_hb.linux.process.terminate import ended_within, wait_for_group
 
 _CHUNK_BYTES = 65536
 _SELF_DESTRUCT_S = 1.0  # how much longer than its limit a child may live if its parent does not kill it
@@ -99,9 +99,13 @@ class _ChildPool:
                 if not ready_events and self._queued_tasks:
                     pool_size = min(self._children_max, len(self._children) + 1)
         finally:
+            aborted_children = self._busy_children()
             for child in list(self._children.values()):
                 self._reap_child(child, kill=child.index is not None)
             self._selector.close()
+            # A killed program keeps its files open until it gets a processor, and a stop may follow at once.
+            for child in aborted_children:
+                wait_for_group(child.pid, _KILL_WAIT_S)
         return self._results
 
     def _busy_children(self) -> list[_Child]:

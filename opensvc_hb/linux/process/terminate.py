@@ -101,6 +101,16 @@ def wait_for_exit(processes: Iterable[Process], limit_s: float) -> None:
         still_running(pidfds, limit_s)
 
 
+def wait_for_group(group: int, limit_s: float) -> None:
+    """Wait up to `limit_s` for the members of a process group to end."""
+    members = []
+    for process in list_processes().values():
+        with contextlib.suppress(ProcessLookupError):  # the process has just exited
+            if os.getpgid(process.pid) == group:
+                members.append(process)
+    wait_for_exit(members, limit_s)
+
+
 def ended_within(pid: int, limit_s: float) -> bool:
     """Tell whether a child ends within `limit_s`; it is not reaped."""
     pidfd = os.pidfd_open(pid)

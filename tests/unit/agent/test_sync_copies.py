@@ -391,8 +391,7 @@ def test_service_stop_aborts_running_sync_instead_of_waiting(pair):
         assert copy.wait(LIMIT_S) == 1
         assert "another action needs the service" in copy.stderr.read()
     assert not (pair.n1.top / "up").exists()
-    # A killed process exists until it gets a processor. One that was not killed outlasts this wait.
-    wait_for(lambda: not any(map(alive, marked_processes(pair.n1.top))), "the transfer's programs end")
+    assert not [pid for pid in marked_processes(pair.n1.top) if alive(pid)]
 
 
 def marked_processes(top):
