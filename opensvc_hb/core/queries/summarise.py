@@ -211,10 +211,6 @@ def _starts_from_down(instance: Instance) -> bool:
     return has_start and instance.state is State.STARTING and instance.resources is Avail.DOWN
 
 
-def _is_target_on(instance: Instance) -> bool:
-    return instance.target is not None and instance.target.state is TargetState.ON
-
-
 def _is_target_on_or_off(instance: Instance) -> bool:
     return instance.target is not None and instance.target.state is not TargetState.HELD
 
@@ -223,7 +219,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
     service = node.config.services.get(instance.service)
     state = State.UNKNOWN if instance.health.status_unknown else instance.state
     request, refusal = instance.switchover.request, instance.switchover.refusal
-    if hides_stopped and state in PERMISSIVE and instance.target is not None and not _is_target_on(instance):
+    if hides_stopped and state in PERMISSIVE and not allows_running(instance.target):
         state = State.FORCE_STOP
     stay_reason = instance.pending_stop.why_stayed and one_line(STAYED + instance.pending_stop.why_stayed)
     return Entry(
