@@ -26,7 +26,7 @@
 %global _docdir_fmt %%{NAME}
 
 Name: opensvc-hb
-Version: 0.7.0
+Version: 0.8.0
 Release: 1.el%{rhel}
 Summary: High availability for OpenSVC services on two nodes
 License: GPL-2.0-or-later
@@ -270,5 +270,5 @@ hbmgr compat install || echo "opensvc-hb-openha: mend that, then: hbmgr compat i
 [ $1 -gt 0 ] || hbmgr compat remove || :
 
 %changelog
-* Mon Jan 04 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.7.0-1
-- Release 0.7.0. CHANGELOG.md lists the changes and the upgrade steps.
+* Mon Jan 04 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.8.0-1
+- Release 0.8.0. CHANGELOG.md lists the changes and the upgrade steps.

@@ -20,14 +20,31 @@ FIRST_WITH_VERSION = "916c2b40"
 VERSION_0_4 = "7b56ebec"
 VERSION_0_5 = "47421736"
 """The last one whose commands have no package `admin`."""
-BEFORE_LAST = VERSION_0_5
-LAST = "52bba97a"
+VERSION_0_6 = "52bba97a"
+BEFORE_LAST = VERSION_0_6
+LAST = "e3b1bd80"
 """The newest one, from which most clusters are upgraded."""
-RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, FIRST_WITH_VERSION, VERSION_0_4, BEFORE_LAST, LAST)
+RELEASES = (
+    COMMIT,
+    LATER,
+    "4b3c2f24",
+    PREVIOUS,
+    FIRST_WITH_VERSION,
+    VERSION_0_4,
+    VERSION_0_5,
+    VERSION_0_6,
+    LAST,
+)
 """What each of them promised holds."""
 OLDEST_AND_NEWEST = (COMMIT[:7], LAST)
 LAST_TWO = (BEFORE_LAST, LAST)
-REPORTED_VERSIONS = {FIRST_WITH_VERSION: "0.3.0", VERSION_0_4: "0.4.0", BEFORE_LAST: "0.5.0", LAST: "0.6.0"}
+REPORTED_VERSIONS = {
+    FIRST_WITH_VERSION: "0.3.0",
+    VERSION_0_4: "0.4.0",
+    VERSION_0_5: "0.5.0",
+    VERSION_0_6: "0.6.0",
+    LAST: "0.7.0",
+}
 """The releases that report a version to their peers."""
 INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}
 """Folders of the release's source tree that its installation has below the package, and their names there."""

@@ -23,8 +23,6 @@ class Correction(NamedTuple):
 
 _LOSSY_COPY = "a copy that a takeover could not use in full counted as well"
 _LOSSY_STATES = "copy is incomplete|database is copied"
-_EMPTIED = "an empty source emptied the other node's copy"
-_NO_LAST_COPY = "after a takeover, a copy that may lack the last files counted as up to date"
 _SINCE_0_7 = (
     Correction(_LOSSY_COPY, _LOSSY_STATES, "hbmgr health .*", ".*"),
     # The warning is advisory, so these commands keep their exit codes.
@@ -36,23 +34,8 @@ _SINCE_0_7 = (
         r"json\.findings\[\]\.fix\.words\[\]: --force -s shop svcmgr syncnodes -> absent",
     ),
 )
-_SINCE_0_6 = (
-    Correction("`gateway` was ignored", ".*", "ip route get .*", "exit: 2 -> 0|output: nothing -> .* via .*"),
-    Correction(_EMPTIED, "source emptied", "svcmgr -s shop syncnodes --force", "exit: 0 -> 1"),
-    Correction(_EMPTIED, "source emptied", "ls .*", "output: nothing -> first second"),
-    Correction(
-        _NO_LAST_COPY, "node dead", "hbmgr metrics", "opensvc_hb_(alarms|findings.*warning.*): 1 -> 2"
-    ),
-    Correction(
-        _NO_LAST_COPY,
-        "node dead",
-        "svcmgr .* print status .*",
-        r"json\.shop\.(overall|sync|resources\.sync#1\.status): up -> warn",
-    ),
-)
 CORRECTIONS: Mapping[str, Sequence[Correction]] = {  # by the release's commit
-    released.VERSION_0_5: (*_SINCE_0_6, *_SINCE_0_7),
-    released.LAST: _SINCE_0_7,
+    released.VERSION_0_6: _SINCE_0_7,
 }
 
 

@@ -524,6 +524,7 @@ for line in sys.stdin:
     [
         ("47421736", "opensvc_hb.cli.hbmgr.provisioning.node_steps", "run_step"),
         ("52bba97a", "opensvc_hb.admin.requests", "answer_other_node"),
+        ("e3b1bd80", "opensvc_hb.admin.requests", "answer_other_node"),
     ],
 )
 def test_node_of_a_release_is_set_up_with_its_services(rebuilt, source_of, commit, module, function):
