@@ -105,9 +105,10 @@ bench: venv setup-slow ## every figure of docs/5-reference/performance.md, next 
 	@tests/bench/install-peers
 	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 
-docs: venv ## write what follows from the code: rules, safety, limits, svc.env(5), the version in all packages
+docs: venv ## write what follows from the code: rules, alarms, safety, limits, svc.env(5), the version in all packages
 	$(BIN)/python packaging/write-version
 	$(BIN)/python packaging/draw-rules > docs/5-reference/rules.md
+	$(BIN)/python packaging/write-alarms
 	$(BIN)/python packaging/write-safety > docs/1-plan/safety.md
 	$(BIN)/python packaging/write-limits > docs/5-reference/limits.md
 	$(BIN)/python packaging/write-keywords-page > docs/man/svc.env.5

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.wrapping import unbroken_words, wrap_sentence
+from opensvc_hb.node.finding.alarm import Brief
 from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, has_own_step, with_details
-from opensvc_hb.node.finding.briefs.form import Brief
 from opensvc_hb.node.finding.entries import Entry, Remedy
 
 LINES_MAX = 4

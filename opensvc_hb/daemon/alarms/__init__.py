@@ -1,8 +1,7 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
-Each alarm names a cause and says what to do. To add one, yield a `Finding` in the file of its subject, name a
-new function in `ALARM_SOURCES`, write its words into `node/finding/texts.py` and `node/finding/briefs`, and
-list it in docs/5-reference/alarms.md.
+Each alarm names a cause and says what to do. Its level, traits and words are in `node/finding/catalog`.
+CONTRIBUTING.md has the steps for a new one.
 
 Pure. Called by the control thread, on the state that the event loop published last.
 """

@@ -8,8 +8,10 @@ from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.core.reporting.history import UPGRADE_RULE, History, Outage
 from opensvc_hb.core.rules.related import RELATION_RULES
 from opensvc_hb.daemon.notifications.selection import DIFFERENCE_IDS, notable_findings
+from opensvc_hb.node.finding.catalog import ids_with
 from opensvc_hb.node.finding.causes import ABSENCE_IDS, LINK_IDS, PATHS, Causes
 from opensvc_hb.node.finding.record import ERROR, Finding
+from opensvc_hb.node.finding.traits import Urgency
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 # How long a cause must last before a person is told.
@@ -20,20 +22,10 @@ HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that ca
 
 _MOVING_STATES = {state.name for state in TRANSITIONAL}
 _PASSING_RULES = {rule.id for rule in RELATION_RULES if rule.is_passing}
-_UNSERVED_IDS = ("service-down", "resource-failed", "clients-not-accepted", "replica-writes-wait")
-_DANGER_IDS = (
-    "duplicate-node",
-    "frozen-after-split-brain",
-    "openha-runs",
-    "peer-runs-openha",
-    "replica-split-brain",
-    "resource-danger",
-    "service-twice",
-    "up-though-stopped",
-)
-# The alarms about past events. They end by time alone, so their end is no news.
-_GRAVE_PAST_IDS = ("takeover-unnoticed", "node-was-reset", "store-damaged", "copy-conflict")
-_HARMLESS_PAST_IDS = ("daemon-crashed", "node-stalled")
+_UNSERVED_IDS = ids_with(Urgency.UNSERVED)
+_DANGER_IDS = ids_with(Urgency.DANGER)
+_GRAVE_PAST_IDS = ids_with(Urgency.GRAVE_PAST)
+_HARMLESS_PAST_IDS = ids_with(Urgency.HARMLESS_PAST)
 
 
 class Interruption(NamedTuple):

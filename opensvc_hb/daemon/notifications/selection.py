@@ -8,40 +8,21 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from opensvc_hb.daemon.verdict.records import Evidence
+from opensvc_hb.node.finding.catalog import ALARMS, ids_with
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.finding.traits import Basis
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on
 
 OBSERVER_NAME = "observer"
 DOUBT_LASTS_S = 15.0  # a node checks again within this time
-# Each takeover, slow start or restart of a daemon brings these findings for a while.
-_LASTS_S = {"service-down": 30.0, "protection-unknown": 120.0, "node-not-reporting": 120.0}
-# `hbmgr add` and the catch-up of a returned node bring these findings until the file has arrived.
-_TRANSFER_IDS = ("peer-lacks-service", "service-file-differs")
-TRANSFER_LASTS_S = 20.0
+_LASTS_S = {key: alarm.traits.lasts_s for key, alarm in ALARMS.items() if alarm.traits.lasts_s}
 
-DIFFERENCE_IDS = ("nodes-differ", "node-unlike")
-_CHECK_IDS = ("cannot-start", "needs-repair", "not-checked", "resource-danger", "undeclared-use")
-_PROTECTION_IDS = ("not-protected", "protection-unknown")
-# A node can have these findings only while it hears the peer.
-_HEARD_IDS = (
-    "configuration-differs",
-    "etcd-differs",
-    "link-down",
-    "node-not-listed",
-    "node-not-reporting",
-    "peer-action-failed",
-    "peer-cannot-start",
-    "peer-check-failed",
-    "peer-degraded",
-    "peer-lacks-service",
-    "peer-one-way",
-    "peer-replica-outdated",
-    "peer-start-failed-earlier",
-    "peer-status-unknown",
-    "service-file-differs",
-)
+DIFFERENCE_IDS = ids_with(Basis.COMPARISON)
+_CHECK_IDS = ids_with(Basis.CHECK)
+_PROTECTION_IDS = ids_with(Basis.PROTECTION)
+_HEARD_IDS = ids_with(Basis.PEER)
 
 
 class Sight(NamedTuple):
@@ -80,9 +61,9 @@ def is_sent_by(node: str, finding: Finding) -> bool:
 
 def must_last_s(finding: Finding) -> float:
     """Return how long a finding must last before it is notified, beyond two checks in a row."""
-    if finding.id in _TRANSFER_IDS and finding.variant not in ("line", "runs-older"):
-        return TRANSFER_LASTS_S
-    return _LASTS_S.get(finding.id, DOUBT_LASTS_S if finding.severity is Severity.UNKNOWN else 0.0)
+    if finding.id in _LASTS_S and finding.variant not in ("line", "runs-older"):  # no transfer ends those
+        return _LASTS_S[finding.id]
+    return DOUBT_LASTS_S if finding.severity is Severity.UNKNOWN else 0.0
 
 
 def may_still_hold(finding: Finding, sight: Sight) -> bool:

@@ -26,20 +26,14 @@ from opensvc_hb.daemon.verdict.records import (
     ServiceReport,
     ServiceVerdict,
 )
+from opensvc_hb.node.finding.catalog import ALARMS
 from opensvc_hb.node.finding.headline import headline, services_text
 from opensvc_hb.node.finding.record import Finding, Severity, command
 from opensvc_hb.node.findings import WELL
 
 _QUIET_COUNT_TEXTS = {Protection.OFF: "off", Protection.ACCEPTED: "accepted as unprotected"}
 # The alarms that repeat what a peer's heartbeat says, each with the peer's own alarms that say it better.
-_ORIGINALS = {
-    "peer-action-failed": {"start-failed", "start-retried", "stop-failed"},
-    "peer-start-failed-earlier": {"start-failed-earlier"},
-    "peer-check-failed": {"check-failed"},
-    "peer-cannot-start": {"cannot-start"},
-    "peer-replica-outdated": {"replica-unusable"},
-    "peer-status-unknown": {"status-unknown"},
-}
+_ORIGINALS = {key: alarm.screen.repeats for key, alarm in ALARMS.items() if alarm.screen.repeats}
 
 
 @dataclass(frozen=True)

@@ -5,16 +5,11 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from opensvc_hb.core.model.config import Config, Link, LinkType
+from opensvc_hb.node.finding.catalog import ALARMS
 from opensvc_hb.node.finding.causes import GUARD, LINK_IDS, PATHS
 from opensvc_hb.node.finding.record import Finding
 
-_GUARDED_IDS = (
-    *LINK_IDS,
-    "confirmation-not-written",
-    "fence-device-fails",
-    "lease-on-one-device",
-    "service-rule",
-)
+_GUARDED_IDS = {key for key, alarm in ALARMS.items() if alarm.screen.names_guard}
 
 
 def with_path_names(finding: Finding, config: Config) -> Finding:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Container, Optional, Sequence
 
+from opensvc_hb.node.finding.catalog import ALARMS, ids_with
 from opensvc_hb.node.finding.file_errors import concerned_services
 from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.finding.traits import Obstacle, Topic
 
 # The facts by which the verdict ties a finding to its cause.
 SPARES = "spares"  # the nodes that are not ready for a service, separated by spaces
@@ -17,67 +19,17 @@ GUARD = "guard"  # the witness or the heartbeat disk that has the leases, in wor
 PATHS = "paths"  # the networks, disks and witnesses of the links that are down, in words
 TIES = (SPARES, DEVICES, CABLE, CABLE_NODE, GUARD, PATHS)
 
-ABSENCE_IDS = ("peer-dead", "peer-left", "peer-never-heard", "peer-silent")
-LINK_IDS = ("link-unusable", "link-down")
-# The faults that a node announces, so that its peers raise `peer-degraded`.
-_NODE_FAULT_IDS = (
-    "agent-unusable",
-    "cannot-fork",
-    "disk-full",
-    "guardian-unresponsive",
-    "store-in-memory",
-    "store-unwritable",
-)
-# The faults that keep a service from the node that has found them.
-_OWN_OBSTACLE_IDS = (
-    "cannot-start",
-    "check-failed",
-    "frozen-after-split-brain",
-    "frozen-by-monitor",
-    "nodes-differ",
-    "replica-unusable",
-    "start-failed",
-    "start-failed-earlier",
-    "start-retried",
-    "stop-failed",
-)
-# The findings that keep a service from the node that is their subject.
-_PEER_OBSTACLE_IDS = (
-    "node-in-standby",
-    "peer-action-failed",
-    "peer-cannot-start",
-    "peer-check-failed",
-    "peer-dead",
-    "peer-degraded",
-    "peer-key-differs",
-    "peer-lacks-service",
-    "peer-left",
-    "peer-never-heard",
-    "peer-replica-outdated",
-    "peer-silent",
-    "peer-start-failed-earlier",
-)
+ABSENCE_IDS = ids_with(Topic.ABSENCE)
+LINK_IDS = ids_with(Topic.LINK)
+_MUTUAL_IDS = ids_with(Topic.MUTUAL)
+_NODE_FAULT_IDS = ids_with(Obstacle.NODE)
 # For each conclusion, what explains it: the findings of a spare node, and the findings about that node.
 _SPARE_CAUSE_IDS = {
-    "not-protected": ((*_OWN_OBSTACLE_IDS, *_NODE_FAULT_IDS), _PEER_OBSTACLE_IDS),
-    "protection-unknown": (
-        ("node-unlike", "not-checked", "status-unknown", "undeclared-use"),
-        ("node-not-reporting", "peer-status-unknown"),
-    ),
-    "unprotected-by-choice": ((), ("node-in-standby",)),
+    "not-protected": (ids_with(Obstacle.SERVICE, Obstacle.NODE), ids_with(Obstacle.PEER, Obstacle.CHOICE)),
+    "protection-unknown": (ids_with(Obstacle.DOUBT), ids_with(Obstacle.PEER_DOUBT)),
+    "unprotected-by-choice": (frozenset(), ids_with(Obstacle.CHOICE)),
 }
-# The alarms that explain why a service is down, the most telling first.
-_DOWN_CAUSE_IDS = (
-    "stop-failed",
-    "start-failed",
-    "start-retried",
-    "frozen-by-monitor",
-    "frozen-everywhere",
-    "reservation-lost",
-    "replica-unusable",
-    "service-rule",
-    "cannot-start",
-)
+_DOWN_RANKS = {key: alarm.screen.down_rank for key, alarm in ALARMS.items() if alarm.screen.down_rank}
 # The variants of the alarms about a service that waits for an absent peer. They say all of that peer.
 _WAITING_VARIANTS = (
     "confirm-dead",
@@ -90,7 +42,6 @@ _WAITING_VARIANTS = (
 _ASKING_RULE = "U7"  # a peer is silent, and hb.conf has takeover = ask
 _NO_PROOF_RULE = "U13"  # the lease of a silent peer cannot be acquired
 _PEER_FAILED_RULE = "S5"  # a start or stop has failed on a peer
-_MUTUAL_IDS = ("configuration-differs", "service-file-differs")  # each of two nodes says so of the other
 
 
 class Causes:
@@ -115,11 +66,11 @@ class Causes:
 
     def _cause_of(self, finding: Finding) -> Optional[Finding]:
         if finding.id == "service-down":
-            causes = self._found(finding.service, _DOWN_CAUSE_IDS)
+            causes = self._found(finding.service, _DOWN_RANKS)
             if not causes and finding.variant == "unseen" and self._folds_alarms:
                 absences = self._found("", ABSENCE_IDS)
                 return absences[0] if len({each.subject for each in absences}) == 1 else None
-            return min(causes, key=lambda cause: _DOWN_CAUSE_IDS.index(cause.id), default=None)
+            return min(causes, key=lambda cause: _DOWN_RANKS[cause.id], default=None)
         if finding.id in _SPARE_CAUSE_IDS:
             obstacles = [self._obstacle(finding, node) for node in finding.facts.get(SPARES, "").split()]
             return obstacles[0] if obstacles and None not in obstacles else None
@@ -147,7 +98,7 @@ class Causes:
         if CABLE in alarm.facts:
             return [self._cables[alarm.facts[CABLE_NODE], alarm.facts[CABLE]]]
         if alarm.id == "link-down" and DEVICES in alarm.facts:
-            links = sorted(self._found("", LINK_IDS), key=lambda link: LINK_IDS.index(link.id))
+            links = sorted(self._found("", LINK_IDS), key=lambda link: link.id == alarm.id)
             return [link for link in links if link.facts.get(DEVICES) == alarm.facts[DEVICES]]
         if alarm.id == "witness-on-node" and alarm.variant == "peer":
             hosts = [each for each in self._found("", [alarm.id]) if each.variant != "peer"]

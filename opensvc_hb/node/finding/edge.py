@@ -1,6 +1,6 @@
 """Turns sentences into values: those of older releases, of sites' drivers, and of the agents' logs.
 
-The phrases here are those that were released, so they never follow a change of `texts.py`. The core's formats
+The phrases here are those that were released, so they never follow a change of `catalog`. The core's formats
 are read in `core/model/edge.py`, and the entries of old journals in `daemon/journal/old_entries.py`. Pure.
 """
 

@@ -5,14 +5,13 @@ from __future__ import annotations
 import contextlib
 from typing import Hashable, Iterable, NamedTuple, Sequence
 
+from opensvc_hb.node.finding.catalog import ALARMS, EFFECTS, kind_of
 from opensvc_hb.node.finding.causes import DEVICES, GUARD, TIES, Causes, is_of_guard
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, WAS_FULL_KIND
 from opensvc_hb.node.finding.record import ERROR, Finding, Severity
-from opensvc_hb.node.finding.texts import EFFECTS, ONE_SERVICE_EFFECTS
 
 NAMES_SHOWN_MAX = 12
-# The findings that users notice now, the worst first.
-_OUTAGE_IDS = ("service-twice", "service-down", "resource-failed", "clients-not-accepted")
+_OUTAGE_RANKS = {key: alarm.screen.outage_rank for key, alarm in ALARMS.items() if alarm.screen.outage_rank}
 _SEVERITIES = list(Severity)
 # Findings that differ only in these facts are alike.
 _INCIDENTAL_FACTS = (*TIES, "copy", "left_s", "more", "svcnames")
@@ -25,7 +24,7 @@ _LIST_COMMANDS = (
     ),
 )
 # The text of these findings says where to run the command, because that is not one known node.
-_UNPLACED_KINDS = ("duplicate-node", "peer-key-differs", "configuration-differs/files")
+_UNPLACED_KINDS = {kind_of(key, case) for key, alarm in ALARMS.items() for case in alarm.screen.unplaced}
 
 
 class Remedy(NamedTuple):
@@ -101,7 +100,8 @@ def effect_texts(findings: Iterable[Finding], names_max: int = NAMES_SHOWN_MAX) 
     texts = []
     for kind, group in alike.items():
         services = sorted({finding.service for finding in group})
-        template = ONE_SERVICE_EFFECTS.get(kind, EFFECTS[kind]) if len(services) == 1 else EFFECTS[kind]
+        effect = EFFECTS[kind]
+        template = effect.phrase_of_one if len(services) == 1 and effect.phrase_of_one else effect.phrase
         text = template.format(
             services=names_text(services, names_max),
             nodes=" and ".join(sorted({finding.node for finding in group})),
@@ -116,8 +116,8 @@ def _kind(finding: Finding) -> str:
     return f"{finding.id}/{finding.variant}"
 
 
-def _rank(finding: Finding) -> tuple[int, int, bool]:
-    outage_rank = _OUTAGE_IDS.index(finding.id) if finding.id in _OUTAGE_IDS else len(_OUTAGE_IDS)
+def _rank(finding: Finding) -> tuple[float, int, bool]:
+    outage_rank = _OUTAGE_RANKS.get(finding.id, float("inf"))
     return outage_rank, _SEVERITIES.index(finding.severity), finding.is_advisory
 
 

@@ -7,13 +7,11 @@ import shlex
 from types import MappingProxyType
 from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.node.finding.severity import Severity
-from opensvc_hb.node.finding.texts import TEXTS
+from opensvc_hb.node.finding.catalog import TEXTS, kind_of
+from opensvc_hb.node.finding.severity import ERROR, WARNING, Severity
 
 __all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "Severity", "command", "filled"]
 
-ERROR = Severity.ERROR
-WARNING = Severity.WARNING
 ADVICE = Severity.ADVICE
 _SHELL_OPERATORS = ("&&", "|")
 _OPTIONAL_PART = r"<(?P<text>[^<>{]*\{(?P<name>\w+)\}[^<>]*)>"
@@ -50,7 +48,7 @@ def filled(template: str, values: Mapping[str, str]) -> str:
 class Finding(NamedTuple):
     """One thing that is wrong, unknown or chosen."""
 
-    id: str  # the code of its kind: a literal that docs/5-reference/alarms.md lists
+    id: str  # the code of its kind: a literal that has a record in `catalog`
     severity: Severity
     service: str = ""  # the service concerned; "" for a finding of the node
     subject: str = ""  # the node, link, resource, file or rule concerned; never a count or a time
@@ -72,7 +70,7 @@ class Finding(NamedTuple):
         subject: str = "",
         **facts: object,
     ) -> Finding:
-        """Make a finding of a kind that `texts.py` lists: "ID", or "ID/variant"."""
+        """Make a finding of a kind that `catalog` lists: "ID", or "ID/variant"."""
         finding_id, _, variant = kind.partition("/")
         values = MappingProxyType({name: str(value) for name, value in facts.items()})
         return cls(finding_id, severity, service, subject, values, fix, variant)
@@ -122,7 +120,7 @@ class Finding(NamedTuple):
 
     @property
     def _template(self) -> str:
-        return TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
+        return TEXTS[kind_of(self.id, self.variant)]
 
     def _filled(self, template: str) -> str:
         return filled(template, {"service": self.service, "subject": self.subject, **self.facts})

@@ -12,3 +12,7 @@ class Severity(enum.Enum):
     UNKNOWN = "unknown"  # the evidence that all is well is missing
     CHOSEN = "chosen"  # a person's order or declaration prevents a takeover
     ADVICE = "advice"  # only `hbmgr check --all` shows it
+
+
+ERROR = Severity.ERROR
+WARNING = Severity.WARNING

@@ -37,9 +37,9 @@ from opensvc_hb.node.comparison_records import (
     Description,
     not_compared,
 )
+from opensvc_hb.node.finding.catalog.phrases import BY_FETCH
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from opensvc_hb.node.finding.record import Finding
-from opensvc_hb.node.finding.texts import BY_FETCH
 from opensvc_hb.node.ownership import HoldingKind, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists

@@ -1,1 +1,1 @@
-"""The short form of each alarm: what is wrong, what follows for the service, and one next step."""
+"""The choice of an entry's short form: what is wrong, what follows for the service, and one next step."""

@@ -5,35 +5,24 @@ from __future__ import annotations
 import re
 from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.node.finding.briefs.data import DATA_BRIEFS
-from opensvc_hb.node.finding.briefs.form import Brief
-from opensvc_hb.node.finding.briefs.node import NODE_BRIEFS
-from opensvc_hb.node.finding.briefs.peers import PEER_BRIEFS
+from opensvc_hb.node.finding.alarm import Brief, Case
 from opensvc_hb.node.finding.briefs.rules import ANY_RULE, RULE_BRIEFS, RULE_STEPS
-from opensvc_hb.node.finding.briefs.services import SERVICE_BRIEFS
+from opensvc_hb.node.finding.catalog import CASES, EFFECTS, ids_with
 from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard, waits_for_peer
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
 from opensvc_hb.node.finding.edge import split_purpose
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
 from opensvc_hb.node.finding.record import Finding, filled
+from opensvc_hb.node.finding.traits import Topic
 
 NAMES_MAX = 3
 NEXT_STEP = "Next step:"
-RULE_IDS = ("service-rule", "start-failed", "stop-failed")
-BRIEFS = {**PEER_BRIEFS, **NODE_BRIEFS, **DATA_BRIEFS, **SERVICE_BRIEFS}
-# What a finding means below its cause, the worst first.
-CONSEQUENCES = {
-    "service-down/in-part": "{service} [is|are] down, at least in part.",
-    "service-down/unseen": "{service} [is|are] not known to run.",
-    "service-down": "{service} [is|are] down.",
-    "resource-failed": "Clients cannot reach {service} on {node}.",
-    "service-rule/switch": "Clients cannot reach {service} on {node}.",
-    "cannot-start": "{node} cannot start {service}.",
-    "peer-cannot-start": "{subject} cannot start {service}.",
-    "not-protected": "{service} [runs|run], but no node could take over.",
-    "unprotected-by-choice": "{service} [runs|run], but no node could take over.",
-    "protection-unknown": "{service} [runs|run], but a takeover may fail.",
+RULE_IDS = ids_with(Topic.RULE)
+BRIEFS = {
+    kind: Brief(case.wrong, case.follows, case.step) for kind, case in CASES.items() if isinstance(case, Case)
 }
+# What a finding means below its cause, the worst first.
+_CONSEQUENCES = sorted((effect.sentence, kind) for kind, effect in EFFECTS.items() if effect.sentence)
 _NUMBER = r"\[([^\[\]|]*)\|([^\[\]|]*)\]"
 
 
@@ -105,7 +94,7 @@ def _case(finding: Finding) -> str:
 
 def _consequence(entry: Entry) -> Optional[str]:
     results = [finding for finding in entry.findings if finding not in entry.roots]
-    for kind, template in CONSEQUENCES.items():
+    for (_rank, template), kind in _CONSEQUENCES:
         alike = [finding for finding in results if kind in (finding.id, f"{finding.id}/{finding.variant}")]
         if alike:
             return _words(template, alike)

@@ -1,6 +1,6 @@
 """The short alarms that a rule raises. The rule says what is wrong, and the variant names the step."""
 
-from opensvc_hb.node.finding.briefs.form import Brief
+from opensvc_hb.node.finding.alarm import Brief
 
 # By the rule's ID; a variant or a case in this table comes first.
 RULE_BRIEFS = {

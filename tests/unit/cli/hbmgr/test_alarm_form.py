@@ -1,7 +1,6 @@
 """Each alarm has one form: what is wrong, what follows, and one next step, in four lines of 80 columns."""
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -14,11 +13,11 @@ from opensvc_hb.daemon.alarms.copies import with_possible_fix
 from opensvc_hb.node.comparison_records import UNLIKE
 from opensvc_hb.node.finding.briefs.choice import BRIEFS, RULE_IDS, brief_of
 from opensvc_hb.node.finding.briefs.rules import RULE_BRIEFS, RULE_STEPS
+from opensvc_hb.node.finding.catalog import SECTIONS, TEXTS
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.headline import headline
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
-from opensvc_hb.node.finding.texts import TEXTS
 from tests.golden.running_cluster import running
 
 WITNESS = "the witness 192.0.2.3"
@@ -31,7 +30,7 @@ def finding_of(kind, subject, node="n1", service="web", free_text="it timed out"
     """Return a finding with only the facts that its long text names."""
     facts = dict.fromkeys(re.findall(r"\{(\w+)\}", TEXTS[kind]), "value")
     facts.update(dict.fromkeys(facts.keys() & FREE_FACTS, free_text), guard=WITNESS)
-    if "peer" in facts or kind.startswith(RULE_IDS):
+    if "peer" in facts or kind.partition("/")[0] in RULE_IDS:
         facts["peer"] = node.replace("1", "2")
     facts.update(service=service, subject=subject)
     fix = FIX if TEXTS[kind].endswith((":", ";")) else None
@@ -52,8 +51,7 @@ def lines_of(*findings):
 
 
 def test_each_documented_alarm_and_each_rule_has_a_short_form():
-    page = (Path(__file__).parents[4] / "docs/5-reference/alarms.md").read_text()
-    documented = set(re.findall(r"(?m)^\| \[`([\w-]+)`\]", page))
+    documented = {alarm_id for files in SECTIONS.values() for file in files for alarm_id in file}
     assert documented - {kind.partition("/")[0] for kind in BRIEFS} == set(RULE_IDS)
     assert set(ALARM_RULES) <= set(RULE_BRIEFS)
     assert {kind.partition("/")[2] for kind in TEXTS if kind.startswith("service-rule")} == set(RULE_STEPS)

@@ -1,15 +1,16 @@
-"""The manual lists each alarm of the code once, with its severity and a link to its remedy."""
+"""Each ID has one record, which agrees with the code that raises it, and with the manual."""
 
 import ast
 import functools
 import re
+import runpy
 
 import pytest
 
-from opensvc_hb.node.finding.texts import TEXTS
+from opensvc_hb.node.finding.alarm import Case, Effect, Level, LongCase, Screen
+from opensvc_hb.node.finding.catalog import ALARMS, CASES, EFFECTS, FILES, SECTIONS, TEXTS, kind_of
+from opensvc_hb.node.finding.traits import Traits
 from tests.documented import TOP, sections
-
-ROW = re.compile(r"^\| \[`([^`]+)`\]\S+ \| ((?:error|warning|note)[a-z, ]*) \|", re.MULTILINE)
 
 
 @functools.cache
@@ -45,11 +46,43 @@ def test_each_finding_has_a_text_and_the_facts_that_it_names():
         assert set(re.findall(r"\{(\w+)", TEXTS[kind])) <= given, kind
 
 
-def test_documentation_lists_each_alarm_once_with_its_severity():
-    """A new alarm needs a row in docs/5-reference/alarms.md."""
-    rows = ROW.findall((TOP / "docs/5-reference/alarms.md").read_text())
-    assert len(rows) == len(dict(rows)) > 50
-    assert {alarm_id: set(severity.split(", ")) for alarm_id, severity in rows} == alarms_in_code()
+def test_each_alarm_is_raised_with_the_severities_of_its_record():
+    recorded = {
+        alarm_id: {severity.value for severity in alarm.level.severities}
+        for files in SECTIONS.values()
+        for file in files
+        for alarm_id, alarm in file.items()
+    }
+    assert recorded == alarms_in_code()
+
+
+def test_no_record_or_case_hides_another_one():
+    assert len(ALARMS) == sum(map(len, FILES))
+    assert len(CASES) == sum(len(alarm.cases) for alarm in ALARMS.values())
+    assert len(EFFECTS) == sum(len(alarm.effects) for alarm in ALARMS.values())
+
+
+def test_each_file_of_the_catalog_is_listed():
+    paths = (TOP / "opensvc_hb/node/finding/catalog").glob("[a-z]*.py")
+    assert sum("\nALARMS = " in path.read_text() for path in paths) == len(FILES)
+
+
+@pytest.mark.parametrize("part", [Level, Traits, Screen, Case, LongCase, Effect])
+def test_no_field_of_a_record_has_a_default(part):
+    assert part._field_defaults == {}
+
+
+def test_records_name_only_ids_and_variants_that_exist():
+    for alarm_id, alarm in ALARMS.items():
+        assert set(alarm.screen.repeats) <= ALARMS.keys(), alarm_id
+        variants = {*alarm.screen.unplaced, *(effect.variant for effect in alarm.effects)} - {""}
+        assert {kind_of(alarm_id, variant) for variant in variants} <= CASES.keys()
+        assert 0 not in (alarm.screen.outage_rank, alarm.screen.down_rank), alarm_id
+
+
+def test_manual_has_the_rows_of_the_records():
+    script = runpy.run_path(str(TOP / "packaging/write-alarms"))
+    assert (TOP / "docs/5-reference/alarms.md").read_text() == script["new_page"](), "run: make docs"
 
 
 @pytest.mark.slow

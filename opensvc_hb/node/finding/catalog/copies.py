@@ -1,0 +1,122 @@
+"""The alarms about the copies of a service's data."""
+
+from opensvc_hb.node.finding.alarm import Alarm, Case, Level, Screen
+from opensvc_hb.node.finding.severity import WARNING
+from opensvc_hb.node.finding.traits import Basis, Obstacle, Topic, Traits, Urgency
+
+ALARMS = {
+    "data-not-copied": Alarm(
+        Level([WARNING], remark=""),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; to "
+            "copy them:",
+            "The data of {service} were not copied in time<: {reason}>.",
+            "A takeover would start with old data.",
+            "To copy them now, or to see the error:",
+        ),
+        Case(
+            "away",
+            "{subject}: {peer} is not heard, and may have newer files; {age}. Boot {peer}: no copy removes "
+            "them",
+            "{service} [runs|run] on a copy, and {peer} may have newer files; {age}.",
+            "Clients miss those files until {peer} is back.",
+            "Boot {peer}. No copy removes its files.",
+        ),
+        Case(
+            "back",
+            "{subject}: {peer} made no last copy, so it may have newer files; {age}. The next copy looks "
+            "for them; to run it now:",
+            "{peer} may have files of {service} that were not copied before the takeover.",
+            "The next copy looks for them by itself, and removes none.",
+            "To run it now:",
+        ),
+        Case(
+            "doubted",
+            "{subject}: {peer} keeps {files}, missing or different here, so no planned move goes there. "
+            "Say whose data count, {own} or {peer}: hbmgr sync {svcname} --data-from NODE",
+            "{peer} has other data of {service} than {own}: {files}.",
+            "No planned move goes there until you choose whose data count.",
+            "",
+        ),
+        Case(
+            "kept",
+            "{subject}: {peer} has {files} from before the takeover; to bring that back:",
+            "{peer} has files of {service} from before the takeover: {files}.",
+            "Clients miss those files now.",
+            "To bring them back:",
+        ),
+        Case(
+            "unheard",
+            "{subject}: its data were not copied in time< ({reason})>; the copies continue when {peer} is "
+            "back",
+            "The data of {service} cannot be copied to {peer}, which is not heard.",
+            "The copies continue when it is back.",
+            "Boot {peer}, or repair its network.",
+        ),
+        Case(
+            "unmounted",
+            "{subject}: {path} is no longer mounted on {place}, so nothing is copied. Mount it; if it is "
+            "gone for good: hbmgr sync {svcname} --data-from {own}",
+            "{path} is no longer mounted on {place}.",
+            "The data of {service} are not copied.",
+            "Mount it again.",
+        ),
+    ),
+    "copy-conflict": Alarm(
+        Level([WARNING], remark="shown for ten minutes"),
+        Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject}: the nodes had different versions of {files}. The running one stays; the other one "
+            "is kept on {peer} in {folder}<. That node had also deleted {deleted}, which the service keeps>",
+            "The nodes had different versions of files of {service}: {files}.",
+            "The running version stays.",
+            "Compare it with {folder} on {peer}.",
+        ),
+        Case(
+            "deleted",
+            "{subject}: {peer} had deleted {deleted}, which the service keeps; {svcname}.log has the names",
+            "{peer} had deleted files of {service} before the takeover: {deleted}.",
+            "The running service still has them.",
+            "If they must go, delete them again.",
+        ),
+    ),
+    "copy-incomplete": Alarm(
+        Level([WARNING], remark=""),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject}: the copy lacks {part} {path}, so a takeover would lack that. Add {options} to the "
+            "options of that section:",
+            "The copy of {service} lacks {part} {path}.",
+            "That would be missing after a takeover.",
+            "Add {options} to the options of {subject}:",
+        ),
+        Case(
+            "sqlite",
+            "{subject}: the SQLite file {path} is not copied ({reason}), so a takeover would find an old "
+            "one or none: see docs/3-run/copies.md",
+            "A SQLite file of {service} is not copied: {path}: {reason}.",
+            "A takeover would find an old one, or none.",
+            "See docs/3-run/copies.md.",
+        ),
+    ),
+    "copy-of-database": Alarm(
+        Level([WARNING], remark=""),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject}: {path} belongs to a database, whose copy may be unusable after a takeover. Give it "
+            "a replicated disk: see docs/3-run/copies.md",
+            "{service} [has|have] a database among the copied files: {path}.",
+            "Its copy may be unusable after a takeover.",
+            "Give it a replicated disk: docs/3-run/copies.md",
+        ),
+    ),
+}

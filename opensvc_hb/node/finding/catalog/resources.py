@@ -1,0 +1,121 @@
+"""The alarms about the resources of a running service."""
+
+from opensvc_hb.node.finding.alarm import Alarm, Brief, Case, Effect, Level, Screen
+from opensvc_hb.node.finding.catalog.phrases import check_cases
+from opensvc_hb.node.finding.severity import ERROR, WARNING
+from opensvc_hb.node.finding.traits import Basis, Obstacle, Topic, Traits, Urgency
+
+_STALL = "process {pid} ({program}) has accepted no waiting client on port {subject} for over {limit_s} s: "
+_IN_DANGER = Brief("{service} [is|are] in danger on {node}: <{subject}: >{reason}.")
+
+ALARMS = {
+    "resource-failed": Alarm(
+        Level(
+            [ERROR, WARNING],
+            remark="a warning if it is up, but keeps failing; `subject` has the resource and the rule",
+        ),
+        Traits(Urgency.UNSERVED, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=30, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{rid} is {status}< ({detail})>: {decision}< ({obstacles})><; {outlook}>",
+            "{service} on {node}: {rid} is {status}<: {detail}>.",
+            "<{course}.>",
+            "",
+        ),
+        Case(
+            "loop",
+            "{rid} has failed again and again, and has been up for less than a minute; see:",
+            "{service} on {node}: {rid} keeps failing, and is restarted each time.",
+            "It is up now, but for less than a minute.",
+            "Look into the application's log. To see the failures:",
+        ),
+        Case(
+            "restarting",
+            "{rid} is down< ({detail})>: it is being restarted here; see:",
+            "{service} on {node}: {rid} is down<: {detail}>.",
+            "It is being restarted there.",
+            "If this lasts, see what has happened:",
+        ),
+        Effect(
+            "",
+            "clients cannot reach {services} on {nodes}",
+            None,
+            (40, "Clients cannot reach {service} on {node}."),
+        ),
+    ),
+    "clients-not-accepted": Alarm(
+        Level([ERROR], remark="`subject` has the port"),
+        Traits(Urgency.UNSERVED, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=40, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "blocked",
+            _STALL + "the service waits in the kernel, perhaps for a disk; look:",
+            "{service} accepts no clients on port {subject} of {node}: it waits in the kernel.",
+            "Clients have waited for over {limit_s} s.",
+            "To look for errors of a disk:",
+        ),
+        Case(
+            "busy",
+            _STALL + "the service is busy, or hangs in a loop; look:",
+            "{service} accepts no clients on port {subject} of {node}: it is busy, or loops.",
+            "Clients have waited for over {limit_s} s.",
+            "To see the load:",
+        ),
+        Case(
+            "full",
+            _STALL + "it hangs, or idle connections fill its limit; look:",
+            "{service} accepts no clients on port {subject} of {node}: it hangs, or has too many "
+            "connections.",
+            "Clients have waited for over {limit_s} s.",
+            "To see its process:",
+        ),
+        Case(
+            "idle",
+            _STALL + "it does no work, and seems to hang (docs/3-run/restarts.md); to end it:",
+            "{service} accepts no clients on port {subject} of {node}: {program} seems to hang.",
+            "Clients have waited for over {limit_s} s.",
+            "To end that process:",
+        ),
+        Case(
+            "starting",
+            _STALL + "it may still be starting; look:",
+            "{service} accepts no clients on port {subject} of {node}: it may still be starting.",
+            "Clients have waited for over {limit_s} s.",
+            "To see its process:",
+        ),
+        Case(
+            "stopped",
+            _STALL + "it hangs, because a signal has stopped it; to continue it:",
+            "{service} accepts no clients on port {subject} of {node}: a signal has stopped {program}.",
+            "Clients have waited for over {limit_s} s.",
+            "To let it continue:",
+        ),
+    ),
+    "clients-delayed": Alarm(
+        Level([WARNING], remark="the server serves other connections, or the clients have left"),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "deserted",
+            _STALL + "the clients have given up; look:",
+            "{service} accepts no clients on port {subject} of {node}.",
+            "The waiting clients have given up.",
+            "To see its process:",
+        ),
+        Case(
+            "serving",
+            _STALL + "it serves other connections, and may be at its limit; look:",
+            "{service} on {node} may be at its limit of connections on port {subject}.",
+            "New clients have waited for over {limit_s} s.",
+            "To see its process:",
+        ),
+    ),
+    "resource-danger": Alarm(
+        Level([ERROR], remark=""),
+        Traits(Urgency.DANGER, Basis.CHECK, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case("", "{subject}: {reason}", *_IN_DANGER),
+        *check_cases(_IN_DANGER, with_sync=None),
+    ),
+}
