@@ -18,6 +18,8 @@ PROTOCOL = 1
 USAGE = 2
 """The code with which the daemon answers an unknown request."""
 NO_SUCH_SERVICE = 3
+STARTS_UP = 8
+"""The code with which the daemon answers while it starts."""
 
 ANSWER_S = 0.5
 """How long a status waits for the daemon."""
@@ -116,6 +118,11 @@ DAEMON = Daemon()
 def refusal(action, error):
     """Return the line that tells a person why an action has failed."""
     return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if str(error) == NOT_RUNNING else "")
+
+
+def is_shown_in_svcmon():
+    """Tell whether the agent's `svcmon` gets our column or rows; /etc/default/opensvc may export the variable."""
+    return os.environ.get("OPENSVC_HB_SVCMON", "").lower() not in ("no", "false", "off", "0")
 
 
 def is_halting():

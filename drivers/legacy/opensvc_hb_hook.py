@@ -1,6 +1,6 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
-The agent has no heartbeat resource, so six of its modules are patched in memory as it loads them; none of
+The agent has no heartbeat resource, so seven of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
 imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
 not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
@@ -21,6 +21,8 @@ BY_ITSELF = ".by-itself"
 ALONE = ("init", "orchestrator_auto_grace", "merge_node_frozen")
 """Where the agent's daemon freezes its node: another one is missing after an upgrade or 90 s after a start, or was
 frozen meanwhile. Whether a service may start then the heartbeat judges by its own rules."""
+WATCH_INTERVAL_S = 2
+"""How often `om mon --watch` is drawn. By itself it waits for the agent's events, and our daemon's end is none."""
 
 
 def with_heartbeat(module):
@@ -153,6 +155,8 @@ def with_checks(module):
         is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
         if is_local_shutdown and refuses(verb, "leave_node", verb == "drain"):
             return 1
+        if verb == "daemon_status":
+            table_with_rows(self.options)
         return original_action(self, verb, options)
 
     def create_service(self, paths, options):
@@ -172,6 +176,36 @@ def with_checks(module):
 
     module.Node.action = action
     module.Node.create_service = create_service
+
+
+def with_table(module):
+    """Patch `commands.svcmon`: show the heartbeat in `om mon`, unless that command is not the known one."""
+    original_svcmon = getattr(module, "svcmon", None)
+
+    def svcmon(node, options=None, *args, **kwargs):
+        module.format_cluster = table_with_rows(options) or module.format_cluster
+        return original_svcmon(node, options, *args, **kwargs)
+
+    if original_svcmon and hasattr(module, "format_cluster"):
+        module.svcmon = svcmon
+
+
+def table_with_rows(options):
+    """Give the agent's table our rows, and return the function that draws it; None if it stays as it is."""
+    try:
+        from opensvc_hb_daemon import is_shown_in_svcmon
+
+        # Our daemon knows nothing of the cluster that another server or a context shows.
+        if is_shown_in_svcmon() and not options.server and "OSVC_CONTEXT" not in os.environ:
+            import opensvc_hb_rows
+            import utilities.render.cluster
+
+            if options.watch and not (options.interval or options.stats):
+                options.interval = WATCH_INTERVAL_S
+            return opensvc_hb_rows.patch(utilities.render.cluster)
+    except Exception:  # the agent's table must appear despite any error
+        pass
+    return None
 
 
 def refuses(verb, check, argument):
@@ -276,6 +310,7 @@ def is_from_agent_daemon():
 
 
 COMPLETED = {
+    "commands.svcmon": with_table,
     "core.freezer": with_reasons,
     "core.node.node": with_checks,
     "core.objects.svcdict": with_heartbeat,
@@ -319,7 +354,7 @@ class Finder(object):
             return spec_from_file_location(name, GROUP + "/__init__.py", submodule_search_locations=[GROUP])
         patch = COMPLETED.get(name)
         spec = PathFinder.find_spec(name, path, target) if patch else None
-        if spec is None or spec.loader is None or "/opensvc/core/" not in (spec.origin or ""):
+        if spec is None or spec.loader is None or "/opensvc/%s/" % name.partition(".")[0] not in (spec.origin or ""):
             return None
         spec.loader = Completing(spec.loader, patch)
         return spec

@@ -228,5 +228,25 @@ class Hb(resHb.Hb):
         self.pass_on("thaw")
 
 
+def warnings_of(service):
+    """Return why the service's heartbeat warns."""
+    for hb in service.resources_by_id.values():
+        if isinstance(hb, Hb) and not hb.disabled:
+            return [text for level, text in daemon.seen(hb.cluster_name())[1] if level == "warn"]
+    return []
+
+
+def add_column():
+    """Give plain `svcmon` of agent 1.8 the column that the earlier agents have."""
+    command = sys.modules["__main__"]
+    try:
+        if os.path.basename(command.__file__) == "svcmon.py" and daemon.is_shown_in_svcmon():
+            load_ours("opensvc_hb_column").patch(command, rcStatus.colorize_status, warnings_of)
+    except Exception:  # the agent's own table appears
+        pass
+
+
 if os.path.exists(KEPT) and is_openha_in_charge():
     Hb = load("resHbOpenHA_kept", KEPT).Hb
+else:
+    add_column()

@@ -4,6 +4,7 @@ On stand-ins for agents 1.8 and 2.1; on a real agent by `make test-agents AGENT=
 """
 
 import json
+import re
 import signal
 from pathlib import Path
 from uuid import UUID
@@ -280,3 +281,45 @@ def test_service_without_link_moves_although_its_program_does_not_end(lab):
     assert n1.run(["kill", "-0", str(span.pid)]).status != 0
     lab.heal("n1", "eth1")
     lab.wait(lambda: n2.hbmgr("switch", "web").status == 0, "n1 is a spare node again")
+
+
+def _svcmon(lab, node):
+    """Return the lines of the agent's plain `svcmon`, with single blanks."""
+    tree = "/usr/share/opensvc"
+    is_new = lab.kind.family is Family.V2
+    result = node.run(
+        [f"{tree}/bin/om", "mon"] if is_new else [f"{tree}/bin/opensvc", f"{tree}/lib/svcmon.py"]
+    )
+    return [" ".join(line.split()) for line in (result.check().out + result.err).splitlines()]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_svcmon_of_the_agent_shows_a_healthy_cluster_a_dead_peer_and_a_dead_daemon(lab):
+    if not lab.kind.keeps_status:
+        pytest.skip("agents before 1.8 have the column themselves")
+    n1, n2 = lab.nodes
+
+    def wait_for_lines(old_patterns, new_patterns):
+        patterns = new_patterns if lab.kind.family is Family.V2 else old_patterns
+
+        def is_shown():
+            lines = _svcmon(lab, n1)
+            return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
+
+        lab.wait(is_shown, f"svcmon shows {patterns}")
+
+    wait_for_lines(
+        [r".* overall \| hb", r"web .* \| up"],
+        [r"hb#openha\.eth1 running \| /.*", r"hb#0 up openha \| STARTED (n2 )?STOPPED"],
+    )
+    n2.kill()
+    wait_for_lines(
+        [r"web .* \| up", "hb of web: n2 is silent"],
+        [r"hb#openha\.eth1 running(! \| /| \| / X)", r"hb#0 warn openha \| STARTED (n2 )?UNKNOWN"],
+    )
+    n1.daemon.signal(signal.SIGKILL)
+    wait_for_lines(
+        [r"web .* \| warn", "hb of web: open-ha daemons are not running"],
+        [r"hb#openha stopped .*", r"hb#0 warn openha \|( UNKNOWN)+"],
+    )
