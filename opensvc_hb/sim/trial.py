@@ -20,7 +20,7 @@ from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.checker import Checker, Violation, log_lines
 from opensvc_hb.sim.invariants.liveness import LivenessPhase
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
-from opensvc_hb.sim.scenarios.profiles import Profile, draw_absent_node, draw_script, draw_spec
+from opensvc_hb.sim.scenarios.profiles import Profile, draw_absent_node, draw_cluster, draw_script
 from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
 
 CORE_EXCEPTION = "core raised"
@@ -68,8 +68,8 @@ def draw_trial(
 ) -> tuple[Spec, list[ScriptLine]]:
     """Return the cluster and the schedule of a trial; `only_scenarios` limits it to some scenarios."""
     random = Random(f"{profile.value} {seed} {number}")  # noqa: S311  # trials must be repeatable
-    spec = draw_spec(profile, random, nodes)
-    schedule = draw_script(profile, spec, random, only_scenarios)
+    fault_profile, spec = draw_cluster(profile, random, nodes)
+    schedule = draw_script(fault_profile, spec, random, only_scenarios)
     return replace(spec, gone=draw_absent_node(spec, random)), schedule
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from tests.conversation import parse_spec
 from tests.sim.schedules import owners, play
@@ -59,6 +60,21 @@ def test_later_one_of_two_lone_runs_counts_if_a_slot_or_a_meeting_shows_their_or
     blackout = "\n 60 kill deb1 \n 60 kill deb2 \n 61 boot deb1 \n 61 boot deb2"
     history = owners(lone_runs + meeting + blackout, scene=f"{SCENE} wait_for_peer_s=8 links={links}")
     assert history == [["deb1"]] * 4 + [["deb2"]] * 5
+
+
+def test_node_that_has_read_a_later_run_in_a_slot_still_knows_it_after_a_power_cut():
+    lines = {0: "boot deb1", 1: "boot deb2", 3: "on svc1 on deb1", 10: "kill deb1", 25: "kill deb2"}
+    lines |= {
+        29: "disk deb1 slow 0.5",
+        30: "boot deb1",
+        33: "kill deb1",
+        34: "disk deb1 fails",
+        35: "boot deb1",
+    }
+    schedule = [ScriptLine(at, line) for at, line in lines.items()]
+    world, starts = play(parse_spec(f"links=net:5,dio:5 {SCENE}".split()), schedule, rest_s=1)
+    assert starts == [["deb1"], ["deb1"], ["deb2"], ["deb2"]]
+    assert not has_newest_data(world.hosts["deb1"].core, "svc1")
 
 
 @pytest.mark.parametrize("order", ["switch svc1 on deb1", "freeze-stop svc1 on deb1", "leave deb1"])

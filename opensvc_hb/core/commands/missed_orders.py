@@ -29,4 +29,5 @@ def on_table_found(turn: Turn, event: TableFound) -> None:
         is_later = name in table and table[name].highest_epoch > instance.highest_epoch
         if is_later and has_copied_data(turn.current(), name):  # a start here must count as the last run
             turn.put(replace(instance, highest_epoch=table[name].highest_epoch))
+            turn.persist()  # else the next daemon would take the data of this node for the newest
     adopt_orders(turn, beat.standby)

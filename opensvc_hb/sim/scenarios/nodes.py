@@ -151,6 +151,17 @@ class NodeScenarios:
     def power_cut(self, node: str) -> list[str]:
         return [f"kill {node}", f"{self._offset_str(1.5, 6.0)} boot {node}"]
 
+    def blackout(self, node: str) -> list[str]:
+        """A node loses power, and later all others. It boots first, and may reach its disk only later."""
+        others = [name for name in self.spec.node_names if name != node]
+        dark_at_s = self.random.choice([0.0, self._rnd_s(1.5, 5.0)])
+        boot_at_s = dark_at_s + self._rnd_s(0.1, 1.0)
+        lines = [f"kill {node}", *(f"+{dark_at_s:.4f} kill {name}" for name in others)]
+        if self.random.random() < 0.5:
+            lines += self._disk_fails(node, boot_at_s + self._rnd_s(0.1, 1.0))
+        lines.append(f"+{boot_at_s:.4f} boot {node}")
+        return [*lines, *(f"+{boot_at_s + self._rnd_s(0.0, 8.0):.4f} boot {name}" for name in others)]
+
     def daemon_killed(self, node: str) -> list[str]:
         return [f"daemon-kill {node}", f"{self._offset_str()} daemon-start {node}"]
 

@@ -27,6 +27,8 @@ FOCUSED_SHARE = 0.5  # the share of runs that repeat only one or two kinds of fa
 
 ABSENT_NODE_SHARE = 0.25  # the share of runs in which one node stays away for good
 
+BLACKOUT_SHARE = 0.15  # with copied data, the weight of blackouts beside that of all other faults
+
 SCHEDULE_TIMEOUTS = (12.0, 45.0)  # the shortest and the longest fault schedule, in timeouts
 
 # Measured times: systemd's pause after a crash, the daemon's start, and the start of a cold stop program.
@@ -78,6 +80,8 @@ class Profile(enum.Enum):
     STALLS = "stalls"
     # The events of an ordinary week, with the default settings and the times that real programs take.
     WEEK = "week"
+    # Each service copies its data with a [sync#N]: the faults of another profile, plus blackouts.
+    SYNCED = "synced"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -87,6 +91,20 @@ _Pool = list[tuple[Scenario, float]]  # scenarios, each with its weight
 
 
 _JUDGED_WITHOUT_LEASE = (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES, Profile.STALLS)
+
+# The profiles whose clusters and faults SYNCED borrows. The others have a shared or a replicated disk.
+_SYNCED_BASES = (
+    Profile.QUIET,
+    Profile.CHAOS,
+    Profile.DISK,
+    Profile.RESOURCES,
+    Profile.RELOAD,
+    Profile.TARGETS,
+    Profile.GROUPS,
+    Profile.CONFIRMED,
+    Profile.CRASHES,
+    Profile.STALLS,
+)
 
 # For each profile, the share of clusters without a lease.
 _NO_LEASE_SHARES: Mapping[Profile, float] = {
@@ -118,7 +136,16 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
 # -- drawing a random cluster ----------------------------------------------------------------
 
 
-def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
+def draw_cluster(profile: Profile, random: Random, nodes: int) -> tuple[Profile, Spec]:
+    """Return the profile that chooses the faults of a trial, and a random spec."""
+    if profile is not Profile.SYNCED:
+        return profile, _draw_spec(profile, random, nodes)
+    base = random.choice(_SYNCED_BASES)
+    spec = _draw_spec(base, random, nodes)
+    return base, replace(spec, copy_limit_s=spec.longest_timeout_s)
+
+
+def _draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     """Return a random spec with `nodes` nodes; the profile with replicated disks always has two."""
     nodes = 2 if profile is Profile.COPIES else nodes
     timeout_s = random.choice([0.5, 1.0, 1.0, 2.0, 5.0])
@@ -250,6 +277,8 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
     end_at = now + random.uniform(*SCHEDULE_TIMEOUTS) * t
     scenarios = PlacementScenarios(random, spec)
     choices = _weighted_scenarios(profile, scenarios)
+    if spec.copy_limit_s:
+        choices.append((scenarios.blackout, BLACKOUT_SHARE * sum(weight for _, weight in choices)))
     if only:
         choices = [(scenarios.operator, 1.0), *((getattr(scenarios, name), 4.0 / len(only)) for name in only)]
     weights = [weight for _, weight in choices]
