@@ -24,6 +24,7 @@ import pytest
 
 from tests import released
 from tests.evidence import on_failure
+from tests.lab.programs import upload_server
 from tests.vm.bed import Bed, LoneBed
 from tests.vm.image import copy_disk, digest_of, ensure_image
 from tests.vm.kept import kept
@@ -166,7 +167,7 @@ def restore_cluster(new_bed, installed_disk):
                 first.make_cluster()
                 first.keep(folder)
 
-        sources = dict.fromkeys(map(inspect.getfile, (ReadmeBed, type(bed))))
+        sources = dict.fromkeys(map(inspect.getfile, (ReadmeBed, type(bed), upload_server)))
         digest = digest_of([bytes(installed_disk), *(Path(source).read_bytes() for source in sources)])
         bed.restore(kept(type(bed).__name__, digest, make))
 

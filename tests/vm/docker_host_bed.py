@@ -76,6 +76,7 @@ class DockerHostBed(WitnessBed):
     own_disk_mib = 1100 << 10
     service = "stacks"
     unit = "docker"
+    mounted_disk = "/dev/drbd0"
     add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS}"
 
     def _make_node(self, name: str, number: int) -> Vm:

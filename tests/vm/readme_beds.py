@@ -47,10 +47,14 @@ cd /; runuser -u postgres -- psql -q -c 'create user shop' -c 'create database s
 WEB_UNIT_FILE = "/usr/local/lib/systemd/system/web.service"  # a unit in /etc cannot be masked
 WEB_UNIT = """\
 [Service]
-StateDirectory=web
+StateDirectory=web web-attachments
 ExecStart=/usr/bin/python3 /usr/local/lib/upload_server.py
 [Install]
 WantedBy=multi-user.target
+"""
+FIRST_UPLOAD = """
+from urllib.request import Request, urlopen
+urlopen(Request("http://127.0.0.1:8080/0", method="PUT"))
 """
 
 
@@ -69,6 +73,7 @@ class ReadmeBed(Bed):
     own_disk_mib = 0
     service = "postgresql"
     unit = DATABASE_UNIT
+    mounted_disk = ""  # the device with the service's file system, if it has one
     administrator: str
     setup_command: str
     add_command: str
@@ -152,7 +157,7 @@ class SharedDiskBed(ReadmeBed):
 
     luns: ClassVar[Mapping[str, int]] = {"lease": 16, "data": 512}
     heartbeat_disk = f"/dev/disk/by-id/wwn-0x60014051{'0' * 24}"
-    data_disk = f"/dev/disk/by-id/wwn-0x60014052{'0' * 24}"
+    data_disk = mounted_disk = f"/dev/disk/by-id/wwn-0x60014052{'0' * 24}"
     administrator = "root"
     setup_command = "hbmgr setup n2"
     add_command = f"hbmgr add postgresql --ip {SERVICE_ADDRESS}"
@@ -186,17 +191,20 @@ class ReplicatedBed(WitnessBed):
 
     own_disk_mib = 384
     data_disk = "/dev/own-disk"
+    mounted_disk = "/dev/drbd0"
     add_command = f"sudo hbmgr add postgresql --ip {SERVICE_ADDRESS}"
 
 
 class CopiesBed(WitnessBed):
-    """The application is a web site with uploads."""
+    """The application is a web site with SQLite, attachments, git and a Maildir."""
 
     service = unit = "web"
+    server = _program(upload_server).path
     add_command = f"sudo hbmgr add web --ip {SERVICE_ADDRESS}"
 
     def _start_application(self) -> None:
         for node in self.nodes:
             node.write(_program(upload_server), File.of(WEB_UNIT_FILE, WEB_UNIT))
             node.run("systemctl enable --now web").check()
-        self.nodes[0].write(File.of("/var/lib/web/0", "an upload from the time before the cluster\n"))
+        first = self.nodes[0]
+        first.wait_for(lambda: first.run(["python3", "-c", FIRST_UPLOAD]).status == 0, "the site has data")

@@ -13,7 +13,8 @@ import pytest
 from tests.documented import excerpt
 from tests.evidence import on_failure
 from tests.lab.week.machine_events import cut_power
-from tests.lab.week.week_base import now_s, type_on
+from tests.lab.week.watch import now_s
+from tests.lab.week.week_base import type_on
 from tests.lab.week.week_judge import Event, Outcome
 from tests.nodes import on_each
 from tests.vm.docker_host_bed import CLIENTS_LINK, DIRECT_LINK, DIRECT_NETWORK, GROUP, STACKS_DIR
@@ -22,6 +23,7 @@ from tests.vm.vm import File
 from tests.vm.week.player import Player
 
 LARGE_DISK_LIMIT_S = 600.0
+DOCKER_START_S = 35.0  # of the engine and its four containers, on these machines
 ARCHIVE_UNIT = "[Service]\nType=exec\nStateDirectory=archive\nExecStart=/bin/sleep infinity\n"
 DROP_ARCHIVE_PORT = """
 tc qdisc add dev {link} ingress
@@ -185,4 +187,5 @@ EVENTS = (
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event.act.__name__)
 def test_event_loses_no_write_of_any_stack(shared_player, request, event):
     on_failure(request.node, shared_player.save_evidence)
-    shared_player.play(DockerHostWeek, event)
+    extra_wait_s = DOCKER_START_S if event.outcome.may_move else 0.0
+    shared_player.play(DockerHostWeek, event._replace(extra_wait_s=extra_wait_s))

@@ -19,6 +19,7 @@ import shlex
 import signal
 import subprocess
 import tarfile
+import tempfile
 import threading
 import time
 from abc import abstractmethod
@@ -133,6 +134,7 @@ class Vm(ClusterNode):
         self._supply: Optional[threading.Thread] = None
         self._kernel: Optional[subprocess.Popen] = None
         self._ssh: Optional[subprocess.Popen] = None
+        self._connecting = threading.Lock()  # of `_ssh`
         self._is_wanted = False
 
     @property
@@ -204,6 +206,22 @@ class Vm(ClusterNode):
         """Let it go on."""
         os.kill(self._kernel_pid(), signal.SIGCONT)
 
+    def snapshot(self, *disks: Path) -> dict[Path, Path]:
+        """Copy disks of the running machine at one moment, as a provider does; return the copy of each."""
+        folder = Path(tempfile.mkdtemp(prefix="snapshot-", dir=self.folder))
+        self.pause()
+        try:  # no flush, because the machine's peer must not lose its patience
+            subprocess.run(["cp", "--sparse=always", "--reflink=auto", *disks, folder], check=True)
+        finally:
+            self.resume()
+        return {disk: folder / disk.name for disk in disks}
+
+    def restore(self, snapshot: Mapping[Path, Path]) -> None:
+        """Put the copies in the places of their disks. The machine is off, and the snapshot is used up."""
+        assert not self.is_on, f"{self.name} still runs"
+        for disk, copy in snapshot.items():
+            subprocess.run(["sync", copy.replace(disk)], check=True)
+
     def _supply_power(self) -> None:
         """Run the machine, again after each reset, until it turns itself off or its plug is pulled."""
         while self._is_wanted:
@@ -259,6 +277,18 @@ class Vm(ClusterNode):
             ended.stderr.decode(errors="replace"),
         )
 
+    def command_for(self, argv: Sequence[str]) -> Sequence[str]:
+        """Return the command that runs a program here, and ends with this boot; nothing before the boot."""
+        with contextlib.suppress(LabError):
+            if self.is_on and self._answers():
+                only_shared = (
+                    "-o",
+                    "ProxyCommand=false",
+                )  # a connection of its own would outlive a power cut
+                options = (*self._ssh_options(), *only_shared)
+                return [*self.network, "ssh", *options, "-T", self._login(), shlex.join(argv)]
+        return ()
+
     def shell(self, script: str, timeout_s: float = RUN_LIMIT_S) -> Result:
         return self.run(f"set -e\n{script}", timeout_s)
 
@@ -308,25 +338,29 @@ class Vm(ClusterNode):
         """Make the connection that all commands share; False while the machine does not answer."""
         if not self.is_on:
             raise LabError(f"{self.name} went off while it booted:\n{self.console_tail()}")
-        connection = self._ssh  # a reset ends it from the thread of the power
-        if connection is None or connection.poll() is not None:
-            (self.folder / "ssh").unlink(missing_ok=True)
-            forward = ("-o", "StreamLocalBindUnlink=yes", "-L", f"{self.folder}/control:{CONTROL_SOCKET}")
-            self._ssh = subprocess.Popen(
-                [*self.network, "ssh", *self._ssh_options(), *forward, "-M", "-N", "-T", self._login()],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                start_new_session=True,
-            )
+        with self._connecting:
+            if self._ssh is None or self._ssh.poll() is not None:
+                self._connect()
         return (self.folder / "ssh").exists()
 
-    def _hang_up(self) -> None:
-        connection, self._ssh = self._ssh, None
-        if connection is not None:
-            connection.kill()
-            connection.wait()
+    def _connect(self) -> None:
         (self.folder / "ssh").unlink(missing_ok=True)
+        forward = ("-o", "StreamLocalBindUnlink=yes", "-L", f"{self.folder}/control:{CONTROL_SOCKET}")
+        self._ssh = subprocess.Popen(
+            [*self.network, "ssh", *self._ssh_options(), *forward, "-M", "-N", "-T", self._login()],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+
+    def _hang_up(self) -> None:
+        with self._connecting:
+            connection, self._ssh = self._ssh, None
+            if connection is not None:
+                connection.kill()
+                connection.wait()
+            (self.folder / "ssh").unlink(missing_ok=True)
 
     # -- what it leaves to read ---------------------------------------------------------------------
 

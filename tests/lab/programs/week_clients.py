@@ -1,8 +1,8 @@
 """The users of a site: `week_clients.py NAME=KIND:HOST...`, of the kinds sql, web and upload.
 
 Runs on the client of a site. Each answer is a line: the name, a number, and the seconds of CLOCK_BOOTTIME.
-For a database, that number is a row which it has confirmed, and for an upload it is the file's name.
-`week_clients.py --stored KIND:HOST` prints the numbers that such a server has.
+For a database, that number is a row which it has confirmed, and for an upload it is the attachment's name.
+`week_clients.py --stored HOST` prints the numbers that a database has.
 """
 
 import contextlib
@@ -65,9 +65,7 @@ def upload(host, numbers, tell):
     tell(number)
 
 
-def stored_numbers(kind, host):
-    if kind == "upload":
-        return request(host, "GET", "/").split()
+def stored_numbers(host):
     with contextlib.closing(psycopg2.connect(host=host, user="shop", password="secret")) as database:
         cursor = database.cursor()
         cursor.execute("select number from rows")
@@ -90,7 +88,7 @@ def use(name, kind, host):
 if __name__ == "__main__":
     psycopg2.extensions.set_wait_callback(wait_for_database)
     if sys.argv[1] == "--stored":
-        print(*stored_numbers(*sys.argv[2].split(":")))
+        print(*stored_numbers(sys.argv[2]))
         sys.exit()
     for argument in sys.argv[1:]:
         client_name, _, target = argument.partition("=")

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Callable, NamedTuple
+from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.findings import entries_of
+from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, type_on
 from tests.nodes import ClusterNode, LabError
 from tests.waiting import poll
 
 FADING_S = 15.0  # an alarm of the past event may still be on its way out
+ENDING_S = LIMIT_S / 2  # for a finding, after its command
 
 
 class Advice(NamedTuple):
@@ -21,8 +23,12 @@ class Advice(NamedTuple):
 
 def advice_of(node: ClusterNode) -> list[Advice]:
     """Return the commands of a plain `hbmgr status`, in their order."""
+    return _advice_in(node.wait_for(node.daemon_status, "its daemon answers"), node)
+
+
+def _advice_in(status: dict, node: ClusterNode) -> list[Advice]:
     advice = []
-    for entry in entries_of(node.wait_for(node.daemon_status, "its daemon answers")):
+    for entry in entries_of(status):
         _words, remedy = brief_of(entry)
         if remedy is not None:
             advice.append(Advice(entry.roots[0].id, remedy.line, remedy.nodes or (node.name,)))
@@ -34,19 +40,51 @@ def follow_advice(week: BaseWeek) -> list[str]:
     for node in week.pair:
         while not poll(lambda node=node: not advice_of(node), FADING_S, pause_s=2.0):
             for advice in advice_of(node)[:1]:
-                week.show_status(node)
                 try:
                     _type(week, node, advice)
                 except LabError as error:
                     return [f"{advice}: {error}"]
+                if not poll(lambda node=node, advice=advice: advice not in advice_of(node), ENDING_S, 2.0):
+                    return [f"{advice}: the finding stays"]
     return []
 
 
+def says_all_is_well(node: ClusterNode) -> bool:
+    return _is_well(node.daemon_status())
+
+
+def follow_advice_until_well(week: BaseWeek) -> None:
+    """Type each lasting command once. Return at the moment when one node says that all is well."""
+    first_seen_at: dict[Advice, float] = {}
+    typed: set[Advice] = set()
+
+    def look() -> bool:
+        statuses = {node: node.daemon_status() for node in week.pair}
+        if any(map(_is_well, statuses.values())):
+            return True
+        for node, status in statuses.items():
+            for advice in _advice_in(status, node)[:1] if status else ():
+                has_lasted = now_s() > first_seen_at.setdefault(advice, now_s()) + FADING_S
+                if has_lasted and advice not in typed and all(statuses.values()):
+                    typed.add(advice)
+                    _type(week, node, advice)
+                    return False
+        return False
+
+    if not poll(look, 2 * LIMIT_S, pause_s=0.5):
+        raise LabError(f"no status says that all is well, after {sorted(typed)}\n{week.report()}")
+
+
+def _is_well(status: Optional[dict]) -> bool:
+    return status is not None and status["verdict"]["text"].startswith("all is well")
+
+
 def _type(week: BaseWeek, reader: ClusterNode, advice: Advice) -> None:
-    print(f"TYPED {advice}")
-    type_on([node for node in week.nodes if node.name in advice.nodes], advice.line)
-    if not poll(lambda: advice not in advice_of(reader), LIMIT_S / 2, pause_s=2.0):
-        raise LabError("the finding stays")
+    week.show_status(reader)
+    line = week.with_answers(advice.finding, advice.line)
+    print(f"TYPED {advice._replace(line=line)}")
+    with week.typing():
+        type_on([node for node in week.nodes if node.name in advice.nodes], line)
 
 
 def mistake(name: str, on_active: str = ":", on_spare: str = ":") -> Callable[[BaseWeek], None]:

@@ -60,6 +60,7 @@ def wait_for_dependency(week: Week) -> None:
     type_on(week.servers, f"systemctl restart {PHP_UNIT} || true")
     time.sleep(70.0)
     type_on(week.nodes, "rm /run/away")
+    week.end_outage()
     week.wait_until_served()
     type_on(week.nodes, f"rm {folder}/late.conf; systemctl daemon-reload")
 
@@ -75,18 +76,21 @@ def recover_slowly(week: Week) -> None:
     cp --archive /root/settings {settings}
     """
     type_on(week.servers, script)
+    week.end_outage()
 
 
 def occupy_all_workers(week: Week) -> None:
     hosts = (week.address("shop"), PLAIN_ADDRESS) * PHP_WORKERS
     urls = " ".join(f"'http://{host}:8080/index.php?busy=55'" for host in hosts)
     week.client.run(f"curl --fail --silent --parallel --parallel-immediate {urls}", LIMIT_S)
+    week.end_outage()
 
 
 def stop_slowly(week: Week) -> None:
     checkpointer = "$(pgrep --uid postgres --full checkpointer)"
     hold = f"pid={checkpointer}; kill -STOP $pid; (sleep 25; kill -CONT $pid) &"
     type_on(week.servers, f"{hold} systemctl restart {DATABASE_UNIT}")
+    week.end_outage()
 
 
 def use_all_connections(week: Week) -> None:

@@ -33,6 +33,7 @@ def cut_all_cables(week: BaseWeek, seconds: float) -> None:
     on_each(week.nodes, lambda node: week.set_cable(node, is_connected=False))
     time.sleep(seconds)
     on_each(week.nodes, lambda node: week.set_cable(node, is_connected=True))
+    week.end_outage()
 
 
 def _fail_lease_storage(week: BaseWeek, seconds: float) -> None:
@@ -80,6 +81,7 @@ def restart_both_daemons_slowly(week: BaseWeek) -> None:
 
 def pause_all(week: BaseWeek) -> None:
     on_each(week.nodes, lambda node: week.pause(node, 5.0))
+    week.end_outage()
 
 
 def fail_heartbeat_disk_without_spare(week: BaseWeek) -> None:
@@ -163,6 +165,7 @@ def cut_power(week: BaseWeek) -> None:
 def cut_all_power(week: BaseWeek) -> None:
     on_each(week.nodes, lambda node: node.kill())
     on_each(week.nodes, week.power_on)
+    week.end_outage()
 
 
 def pause_active_node(week: BaseWeek) -> None:

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import functools
 import subprocess
-import time
 from abc import abstractmethod
 from pathlib import Path
 from typing import Iterable, NamedTuple, Optional, Sequence
 
+from tests.lab.week.watch import Parts, Watch, now_s
 from tests.nodes import ClusterNode, LabError, on_each
 from tests.waiting import poll
 
 LIMIT_S = 240.0
+WAKING_LIMIT_S = 45.0  # for a node that wakes after its takeover, to be reset or to stop
 GAP_MAX_S = 2.5  # between two answers of a server that serves steadily
 
 
@@ -29,15 +31,12 @@ class Trait(enum.Flag):
     DATA_DISK = enum.auto()  # shared or replicated, with PostgreSQL on it
     NAS = enum.auto()
     WITNESS = enum.auto()
+    OWN_DATA = enum.auto()  # each node has a replica or a copy
 
 
 class Answer(NamedTuple):
     number: int
     at: float
-
-
-def now_s() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def type_on(nodes: Iterable[ClusterNode], script: str) -> None:
@@ -56,11 +55,19 @@ class BaseWeek(contextlib.ExitStack):
     active: ClusterNode
     spare: ClusterNode
     _log: Path  # the output of week_clients.py
+    _outage_ends: tuple[float, ...] = ()
 
     # -- what each site does in its own way -------------------------------------------------------
 
     @abstractmethod
     def address(self, service: str) -> str: ...
+
+    @abstractmethod
+    def parts(self, service: str) -> Parts: ...
+
+    @abstractmethod
+    def command_on(self, node: ClusterNode, argv: Sequence[str]) -> Sequence[str]:
+        """Return the command that runs a program on a node until its power is off; nothing while it is."""
 
     @abstractmethod
     def stored_rows(self) -> set[int]: ...
@@ -102,6 +109,22 @@ class BaseWeek(contextlib.ExitStack):
         """Return what is wrong with the data disk. Only a site with kernels of its own examines it."""
         return []
 
+    def unequal_blocks(self) -> list[int]:
+        """Return the numbers of the blocks in which the two replicas differ, if the site has replicas."""
+        return []
+
+    def take_foreign_changes(self) -> list[str]:
+        """Return the running service's files that no client and no typed command has changed."""
+        return []
+
+    def with_answers(self, finding: str, line: str) -> str:
+        """Return a command of the status, with the options that stand for a person's answers to it."""
+        return line
+
+    def typing(self) -> contextlib.AbstractContextManager:
+        """Return the context in which a person types a command of the status."""
+        return contextlib.nullcontext()
+
     def take_messages(self, is_news_expected: bool) -> Optional[list[str]]:
         """Return the titles of the cluster's messages since the last call; None if the site has no chat."""
         return None
@@ -119,6 +142,14 @@ class BaseWeek(contextlib.ExitStack):
     def longest_wait_s(self, client: str, since: float) -> float:
         times = [since, *(answer.at for answer in self.answers(client) if answer.at > since), now_s()]
         return max(end - begin for begin, end in zip(times, times[1:]))
+
+    def end_outage(self) -> None:
+        """Note that no server at all could answer until now. The judge counts the clients' wait from here."""
+        self._outage_ends += (now_s(),)
+
+    def take_outage_ends(self) -> tuple[float, ...]:
+        ends, self._outage_ends = self._outage_ends, ()
+        return ends
 
     def wait_until_served(self, seconds: float = 0.0) -> None:
         """Return when all clients have been served for so long, beginning now or later.
@@ -165,6 +196,19 @@ class BaseWeek(contextlib.ExitStack):
         """Ask the kernel, because the node's daemon may be away."""
         addresses = node.status("ip -brief address")
         return {name for name in self.services if f" {self.address(name)}/" in addresses}
+
+    @functools.cached_property
+    def _watch(self) -> Watch:
+        launchers = {node.name: functools.partial(self.command_on, node) for node in self.pair}
+        return self.enter_context(Watch(launchers, [self.parts(service) for service in self.services]))
+
+    def take_overlaps(self) -> list[str]:
+        """Return a text for each time that a service was on both nodes. The first call begins to watch."""
+        return self._watch.take_overlaps()
+
+    def standing_still(self, node: ClusterNode) -> contextlib.AbstractContextManager:
+        """Return the context in which a node is paused, wakes, and must give its services up at once."""
+        return self._watch.excusing(node.name)
 
     def processes(self) -> str:
         """Return a text that changes with each new start of an application on the active node."""

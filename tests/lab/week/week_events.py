@@ -5,7 +5,7 @@ Nobody types a command of the cluster to recover from an event, except from a mi
 
 from __future__ import annotations
 
-from typing import Iterable
+from typing import Callable, Iterable
 
 from tests.lab.week import application_events as applications
 from tests.lab.week import machine_events as machines
@@ -13,6 +13,7 @@ from tests.lab.week.advice import mistake
 from tests.lab.week.week_base import Trait
 from tests.lab.week.week_judge import Event, Outcome
 from tests.vm.week import kernel_events as kernels
+from tests.vm.week import restore_events as restores
 
 LEASE_EVENTS = (
     Event("our daemon crashes", machines.crash_daemon, Outcome.UNTOUCHED),
@@ -139,7 +140,12 @@ MISTAKES = (
 FAILURE_EVENTS = (
     Event("the database crashes", machines.crash_application, Outcome.STAYS, is_reported=True),
     Event(
-        "the database hangs", applications.hang_database, Outcome.STAYS, Trait.PLAIN_SERVER, is_compared=False
+        "the database hangs",
+        applications.hang_database,
+        Outcome.STAYS,
+        Trait.PLAIN_SERVER,
+        is_compared=False,
+        extra_wait_s=60.0,  # the check's patience with a database that may only be busy
     ),
     Event("the cable is pulled", machines.pull_cable, Outcome.MAY_MOVE, Trait.PLAIN_SERVER),
     Event(
@@ -182,7 +188,23 @@ FAILURE_EVENTS = (
         is_reported=True,
     ),
 )
-EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *FAILURE_EVENTS)
+
+
+def _restore(name: str, act: Callable, needs: Trait) -> Event:
+    """The incidents are the loss of the machine, its return with old data, and the power cut."""
+    return Event(name, act, Outcome.MAY_MOVE, needs, is_reported=True, incidents=3)
+
+
+RESTORE_EVENTS = (
+    _restore("the spare is restored", restores.restore_spare, Trait.KERNELS),
+    _restore("the former owner is restored", restores.restore_former_owner, Trait.KERNELS),
+    _restore(
+        "only the former owner's data are restored", restores.restore_data_of_former_owner, Trait.OWN_DATA
+    ),
+    _restore("only the spare's data are restored", restores.restore_data_of_spare, Trait.OWN_DATA),
+    _restore("only the shared data disk is restored", restores.restore_shared_data, Trait.NAS),
+)
+EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *RESTORE_EVENTS, *FAILURE_EVENTS)
 
 
 def playable(traits: Trait, events: Iterable[Event] = EVENTS) -> list[Event]:

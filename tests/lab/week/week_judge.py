@@ -7,9 +7,13 @@ import os
 from typing import Callable, NamedTuple
 
 from tests.lab.week.advice import follow_advice
-from tests.lab.week.week_base import GAP_MAX_S, BaseWeek, Trait, now_s
+from tests.lab.week.watch import now_s
+from tests.lab.week.week_base import GAP_MAX_S, BaseWeek, Trait
 
 MESSAGES_MAX = 2  # one for an incident, and one for its end
+# A client may wait for one timeout, and so much longer. With a timeout of up to 15 s, a lost minute shows.
+UNTOUCHED_SLACK_S = 20.0  # TCP and DRBD try again
+START_SLACK_S = 45.0  # a slow machine stops and starts the service
 
 
 class Outcome(enum.Enum):
@@ -26,9 +30,13 @@ class Outcome(enum.Enum):
 
 
 class Fault(enum.Enum):
+    TWICE = "a service was on both nodes"
+    LONG_WAIT = "a client has waited too long"
     RESET = "a needless reset"
     LOST_ROWS = "confirmed rows are lost"
     DAMAGE = "the data disk is damaged"
+    UNEQUAL_REPLICAS = "the replicas differ"
+    FOREIGN_CHANGE = "the cluster has changed a file of the running service"
     MOVED = "a service has moved"
     RESTARTED = "an application was restarted"
     MESSAGES = "too many messages"
@@ -43,10 +51,17 @@ class Event(NamedTuple):
     needs: Trait = Trait.NONE
     is_compared: bool = True  # False if the plain server is left out, because it would never recover
     is_reported: bool = False  # True if a failure ends the application, so that a message must come
+    incidents: int = 1
+    extra_wait_s: float = 0.0  # what the application or its check needs, beyond an ordinary start
+
+    def wait_limit_s(self, timeout_s: float) -> float:
+        slack_s = UNTOUCHED_SLACK_S if self.outcome is Outcome.UNTOUCHED else START_SLACK_S
+        return timeout_s + slack_s + self.extra_wait_s
 
 
 class Observation(NamedTuple):
     waits_s: dict[str, float]  # the longest wait of each client
+    needless_wait_s: float  # the longest one of the cluster's clients, while a server could have answered
     has_moved: bool
     has_new_processes: bool
     lost_rows: list[int]
@@ -60,31 +75,43 @@ def observe(week: BaseWeek, event: Event) -> Observation:
     event.act(week)
     week.wait_until_served()
     waits_s = {client: week.longest_wait_s(client, began_at) for client in week.clients}
+    possible_at = max([began_at, *week.take_outage_ends()])
+    needless_wait_s = max(week.longest_wait_s(service, possible_at) for service in week.services)
     week.wait_until_protected()
     has_moved = bool(week.services_on(week.spare))
-    return Observation(waits_s, has_moved, week.processes() != processes, week.lost_rows())
+    return Observation(waits_s, needless_wait_s, has_moved, week.processes() != processes, week.lost_rows())
 
 
 def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
     """Play an event, and print the clients' waits; return each fault with its evidence."""
     print(f"==== {event.name}")
+    overlaps = week.take_overlaps()
     seen = observe(week, event)
     resets = week.take_resets()
     bad_advice = follow_advice(week)
     messages = week.take_messages(is_news_expected=event.is_reported or seen.has_new_processes)
+    overlaps += week.take_overlaps()
+    overlaps += sorted(week.services_on(week.active) & week.services_on(week.spare))
+    limit_s = event.wait_limit_s(week.timeout_s)
     is_harmless = event.outcome is Outcome.UNTOUCHED and max(seen.waits_s.values()) <= GAP_MAX_S
     figures = [f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items()]
+    figures.append(f"{seen.needless_wait_s:.1f} of {limit_s:g} s that are allowed")
     figures.append(f"{len(resets)} resets")
     if messages is not None:
         figures.append(f"{len(messages)} messages")
     print(f"MEASURED {event.name}: {', '.join(figures)}, at a load of {os.getloadavg()[0]:.1f}")
     evidence = {
+        Fault.TWICE: overlaps,
+        Fault.LONG_WAIT: seen.needless_wait_s > limit_s and seen.needless_wait_s,
         Fault.RESET: event.outcome is not Outcome.MAY_RESET and resets,
         Fault.LOST_ROWS: seen.lost_rows,
         Fault.DAMAGE: seen.has_new_processes and week.damage(),
+        Fault.UNEQUAL_REPLICAS: seen.has_new_processes and week.unequal_blocks(),
+        Fault.FOREIGN_CHANGE: week.take_foreign_changes(),
         Fault.MOVED: seen.has_moved and not event.outcome.may_move,
         Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
-        Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX) and messages,
+        Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX * event.incidents)
+        and messages,
         Fault.SILENCE: event.is_reported and messages == [],
         Fault.ADVICE: bad_advice,
     }

@@ -6,18 +6,21 @@ OpenSVC agent, that agent runs the services, on Debian 12: the agents need modul
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Sequence
 
 from tests.lab.agents.trees import REAL
-from tests.lab.installed_lab import CleanSystem
+from tests.lab.installed_lab import PATH, CleanSystem
 from tests.lab.lease.resets import JUDGE, refused_resets
 from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
 from tests.lab.stock.recipes import read_recipes
-from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
+from tests.lab.week.watch import Parts
+from tests.lab.week.week_base import LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
 from tests.nodes import on_each
 
 POSTGRESQL_VERSION, PHP_VERSION, PYTHON_VERSION = ("15", "8.2", "3.11") if REAL else ("17", "8.4", "3.13")
@@ -163,6 +166,18 @@ class Week(Site, BaseWeek):
     def address(self, service: str) -> str:
         return self._recipes[service].address
 
+    def parts(self, service: str) -> Parts:
+        units = (DATABASE_UNIT,) if service == "pg" else (PHP_UNIT, "nginx")
+        return Parts(service, self.address(service), f"/dev/disk/by-id/scsi-{service}", units)
+
+    def command_on(self, node: Server, argv: Sequence[str]) -> Sequence[str]:
+        """Until its process 1 is systemd, a node has this host's files."""
+        pid = node.pid
+        with contextlib.suppress(OSError):
+            if Path(f"/proc/{pid}/comm").read_text() == "systemd\n":
+                return ["nsenter", "--all", "--target", str(pid), "env", "-i", f"PATH={PATH}", *argv]
+        return ()
+
     # -- the clients ------------------------------------------------------------------------------
 
     def _start_clients(self) -> None:
@@ -213,9 +228,12 @@ class Week(Site, BaseWeek):
     def pause_beyond_takeover(self) -> None:
         """The node wakes with mounts that the other one has taken. A container cannot reset itself."""
         former_resets = self.active.resets()
-        on_each(self.servers, lambda node: node.pause(2 * self.timeout_s))
-        self.active.wait_for(lambda: self.active.resets() != former_resets, "its guardian decides a reset")
-        self.active.kill()
+        with self.standing_still(self.active):
+            on_each(self.servers, lambda node: node.pause(2 * self.timeout_s))
+            self.active.wait_for(
+                lambda: self.active.resets() != former_resets, "its guardian decides a reset", WAKING_LIMIT_S
+            )
+            self.active.kill()
         self.active.power_on()
 
     def set_cable(self, node: Server, is_connected: bool) -> None:

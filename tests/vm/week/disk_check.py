@@ -31,6 +31,13 @@ def damage_of(image: Image, snapshot: Path) -> list[str]:
     return [ended.stdout + ended.stderr] if ended.returncode else []
 
 
+def unequal_blocks(one: Path, other: Path, size_bytes: int) -> list[int]:
+    """Compare two disks byte for byte; return the numbers of the blocks that differ."""
+    with one.open("rb") as first, other.open("rb") as second:
+        numbers = range(size_bytes // BLOCK_BYTES)
+        return [number for number in numbers if first.read(BLOCK_BYTES) != second.read(BLOCK_BYTES)]
+
+
 def block_sums(disk: Path, size_bytes: int) -> list[int]:
     with disk.open("rb") as file:
         return [zlib.crc32(file.read(BLOCK_BYTES)) for _ in range(size_bytes // BLOCK_BYTES)]

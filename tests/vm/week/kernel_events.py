@@ -54,6 +54,7 @@ def pause_unevenly(week: KernelWeek) -> None:
         week.pause(node, 8.0)
 
     on_each(week.pair, pause)
+    week.end_outage()
 
 
 def reboot_active_node(week: KernelWeek) -> None:
@@ -73,6 +74,7 @@ def reboot_spare_without_witness(week: KernelWeek) -> None:
 def boot_owner_alone(week: KernelWeek) -> None:
     on_each(week.pair, Vm.kill)
     week.power_on(week.active)
+    week.end_outage()
     week.wait_until_served(3.0)
     week.power_on(week.spare)
 
@@ -81,6 +83,7 @@ def reboot_nas(week: SharedDiskWeek) -> None:
     week.third_machine.kill()
     time.sleep(NAS_BOOT_S)
     week.power_on(week.third_machine)
+    week.end_outage()
 
 
 def reboot_forgetful_nas(week: SharedDiskWeek) -> None:
@@ -98,3 +101,4 @@ def boot_nas_last(week: SharedDiskWeek) -> None:
 
     on_each(week.nodes, Vm.kill)
     on_each(week.nodes, power_on)
+    week.end_outage()

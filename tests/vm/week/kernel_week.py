@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import shutil
 import subprocess
 import time
 from abc import abstractmethod
 from pathlib import Path
-from typing import Iterator, Optional
+from typing import Callable, Iterator, Optional, Sequence
 
-from tests.lab.week.week_base import LIMIT_S, BaseWeek, Trait, type_on
-from tests.vm.readme_beds import SERVICE_ADDRESS, CopiesBed, ReadmeBed, ReplicatedBed, SharedDiskBed
+from tests.lab.week.watch import Parts, now_s
+from tests.lab.week.week_base import LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
+from tests.vm.readme_beds import SERVICE_ADDRESS, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
 from tests.vm.week.chat import Chat
-from tests.vm.week.disk_check import block_sums, damage_of
-from tests.waiting import poll
+from tests.vm.week.disk_check import block_sums, damage_of, unequal_blocks
 
 DATA_FOLDER = "/var/lib/postgresql/15/main"
 # Debian's Python has psycopg2.
@@ -24,6 +26,16 @@ DROP_UDP = """
 tc qdisc add dev eth0 ingress
 tc filter add dev eth0 ingress protocol ip u32 match ip protocol 17 0xff action drop
 """
+PSQL = "cd /; runuser -u postgres -- psql --quiet --no-align --tuples-only shop"
+# These rows fill parts of the disk that were not in use at the snapshot, so DRBD's activity log lacks them.
+DAYS_ROWS = 60_000
+DAYS_WORK = f"""
+{PSQL} -c 'create table if not exists days (number int, filler text)' -c checkpoint \\
+    -c "insert into days select generate_series(1, {DAYS_ROWS}), repeat('x', 200)" -c checkpoint
+"""
+SNAPSHOT_TRIES = 3
+
+Restore = Callable[[], None]
 
 
 class KernelWeek(BaseWeek):
@@ -66,12 +78,16 @@ class KernelWeek(BaseWeek):
     def address(self, service: str) -> str:
         return SERVICE_ADDRESS
 
-    def stored_rows(self) -> set[int]:
-        argv = [*self.bed.network.words, *CLIENTS, "--stored", self._target]
-        rows = wait(
-            lambda: subprocess.run(argv, stdout=subprocess.PIPE).stdout, LIMIT_S, "the rows are listed"
-        )
-        return {int(name) for name in rows.split() if name.isdigit()}  # a merge has a folder there meanwhile
+    def owner(self) -> Vm:
+        """Return the node that runs the service now; `active` is the one at the beginning of the event."""
+        [owner] = (node for node in self.pair if node.is_on and self.services_on(node))
+        return owner
+
+    def parts(self, service: str) -> Parts:
+        return Parts(service, SERVICE_ADDRESS, self.bed.mounted_disk, self.units)
+
+    def command_on(self, node: Vm, argv: Sequence[str]) -> Sequence[str]:
+        return node.command_for(argv)
 
     def take_resets(self) -> list[str]:
         """Each boot counts for which nobody has turned the power on."""
@@ -83,6 +99,27 @@ class KernelWeek(BaseWeek):
         command = "hbmgr status; hbmgr events --all | tail -n 40; tail -n 20 /var/log/opensvc/guardian.log"
         parts = [f"{node.name}: {node.run(command).out}\n{node.console_tail()}" for node in self.pair]
         return "\n".join(parts)
+
+    # -- backups ----------------------------------------------------------------------------------
+
+    def snapshot_machine(self, node: Vm) -> Restore:
+        """Copy all disks of a running node; return the function that restores them while it is off."""
+        return self._snapshot(node, node.root_disk, *node.disks)
+
+    def snapshot_data(self, node: Vm) -> Restore:
+        """Do the same for only the service's data."""
+        return self._snapshot(node, *node.disks)
+
+    def do_days_work(self) -> None:
+        """Return when both nodes have writes that an earlier snapshot lacks."""
+        self.wait_until_served()
+
+    def before_power_cut(self) -> None:
+        """Save what only the running node's memory can tell the judge."""
+
+    def _snapshot(self, node: Vm, *disks: Path) -> Restore:
+        node.run("sync").check()
+        return functools.partial(node.restore, node.snapshot(*disks))
 
     # -- the hardware -----------------------------------------------------------------------------
 
@@ -109,15 +146,17 @@ class KernelWeek(BaseWeek):
         node = self.active
         pause, wake = (node.suspend, node.go_on) if stops_clock else (node.pause, node.resume)
         boots = node.boots
-        pause()
-        self.wait_until_moved()
-        self.wait_until_served(3.0)
-        with self._forbidding_writes():
-            wake()
-            node.wait_for(
-                lambda: node.boots > boots or node.known_states(self.bed.service).get(node.name) == "STOPPED",
-                "it is reset, or has stopped the service",
-            )
+
+        def has_given_up() -> bool:
+            return node.boots > boots or node.known_states(self.bed.service).get(node.name) == "STOPPED"
+
+        with self.standing_still(node):
+            pause()
+            self.wait_until_moved()
+            self.wait_until_served(3.0)
+            with self._forbidding_writes():
+                wake()
+                node.wait_for(has_given_up, "it is reset, or has stopped the service", WAKING_LIMIT_S)
 
     def _forbidding_writes(self) -> contextlib.AbstractContextManager:
         """Return a context that fails if the former active node changes the data disk of the new one."""
@@ -133,52 +172,55 @@ class KernelWeek(BaseWeek):
         type_on(self.pair, "tc qdisc delete dev eth0 ingress" if is_connected else DROP_UDP)
 
 
-class CopiesWeek(KernelWeek):
-    """A witness, and copies of a web site's uploads."""
-
-    bed_kind = CopiesBed
-    client_kind = "upload"
-    traits = Trait.KERNELS | Trait.WITNESS
-
-    def set_data_disk(self, is_connected: bool) -> None:
-        raise AssertionError("this cluster has no data disk")
-
-    def lost_rows(self) -> list[int]:
-        """The last uploads before a takeover come back with the first copy after their node's return."""
-        missing_rows = super().lost_rows
-        poll(lambda: not missing_rows(), LIMIT_S, pause_s=3.0)
-        return missing_rows()
-
-
 class DatabaseWeek(KernelWeek):
     """PostgreSQL on a disk that the judge can read from outside."""
 
     client_kind = "sql"
+    _days = 0  # the calls of `do_days_work`
 
     @abstractmethod
     def _data_of(self, node: Vm) -> tuple[Vm, Path]:
         """Return the machine that stores a node's data, and the file of that disk."""
 
+    def stored_rows(self) -> set[int]:
+        argv = [*self.bed.network.words, *CLIENTS, "--stored", SERVICE_ADDRESS]
+        rows = wait(
+            lambda: subprocess.run(argv, stdout=subprocess.PIPE).stdout, LIMIT_S, "the rows are listed"
+        )
+        return set(map(int, rows.split()))
+
+    def do_days_work(self) -> None:
+        type_on([self.owner()], DAYS_WORK)
+        self._days += 1
+        super().do_days_work()
+
     def damage(self) -> list[str]:
-        [owner] = (node for node in self.pair if node.is_on and self.services_on(node))
+        owner = self.owner()
         machine, disk = self._data_of(owner)
-        snapshot = self.bed.workdir / "snapshot.img"
-        machine.pause()
-        subprocess.run(["cp", "--sparse=always", disk, snapshot], check=True)
-        machine.resume()
-        return damage_of(self.bed.image, snapshot)
+        snapshot = machine.snapshot(disk)[disk]
+        found = damage_of(self.bed.image, snapshot)
+        snapshot.unlink()
+        if self._days:
+            count = owner.run(f"{PSQL} -c 'select count(*) from days'")
+            found += [] if count.out.split() == [str(self._days * DAYS_ROWS)] else [str(count)]
+        return found
+
+    @contextlib.contextmanager
+    def _frozen(self, node: Vm) -> Iterator[int]:
+        """Let a node write nothing to the data disk; yield the disk's size without DRBD's own data."""
+        size_bytes = int(node.status(f"blockdev --getsize64 {self.bed.mounted_disk}"))
+        type_on([node], f"fsfreeze --freeze {DATA_FOLDER}")
+        yield size_bytes
+        type_on([node], f"fsfreeze --unfreeze {DATA_FOLDER}")
 
     @contextlib.contextmanager
     def _forbidding_writes(self) -> Iterator[None]:
         """The new owner's file system is frozen meanwhile, so each change comes from the other node."""
         _machine, disk = self._data_of(self.spare)
-        device = f"$(findmnt --noheadings --nofsroot --output SOURCE --target {DATA_FOLDER})"
-        size_bytes = int(self.spare.status(f"blockdev --getsize64 {device}"))  # without DRBD's own data
-        type_on([self.spare], f"fsfreeze --freeze {DATA_FOLDER}")
-        before = block_sums(disk, size_bytes)
-        yield
-        changed = sum(old != new for old, new in zip(before, block_sums(disk, size_bytes)))
-        type_on([self.spare], f"fsfreeze --unfreeze {DATA_FOLDER}")
+        with self._frozen(self.spare) as size_bytes:
+            before = block_sums(disk, size_bytes)
+            yield
+            changed = sum(old != new for old, new in zip(before, block_sums(disk, size_bytes)))
         print(f"MEASURED the woken {self.active.name} has changed {changed} of {len(before)} blocks")
         assert changed == 0
 
@@ -187,10 +229,26 @@ class ReplicatedWeek(DatabaseWeek):
     """A witness, and DRBD."""
 
     bed_kind = ReplicatedBed
-    traits = Trait.KERNELS | Trait.WITNESS | Trait.DATA_DISK
+    traits = Trait.KERNELS | Trait.WITNESS | Trait.DATA_DISK | Trait.OWN_DATA
 
     def _data_of(self, node: Vm) -> tuple[Vm, Path]:
         return node, node.disks[0]
+
+    def unequal_blocks(self) -> list[int]:
+        with self._frozen(self.owner()) as size_bytes:
+            return unequal_blocks(*(node.disks[0] for node in self.pair), size_bytes)
+
+    def _snapshot(self, node: Vm, *disks: Path) -> Restore:
+        """If DRBD disconnects meanwhile, the snapshot has an old generation, which DRBD notices by itself."""
+        question = f"drbdadm get-gi {self.bed.service} | cut -d: -f1"
+        for _ in range(SNAPSHOT_TRIES):
+            generation = self.active.status(question)
+            restore = super()._snapshot(node, *disks)
+            self.wait_until_served(3.0)
+            if self.active.status(question) == generation:
+                return restore
+            self.wait_until_protected()
+        raise AssertionError("DRBD has disconnected during each snapshot; VM_DISKS=/dev/shm is quicker")
 
     def set_data_disk(self, is_connected: bool) -> None:
         """DRBD detaches a disk that fails."""
@@ -202,7 +260,7 @@ class SharedDiskWeek(DatabaseWeek):
 
     bed_kind = SharedDiskBed
     traits = Trait.KERNELS | Trait.NAS | Trait.DATA_DISK
-    is_reserved = True
+    _undone_rows: frozenset[int] = frozenset()  # by a restore of the data disk
 
     def begin(self) -> None:
         """Both nodes get the line of fstab that earlier releases advised."""
@@ -214,6 +272,24 @@ class SharedDiskWeek(DatabaseWeek):
         _heartbeat_disk, data_disk = self.third_machine.disks
         return self.third_machine, data_disk
 
+    def snapshot_data(self, node: Vm) -> Restore:
+        """The NAS goes on during the restore, and the service is off."""
+        nas, disk = self._data_of(node)
+        began_at = now_s()
+        snapshot = nas.snapshot(disk)[disk]
+
+        def restore() -> None:
+            with snapshot.open("rb") as source, disk.open("r+b") as target:
+                shutil.copyfileobj(source, target)
+            snapshot.unlink()
+            later = (answer for answer in self.answers(self.bed.service) if answer.at > began_at)
+            self._undone_rows |= {answer.number for answer in later}
+
+        return restore
+
+    def lost_rows(self) -> list[int]:
+        return [number for number in super().lost_rows() if number not in self._undone_rows]
+
     def set_data_disk(self, is_connected: bool) -> None:
         device = "$(dirname $(grep -l ^data /sys/block/sd*/device/model))"
         type_on([self.active], f"echo {'running' if is_connected else 'offline'} >{device}/state")
@@ -221,6 +297,5 @@ class SharedDiskWeek(DatabaseWeek):
     def wait_until_protected(self) -> None:
         """The NAS must confirm the reservation, too."""
         super().wait_until_protected()
-        if self.is_reserved:
-            question = f"sg_persist --read-reservation {self.bed.data_disk}"
-            self.spare.wait_for(lambda: "Key=" in self.spare.status(question), "the disk is reserved")
+        question = f"sg_persist --read-reservation {self.bed.data_disk}"
+        self.spare.wait_for(lambda: "Key=" in self.spare.status(question), "the disk is reserved")

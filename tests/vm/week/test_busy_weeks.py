@@ -1,7 +1,8 @@
 """The clusters with a witness meet the events of the lease beside two busy processes."""
 
 from tests.lab.week.week_events import LEASE_EVENTS
-from tests.vm.week.kernel_week import CopiesWeek, ReplicatedWeek
+from tests.vm.week.copies_week import CopiesWeek
+from tests.vm.week.kernel_week import ReplicatedWeek
 from tests.vm.week.player import each_event
 
 

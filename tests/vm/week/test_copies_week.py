@@ -1,6 +1,6 @@
 """The week of the README's cluster with a witness and copies."""
 
-from tests.vm.week.kernel_week import CopiesWeek
+from tests.vm.week.copies_week import CopiesWeek
 from tests.vm.week.player import each_event
 
 

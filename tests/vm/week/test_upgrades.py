@@ -5,35 +5,17 @@ import pytest
 from opensvc_hb import __version__
 from tests import released
 from tests.lab.week import machine_events
-from tests.lab.week.advice import advice_of, follow_advice
 from tests.lab.week.week_judge import Event, Outcome, play
 from tests.vm.packages import install_packages
-from tests.vm.week.kernel_week import CopiesWeek, ReplicatedWeek, SharedDiskWeek
-
-
-class UnreservedDiskWeek(SharedDiskWeek):
-    """The `add` of 0.6.0 reserves no disk, and an upgrade changes no service's file."""
-
-    is_reserved = False
-
-
-class UnmergedCopiesWeek(CopiesWeek):
-    """The `add` of 0.6.0 writes no `merge = true`, so the last uploads come back by the status's advice."""
-
-    def power_on(self, node):
-        super().power_on(node)
-        self.spare.wait_for(
-            lambda: any(advice.finding == "data-not-copied" for advice in advice_of(self.spare)),
-            "the status names the files that were not copied",
-        )
-        assert follow_advice(self) == []
+from tests.vm.week.copies_week import CopiesWeek
+from tests.vm.week.kernel_week import ReplicatedWeek, SharedDiskWeek
 
 
 def _version_on(node):
     return (node.daemon_status() or {}).get("version")
 
 
-@pytest.mark.parametrize("kind", [UnreservedDiskWeek, ReplicatedWeek, UnmergedCopiesWeek])
+@pytest.mark.parametrize("kind", [SharedDiskWeek, ReplicatedWeek, CopiesWeek])
 def test_upgrade_restarts_no_service_and_the_cluster_survives_a_power_cut(
     make_bed, released_disk, packages, kind
 ):

@@ -1,0 +1,262 @@
+"""The judge of the weeks fails for each kind of fault, on a site that has no machines."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from tests.lab.programs.upload_server import Ledger, writes_of
+from tests.lab.week import advice, watch, week_judge
+from tests.lab.week.advice import Advice
+from tests.lab.week.watch import Look, Parts, Watch, overlaps
+from tests.lab.week.week_base import Answer, BaseWeek
+from tests.lab.week.week_judge import Event, Fault, Outcome, play
+from tests.nodes import LabError, Result
+from tests.vm.week.copies_week import LOSS_MAX_S, lost_uploads
+from tests.vm.week.disk_check import BLOCK_BYTES, unequal_blocks
+from tests.waiting import wait_for
+
+ADVICE = Advice("frozen", "hbmgr unfreeze web", ("n1",))
+
+
+@dataclasses.dataclass(frozen=True)
+class Node:
+    name: str
+    exit_status: int = 0
+
+    def shell(self, script, _timeout_s):
+        return Result(self.name, script, self.exit_status, "", "")
+
+
+@dataclasses.dataclass
+class State:
+    """What the judge can see; the defaults are those of a cluster to which nothing has happened."""
+
+    holders: tuple[str, ...] = ("n1",)
+    overlaps: tuple[str, ...] = ()
+    wait_s: float = 0.2
+    processes: str = "the first ones"
+    stored: tuple[int, ...] = (1, 2)
+    resets: tuple[str, ...] = ()
+    damage: tuple[str, ...] = ()
+    unequal_blocks: tuple[int, ...] = ()
+    foreign_changes: tuple[str, ...] = ()
+    messages: tuple[str, ...] = ()
+    advice: tuple[Advice, ...] = ()
+
+
+class Site:
+    """It answers from its state, which an event replaces."""
+
+    services = clients = ("web",)
+    timeout_s = 15.0
+    lost_rows = BaseWeek.lost_rows
+    typing = BaseWeek.typing
+    with_answers = BaseWeek.with_answers
+
+    def __init__(self, exit_status=0):
+        self.state = State()
+        self.nodes = self.pair = self.active, self.spare = Node("n1", exit_status), Node("n2")
+
+    def gather(self, *_arguments):
+        return ()
+
+    wait_until_served = wait_until_protected = take_outage_ends = show_status = report = gather
+
+    def services_on(self, node):
+        return {"web"} if node.name in self.state.holders else set()
+
+    def take_overlaps(self):
+        return list(self.state.overlaps)
+
+    def longest_wait_s(self, _client, _since):
+        return self.state.wait_s
+
+    def processes(self):
+        return self.state.processes
+
+    def answers(self, _client):
+        return [Answer(1, 0.0), Answer(2, 0.0)]
+
+    def stored_rows(self):
+        return set(self.state.stored)
+
+    def take_resets(self):
+        return self.state.resets
+
+    def damage(self):
+        return self.state.damage
+
+    def unequal_blocks(self):
+        return self.state.unequal_blocks
+
+    def take_foreign_changes(self):
+        return self.state.foreign_changes
+
+    def take_messages(self, is_news_expected):
+        return list(self.state.messages)
+
+
+@pytest.fixture
+def faults_of(monkeypatch):
+    """A function that plays an event which leaves a state, and returns the kinds of its faults."""
+    monkeypatch.setattr(advice, "FADING_S", -1.0)
+    monkeypatch.setattr(advice, "ENDING_S", -1.0)
+
+    def judge(event, state, exit_status=0):
+        site = Site(exit_status)
+        monkeypatch.setattr(advice, "advice_of", lambda _node: list(site.state.advice))
+        return set(play(site, event._replace(act=lambda week: setattr(week, "state", state))))
+
+    return judge
+
+
+HARMLESS = Event("our daemon crashes", print, Outcome.UNTOUCHED)
+POWER_CUT = Event("a power cut", print, Outcome.MAY_MOVE, is_reported=True)
+TAKEN_OVER = State(holders=("n2",), wait_s=19.0, processes="new ones", messages=("down", "up"))
+
+
+def _takeover(**changes):
+    return POWER_CUT, dataclasses.replace(TAKEN_OVER, **changes)
+
+
+CASES = {
+    Fault.TWICE: [_takeover(holders=("n1", "n2")), _takeover(overlaps=("for a moment",))],
+    Fault.LONG_WAIT: [_takeover(wait_s=60.1), (HARMLESS, State(wait_s=35.1))],
+    Fault.RESET: [_takeover(resets=("n1",))],
+    Fault.LOST_ROWS: [_takeover(stored=(1,))],
+    Fault.DAMAGE: [_takeover(damage=("a bad bitmap",))],
+    Fault.UNEQUAL_REPLICAS: [_takeover(unequal_blocks=(0,))],
+    Fault.FOREIGN_CHANGE: [(HARMLESS, State(foreign_changes=("site.db",)))],
+    Fault.MOVED: [(HARMLESS, State(holders=("n2",)))],
+    Fault.RESTARTED: [(HARMLESS, State(processes="new ones"))],
+    Fault.MESSAGES: [_takeover(messages=("down", "up", "more")), (HARMLESS, State(messages=("news",)))],
+    Fault.SILENCE: [_takeover(messages=())],
+    Fault.ADVICE: [_takeover(advice=(ADVICE,))],
+}
+
+
+def test_takeover_and_harmless_event_have_no_fault(faults_of):
+    assert faults_of(POWER_CUT, TAKEN_OVER) == faults_of(HARMLESS, State()) == set()
+
+
+@pytest.mark.parametrize("fault", Fault, ids=lambda fault: fault.name)
+def test_each_kind_of_fault_is_found_and_no_other(faults_of, fault):
+    assert [faults_of(event, state) for event, state in CASES[fault]] == [{fault}] * len(CASES[fault])
+
+
+def test_advice_that_fails_is_a_fault(faults_of):
+    assert faults_of(*_takeover(advice=(ADVICE,)), exit_status=1) == {Fault.ADVICE}
+
+
+@pytest.mark.parametrize(("outage_ends", "faults"), [([], {Fault.LONG_WAIT}), ([1190.0], set())])
+def test_wait_counts_from_the_end_of_an_outage_that_no_server_could_avoid(monkeypatch, outage_ends, faults):
+    site = Site()
+    site.pair = ()  # the nodes whose advice is followed
+    site.take_outage_ends = lambda: outage_ends
+    site.longest_wait_s = lambda _client, since: 1200.0 - since
+    monkeypatch.setattr(week_judge, "now_s", lambda: 1000.0)
+    assert set(play(site, HARMLESS)) == faults
+
+
+def _looks(*held_by_second):
+    return [Look(at, at + 0.1, frozenset(held.split())) for at, held in enumerate(held_by_second)]
+
+
+@pytest.mark.parametrize(
+    ("n1", "n2", "count"),
+    [
+        (_looks("web:mount", "web:mount", "", ""), _looks("", "", "web:mount", "web:mount"), 0),
+        (_looks("web:mount", "web:mount", ""), _looks("", "web:mount", "web:mount"), 0),  # within one look
+        (_looks("web:mount", "web:mount"), _looks("shop:mount", "shop:mount"), 0),
+        (_looks("web:mount", "", "", "web:mount"), _looks("", "web:mount", "web:mount", ""), 0),
+        (_looks("web:address", "web:address", "web:address"), _looks("", "web:address", "web:address"), 1),
+        (_looks("web:processes", "web:processes"), _looks("web:mount", "web:mount"), 1),
+    ],
+)
+def test_overlap_needs_parts_of_one_service_on_both_nodes_at_one_time(n1, n2, count):
+    assert len(overlaps({"n1": n1, "n2": n2})) == count
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    """A watch of two nodes, and a function that sets what a node has and waits until that was seen."""
+    monkeypatch.setattr(watch, "PAUSE_S", 0.001)
+    monkeypatch.setattr(watch, "RETRY_S", 0.01)
+
+    def launcher(node):
+        answer = f"while read -r _; do read -r held <{node} || exit; echo $held; echo >>{node}.asked; done"
+        return lambda _argv: ["sh", "-c", f"cd {tmp_path}; {answer}"]
+
+    def hold(node, parts):
+        (tmp_path / "new").write_text(f"{parts}\n")
+        (tmp_path / "new").replace(tmp_path / node)
+        asked = tmp_path / f"{node}.asked"
+        asked.write_text("")
+        wait_for(lambda: asked.stat().st_size > 4, f"{node} is asked")
+
+    with Watch({node: launcher(node) for node in ("n1", "n2")}, [Parts("web", "", "", ())]) as watching:
+        hold("n1", "web:address web:processes")
+        hold("n2", "")
+        yield watching, hold
+
+
+def test_watch_reports_an_overlap_that_has_ended_once(nodes):
+    watching, hold = nodes
+    assert watching.take_overlaps() == []
+    hold("n2", "web:address")
+    hold("n2", "")
+    assert "web:address on n1 and web:address on n2" in watching.take_overlaps()[0]
+    assert watching.take_overlaps() == []
+
+
+def test_node_that_stands_still_is_excused_only_meanwhile(nodes):
+    watching, hold = nodes
+    with watching.excusing("n1"):
+        hold("n2", "web:address web:processes")
+        hold("n1", "")
+    assert watching.take_overlaps() == []
+    hold("n1", "web:address")
+    hold("n1", "")
+    assert watching.take_overlaps() != []
+
+
+def test_watch_that_does_not_see_a_part_fails(nodes, monkeypatch):
+    watching, hold = nodes
+    hold("n1", "web:address")
+    monkeypatch.setattr(watch, "ANSWER_LIMIT_S", 0.0)
+    with pytest.raises(LabError, match="web:processes"):
+        watching.take_overlaps()
+
+
+def test_one_byte_makes_two_replicas_unequal(tmp_path):
+    (tmp_path / "n1").write_bytes(bytes(3 * BLOCK_BYTES) + b"DRBD's own data")
+    (tmp_path / "n2").write_bytes(bytes(2 * BLOCK_BYTES - 1) + b"x" + bytes(BLOCK_BYTES) + b"differ")
+    assert unequal_blocks(tmp_path / "n1", tmp_path / "n2", 3 * BLOCK_BYTES) == [1]
+
+
+def test_missing_upload_is_lost_unless_each_write_is_recent_set_aside_and_was_never_copied():
+    answers = [Answer(1, 0.0), Answer(99, LOSS_MAX_S), Answer(100, LOSS_MAX_S + 1)]
+    served, last = writes_of(1), writes_of(99) | writes_of(100)
+    assert lost_uploads(answers, served, excused=last, copied=served) == []
+    assert lost_uploads(answers, served, excused=set(), copied=set()) == [99, 100]
+    for kind in ("row", "attachment", "mail", "commit"):
+        assert lost_uploads(answers, served, excused=last - {f"{kind}:100"}, copied=set()) == [100]
+    assert lost_uploads(answers, served, excused=last, copied={"row:99"}) == [99]
+    assert lost_uploads(answers, set(), excused=served | last, copied=set()) == [1, 99, 100]
+
+
+def test_server_names_each_file_that_another_program_has_added_replaced_or_deleted(tmp_path):
+    for name in ("deleted", "replaced", "overwritten later", "own"):
+        (tmp_path / name).write_text("old")
+    ledger = Ledger((tmp_path,))
+    (tmp_path / "deleted").unlink()
+    for name in ("added", "replaced", "overwritten later"):
+        (tmp_path / name).write_text("foreign")
+    for name in ("overwritten later", "own", "own and new"):
+        with ledger.changing(tmp_path / name):
+            (tmp_path / name).write_text("by the server")
+    changed = ("added", "deleted", "overwritten later", "replaced")
+    assert ledger.take_foreign_changes() == [str(tmp_path / name) for name in changed]
+    assert ledger.take_foreign_changes() == []
