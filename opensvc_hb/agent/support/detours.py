@@ -1,4 +1,4 @@
-"""Which nodes does ssh reach over another network during this copy? `agent/sync/routes` chooses them.
+"""Which connection does ssh use for a node during this copy? `agent/sync/routes` opens it.
 
 A driver gives `remote` only a node's name, so the choice belongs to the context of the driver's call.
 A forked child inherits that context, and another thread does not.
@@ -10,7 +10,7 @@ import contextlib
 from contextvars import ContextVar
 from typing import Iterator, Mapping
 
-Detours = Mapping[str, tuple[str, ...]]  # further options of ssh, by node; () for the usual address
+Detours = Mapping[str, tuple[str, ...]]  # further options of ssh, by node; () for a new connection
 
 _CURRENT: ContextVar[Detours] = ContextVar("detours")
 

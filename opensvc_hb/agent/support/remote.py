@@ -25,7 +25,7 @@ SSH: tuple[str, ...] = (
     *("-o", "ConnectTimeout=10"),
     *("-o", "ServerAliveInterval=15"),
     *("-o", "ServerAliveCountMax=4"),
-    # no connection sharing: the ssh master process would outlive the action and count as the service's
+    # A master that ssh starts by itself would outlive the action, and count as the service's.
     *("-o", "ControlMaster=no"),
 )
 

@@ -221,7 +221,7 @@ class SyncRun:
         self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
     ) -> list[str]:
         """Send resources, and write the stamps; return the nodes that did not get the service's own files."""
-        with working_routes(self.loader, nodes if target_kind == "nodes" else ()):
+        with working_routes(self.loader, nodes, has_heartbeats=target_kind == "nodes"):
             sent_stamps = self._exchange(target_kind, resources, nodes)
         for member in resources:
             target_nodes = _as_sync(member).targets(target_kind)

@@ -1,40 +1,74 @@
-"""Over which network does a copy reach another node? Over the usual one, or else over one of the heartbeats.
+"""How does a copy reach another node? By one ssh connection, over the usual network or a heartbeat's.
 
-Only the address changes. The host key must be the one of the usual address, so no other machine gets the
-data. Runs in: the main thread of a sync action, before it forks its children.
+All commands of a copy share that connection, because a firewall may limit new ones, as `ufw limit` does.
+On another network, the host key must be the one of the usual address, so no other machine gets the data.
+Runs in: the main thread of a sync action, before it forks its children.
 """
 
 from __future__ import annotations
 
 import contextlib
-from typing import ContextManager, Mapping, Sequence
+import re
+import subprocess
+import tempfile
+from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import detours, remote
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.kept_program import END_MARK, KeptProgram
+from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.parsing.text_file import split_columns
 
-CONNECT_LIMIT_S = 3  # if no address answers so fast, the copy gives the usual one its whole time
+CONNECT_LIMIT_S = 3  # if no address answers so fast, each command gives the usual one its whole time
+# The connection ends with this command's input, so it also ends if the copy is killed.
+_WAIT_FOR_END = f"printf '\\{ord(END_MARK):03o}'; exec cat >/dev/null"
+# A socket's path has at most 107 bytes, and ssh first appends 17. It also expands `%` and splits at blanks.
+_SOCKET_PATH = re.compile(r"[\w/.+-]{1,90}", re.ASCII)
 
 
-def working_routes(loader: Loader, nodes: Sequence[str]) -> ContextManager[None]:
-    """Choose a network for each node, unless an outer block has done so. The choice ends with the block."""
-    return detours.taking({node: _route_to(loader, node) for node in nodes if node not in detours.current()})
+@contextlib.contextmanager
+def working_routes(loader: Loader, nodes: Sequence[str], has_heartbeats: bool = True) -> Iterator[None]:
+    """Connect to each node, unless an outer block has done so. The connections end with the block."""
+    with contextlib.ExitStack() as cleanup:
+        addresses = _heartbeat_addresses(loader) if has_heartbeats else []
+        new_nodes = [node for node in nodes if node not in detours.current()]
+        with detours.taking({node: _connect(loader, node, addresses, cleanup) for node in new_nodes}):
+            yield
 
 
-def _route_to(loader: Loader, node: str) -> tuple[str, ...]:
-    addresses = _heartbeat_addresses(loader)
-    with contextlib.suppress(ActionError):  # the copy reports an ssh that is missing or hangs
-        settings = _ssh_settings(loader, node) if addresses else {}
-        others = [address for address in addresses if address != settings.get("hostname", address)]
-        if not others or _is_reached(loader, node, ()):
-            return ()
-        for address in others:
-            options = _detour(settings, address)
-            if _is_reached(loader, node, options):
-                return options
+def _connect(
+    loader: Loader, node: str, addresses: Sequence[str], cleanup: contextlib.ExitStack
+) -> tuple[str, ...]:
+    """Return the options by which ssh uses the new connection; none if the node does not answer."""
+    sharing = _sharing_options(loader, cleanup)
+    # The copy reports an ssh that is missing or hangs.
+    with contextlib.suppress(ActionError, OSError, subprocess.TimeoutExpired):
+        for route in _routes(loader, node, addresses):
+            if _stays_connected(node, (*route, *sharing), cleanup):
+                return (*route, *sharing)
     return ()
+
+
+def _sharing_options(loader: Loader, cleanup: contextlib.ExitStack) -> tuple[str, ...]:
+    """Without a place for the socket, each command makes its own connection."""
+    try:
+        loader.root.run.mkdir(parents=True, exist_ok=True)
+        folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="ssh-", dir=loader.root.run))
+    except OSError:
+        return ()
+    path = f"{folder}/s"
+    return ("-o", f"ControlPath={path}") if _SOCKET_PATH.fullmatch(path) else ()
+
+
+def _routes(loader: Loader, node: str, addresses: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    """Yield the options of ssh for each network, the usual one first."""
+    yield ()
+    settings = _ssh_settings(loader, node) if addresses else {}
+    for address in addresses:
+        if address != settings.get("hostname", address):
+            yield _detour(settings, address)
 
 
 def _heartbeat_addresses(loader: Loader) -> list[str]:
@@ -62,7 +96,11 @@ def _detour(settings: Mapping[str, str], address: str) -> tuple[str, ...]:
     )
 
 
-def _is_reached(loader: Loader, node: str, options: Sequence[str]) -> bool:
-    program, *words = remote.ssh_argv(node, ["true"])
-    argv = [program, "-o", f"ConnectTimeout={CONNECT_LIMIT_S}", *options, *words]  # the first value counts
-    return loader.run(argv, remote.ANSWER_LIMIT_S).status == 0
+def _stays_connected(node: str, options: Sequence[str], cleanup: contextlib.ExitStack) -> bool:
+    program, *words = remote.ssh_words(node)
+    master = ("-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-o", f"ConnectTimeout={CONNECT_LIMIT_S}")
+    argv = [program, *master, *options, *words, "--", node, _WAIT_FOR_END]  # an option's first value counts
+    connection = KeptProgram(Program(argv, folder="/"))
+    cleanup.callback(connection.close)
+    connection.query("", remote.ANSWER_LIMIT_S)
+    return connection.is_running

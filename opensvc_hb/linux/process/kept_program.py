@@ -21,7 +21,11 @@ class KeptProgram:
         self._program = program
         self._unsent = program.input_text or ""
         self._process = program._replace(input_text="").start()
-        weakref.finalize(self, dismiss, self._process)
+        self._dismiss = weakref.finalize(self, dismiss, self._process)
+
+    def close(self) -> None:
+        """End the program now."""
+        self._dismiss()
 
     @property
     def is_running(self) -> bool:

@@ -14,19 +14,22 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 SSH = """#!/bin/sh
 # ssh [-o OPTION]... [--] NODE COMMAND...: runs it here, as that node; a node without a root is away
+master=; socket=
 while :; do
     case $1 in
-    -o) shift 2 ;;
+    -o) case $2 in ControlMaster=yes) master=yes ;; ControlPath=*) socket=${2#*=} ;; esac; shift 2 ;;
     --) shift; break ;;
     *) break ;;
     esac
 done
 node=$1; shift
-echo "$node: $*" >> {top}/ssh.log
+if [ -e "$socket" ]; then shared=" (shared connection)"; else shared=; fi
+printf '%s\\n' "$node$shared: $*" >> {top}/ssh.log
 if [ ! -d {top}/$node ]; then
     echo "ssh: connect to host $node port 22: No route to host" >&2
     exit 255
 fi
+if [ -n "$master" ] && [ -n "$socket" ]; then : >"$socket"; fi
 if [ -e {top}/slow ]; then case "$*" in rsync*) exec sleep 600 ;; esac; fi
 export OSVC_ROOT={top}/$node OSVC_NODENAME=$(cat {top}/$node/name 2>/dev/null || echo $node)
 eval "$*"
