@@ -128,7 +128,10 @@ def _settings_among(words: Sequence[str]) -> Iterator[str]:
         if is_node_identity(str(file)):  # the ssh of a copy is a process of the service, and names our login
             continue
         if file.is_file():
-            yield str(file if len(file.parts) < 5 else file.parent)
+            # Only a package's main file stands for its directory: /etc/postgresql/17/main/postgresql.conf.
+            # Another file may lie among those of other programs, as a key in /etc/ssl/private does.
+            is_main_file = len(file.parts) > 4 and file.name == f"{file.parts[2]}.conf"
+            yield str(file.parent if is_main_file else file)
         elif file.is_dir() and len(file.parts) > 2:
             yield str(file)
 

@@ -310,6 +310,14 @@ def test_config_paths_are_guessed_from_unit_name_and_command_lines(monkeypatch):
     assert found == ["/etc/nginx", "/etc/postgresql/17/main", "/etc/shop.conf"]
 
 
+@pytest.mark.parametrize("file", ["/etc/ssl/private/api.key", "/etc/openvpn/server/office.conf"])
+def test_file_on_a_command_line_does_not_stand_for_the_other_files_of_its_directory(monkeypatch, file):
+    """A sync would replace and delete the spare node's own keys."""
+    monkeypatch.setattr(settings, "command_line", lambda _pid: ["api", f"--file={file}"])
+    monkeypatch.setattr(Path, "is_file", lambda _path: True)
+    assert settings.guess_config_paths([], [1], []) == [file]
+
+
 @pytest.mark.parametrize("changed", ["conf/deep/a.conf", "conf/deep"])
 def test_permissions_of_a_file_or_its_directory_are_compared(nodes, changed):
     """Equal content does not help a program that may not read it."""
