@@ -3,7 +3,7 @@
 A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So with
 `guard_jobs`, a mount point exists only while it is mounted. Each round of the comparison writes that as rules
 for systemd-tmpfiles, and a stop follows the same rules. A full disk takes no new directory, so the round also
-keeps empty ones in reserve, which a start renames.
+keeps empty ones in reserve, which a start renames. A directory stays if a process has bound it elsewhere.
 No failure here fails an action. Runs in: the process of an action; a runner's worker.
 """
 
@@ -26,6 +26,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
+from opensvc_hb.linux.storage.mount_namespaces import binding_pids
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
@@ -72,7 +73,11 @@ class MountPoints:
         if not self._is_guarded or is_started(self._root, self._name):
             return []
         troubles = []
-        for path in self._unused():
+        unused = self._unused()
+        bound = binding_pids(unused)
+        for path in unused:
+            if path in bound:  # that process would keep the removed directory, and never see the data
+                continue
             try:
                 with pinned_entry(path) as entry:
                     entry.rmdir()
@@ -84,7 +89,14 @@ class MountPoints:
     def review(self, of_others: Collection[str]) -> list[Trouble]:
         """Renew the rules, and apply them: the guardian leaves a mount point, and a package may make one."""
         paths = self._own(of_others)
-        troubles = [*self._fill_reserve(len(paths)), *self._write_rules(paths)]
+        bound = binding_pids(paths)  # after a boot, such a unit needs its directory again
+        removable = [path for path in paths if path not in bound]
+        troubles = [*self._fill_reserve(len(paths)), *self._write_rules(removable)]
+        for path in _unmounted(list(bound)):
+            if not names_in(path):
+                problem = f"the empty {path} stays, because process {bound[path]} has bound it"
+                remedy = "give each job its guard"
+                troubles.append(Trouble(path, f"{problem}. A job may take it for the data: {remedy}"))
         if self._unused() and not (is_started(self._root, self._name) or busy_packager()):
             # An action that has the lock tidies at its end.
             with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):

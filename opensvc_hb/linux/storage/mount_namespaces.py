@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import NamedTuple, Sequence
 
-from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
+from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo, read_mounts
 
 
 class Namespace(NamedTuple):
@@ -33,6 +33,30 @@ def other_namespaces(proc_path: Path) -> tuple[Namespace, ...]:
             continue  # the process has exited
         namespaces.append(Namespace(pid, inode, parse_mountinfo(mountinfo)))
     return tuple(namespaces)
+
+
+def binding_pids(folders: Sequence[str], proc_path: Path = Path("/proc")) -> dict[str, int]:
+    """Return a process for each directory that is the source of a bind mount in any namespace.
+
+    The directory itself counts, not a file system that is mounted on it.
+    """
+    if not folders:
+        return {}
+    own_mounts = read_mounts(proc_path)
+    tables = [(1, own_mounts), *((space.pid, space.mounts) for space in other_namespaces(proc_path))]
+    pid_by_source: dict[tuple[str, Path], int] = {}
+    for pid, mounts in tables:
+        for mount in mounts:
+            pid_by_source.setdefault((mount.device, Path(mount.root)), pid)
+    pid_by_folder = {}
+    for folder in map(Path, folders):
+        above = [mount for mount in reversed(own_mounts) if Path(mount.mount_point) in folder.parents]
+        if above:  # a chroot may hide the root's mount
+            holder = max(above, key=lambda mount: len(mount.mount_point))
+            source = (holder.device, holder.root / folder.relative_to(holder.mount_point))
+            if source in pid_by_source:
+                pid_by_folder[str(folder)] = pid_by_source[source]
+    return pid_by_folder
 
 
 def namespace_of(pid_dir: Path) -> int:

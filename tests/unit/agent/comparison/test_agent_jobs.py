@@ -2,7 +2,10 @@
 
 import errno
 import hashlib
+import os
 import pwd
+import subprocess
+from subprocess import PIPE
 from types import SimpleNamespace
 
 import pytest
@@ -201,6 +204,26 @@ def test_spare_node_removes_an_empty_mount_point(nodes, obstacle):
     assert folder.exists(), "an action may be about to mount it"
     nodes.compare()
     assert folder.exists() == (obstacle != "none")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can bind a directory")
+@pytest.mark.parametrize(("source", "stays"), [("data", True), (".", False)])
+def test_mount_point_stays_while_another_process_has_bound_it(nodes, source, stays):
+    folder = nodes.top / "data"
+    folder.mkdir()
+    points = configure_mount(nodes, folder)
+    points.review([])
+    points.provide()
+    script = f"mount --bind {nodes.top / source} /mnt; echo bound; exec cat"
+    with subprocess.Popen(["unshare", "--mount", "sh", "-ec", script], stdin=PIPE, stdout=PIPE) as reader:
+        assert reader.stdout.readline() == b"bound\n"
+        assert points.tidy() == []
+        assert [trouble.subject for trouble in points.review([])] == [str(folder)] * stays
+        assert folder.exists() == stays
+        assert mount_points.rules_file(nodes.root, "db").exists() != stays
+    assert points.review([]) == []
+    assert not folder.exists()
 
 
 def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(nodes):
