@@ -12,6 +12,7 @@ from opensvc_hb.admin.host.disks import identity_of
 from opensvc_hb.admin.host.services import own_file_text, service_files
 from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.late_writes import reserves_disks
 from opensvc_hb.agent.config.names import list_services, service_file
@@ -23,6 +24,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_triggers import bound_triggers
 from opensvc_hb.linux.tracking import mount_flag
+from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
@@ -45,6 +47,8 @@ class Parts:
     disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
     reserving_text: Optional[str] = None  # its file, if that reserves disks
     own_layers: tuple[tuple[str, str], ...] = ()  # kind and name of the disk layers that only it has
+    has_copies: bool = False  # a [sync#N] copies its data to the other nodes
+    ran_last: bool = False  # the daemon knows that no other node has started it since this one has
 
 
 @dataclass(frozen=True)
@@ -82,7 +86,23 @@ class FindParts(Request[Parts]):
             disk_sharers=_disk_sharers(root, node, name),
             own_layers=_own_layers(root, node, name),
             reserving_text=_reserving_text(root, node, name),
+            has_copies=_has_copies(root, node, name),
+            ran_last=_ran_last(root, node, name),
         )
+
+
+def _has_copies(root: Root, node: str, name: str) -> bool:
+    with contextlib.suppress(HbError):  # a missing or invalid file copies nothing
+        return bool(data_sections(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)))
+    return False
+
+
+def _ran_last(root: Root, node: str, name: str) -> bool:
+    with contextlib.suppress(HbError, KeyError):  # the file is invalid, or a node has not reported
+        others = set(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node).nodes) - {node}
+        epochs = daemon_queries.query(root, {"request": "instance", "service": name})["epochs"]
+        return all(epochs[node] > epochs[other] for other in others)
+    return False
 
 
 def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:

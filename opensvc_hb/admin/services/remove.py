@@ -79,6 +79,19 @@ class RequireMounts(Request[None]):
 
 
 @dataclass(frozen=True)
+class BlockOldCopy(Request[None]):
+    """Keep units from starting on this node: a boot would start them on a copy that nothing renews."""
+
+    verb = "service block copy"
+
+    service: str
+    units: tuple[str, ...]
+
+    def answer(self, root: Root, node: str) -> None:
+        DropIns(str(root.run), run).block_old_copy(self.units)
+
+
+@dataclass(frozen=True)
 class ForgetPlans(Request[None]):
     """Delete what interrupted commands have noted about a service."""
 
@@ -135,6 +148,8 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         return
     for line in _leftover_data_text(name, next(iter(by_node.values()))):
         session.report(line)
+    for line in _old_copies_text(by_node):
+        session.report(line)
     if stacks:
         session.report("To start a stack with its restart policies, run in its directory:")
         session.report(RESTART_LINE)
@@ -176,6 +191,9 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
             text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
             request = RequireMounts(name, parts.units, tuple(path for _, path in parts.mounts))
             steps.append(Step(text, On(node, request)))
+    for node, parts in _with_old_copies(by_node).items():
+        text = f"on {node}, keep {', '.join(parts.units)} from starting on its copy of the data"
+        steps.append(Step(text, On(node, BlockOldCopy(name, parts.units))))
     for node, parts in by_node.items():
         for kind, layer in parts.own_layers:
             steps += DISK_KINDS[kind].removal_steps(name, node, layer)
@@ -183,6 +201,24 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
         removal = InOrder([On(node, ForgetPlans(name)), On(node, RemoveFile(name, keep=True))])
         steps.append(Step(f"remove its file on {node}", removal))
     return as_final(steps)
+
+
+def _with_old_copies(by_node: Mapping[str, Parts]) -> dict[str, Parts]:
+    """Return the nodes whose units would start on a copy. Units with mounts wait for those instead."""
+    return {
+        node: parts
+        for node, parts in by_node.items()
+        if parts.has_copies and parts.units and not parts.mounts and not parts.ran_last
+    }
+
+
+def _old_copies_text(by_node: Mapping[str, Parts]) -> Iterator[str]:
+    for node, parts in by_node.items():
+        if parts.has_copies and parts.ran_last:
+            yield f"It ran last on {node}, which has the newest data"
+    for node, parts in _with_old_copies(by_node).items():
+        yield f"On {node}, {', '.join(parts.units)} cannot start. If that node's copy is to count, run there:"
+        yield f"    rm {' '.join(parts.drop_ins)}; systemctl daemon-reload"
 
 
 def _may_remove_stacks(session: Session, name: str, stacks: Sequence[str]) -> bool:

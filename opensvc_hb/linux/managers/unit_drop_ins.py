@@ -51,6 +51,12 @@ _MOUNTS_DROP_IN = """\
 # on an empty or outdated directory. Delete this file if you have put the data on the node's own disk.
 [Unit]
 """
+_COPY_DROP_IN = """\
+# Made by hbmgr remove: this node has only a copy of the data of this unit, and nothing renews that copy.
+# Delete this file if this node's data are to count.
+[Unit]
+ConditionPathExists=!{path}
+"""
 _BLOCK_HEADER = "# Made by opensvc-hb for a disk of the service "
 _BLOCK_TEMPLATE = """\
 {head}{svcname}, which only the cluster checks and mounts.
@@ -94,10 +100,18 @@ class DropIns:
         for mount_point in mount_points:
             rules.append(f"RequiresMountsFor={quoted_word(mount_point)}\n")
             rules.append(f"ConditionPathIsMountPoint={condition_path(mount_point)}\n")
-        drop_in_bytes = os.fsencode(_MOUNTS_DROP_IN + "".join(rules))
-        for path in map(self.mounts_path, units):
+        self._leave_drop_ins(dict.fromkeys(units, _MOUNTS_DROP_IN + "".join(rules)))
+
+    def block_old_copy(self, units: Sequence[str]) -> None:
+        """Keep the units of a service that is being removed from starting on a spare node's copy."""
+        paths = {unit: condition_path(str(self.mounts_path(unit))) for unit in units}
+        self._leave_drop_ins({unit: _COPY_DROP_IN.format(path=path) for unit, path in paths.items()})
+
+    def _leave_drop_ins(self, text_by_unit: Mapping[str, str]) -> None:
+        for unit, text in text_by_unit.items():
+            path = self.mounts_path(unit)
             path.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(path, drop_in_bytes, 0o644)
+            replace_file(path, os.fsencode(text), 0o644)
         self.reload()
 
     def installed(self) -> dict[str, str]:

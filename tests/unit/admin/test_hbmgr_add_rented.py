@@ -2,15 +2,22 @@
 
 import json
 import sys
+from dataclasses import replace
 
 import pytest
 
 from opensvc_hb.admin.data.directories import DirStats
+from opensvc_hb.admin.data.parts import FindParts
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.plan import On
 from opensvc_hb.admin.services.addresses import command_warnings, shown_text
+from opensvc_hb.admin.services.remove import BlockOldCopy, removal_steps
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.node import daemon_queries
 from tests.unit.admin import data_cluster as data
 from tests.unit.admin.add_cluster import NODES, Keyboard
 from tests.unit.admin.data_cluster import ROWS, files_in
@@ -39,6 +46,31 @@ def test_copied_directory_stays_in_place_and_the_application_keeps_running(clust
     assert (files_in(cluster.data), cluster.running.exists()) == (ROWS, True)
     assert "about a minute" in output
     assert "nothing to do" in cluster.add(*words)[1]
+
+
+@pytest.mark.parametrize(
+    ("epochs", "blocked"),
+    [({"n1": 3, "n2": 2}, ["n2"]), ({"n1": 1, "n2": 2}, ["n1"]), ({"n1": 1}, ["n1", "n2"])],
+)
+def test_remove_lets_a_unit_start_only_on_the_node_known_to_have_run_it_last(
+    cluster, monkeypatch, epochs, blocked
+):
+    cluster.add("--script", cluster.script, "--copy", cluster.data, "--start")
+    monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": {}}, "epochs": epochs})
+    by_node = {
+        node: replace(FindParts("web").answer(root, node), units=("web.service",))
+        for node, root in cluster.roots.items()
+    }
+    work = [step.do for step in removal_steps("web", by_node)]
+    assert work[:-2] == [On(node, BlockOldCopy("web", ("web.service",))) for node in blocked]
+
+
+def test_block_of_an_old_copy_lasts_until_its_file_is_deleted(tmp_path):
+    drop_ins = DropIns("/run/opensvc", lambda argv, _limit_s: CommandResult(argv, 0, "", ""), tmp_path)
+    drop_ins.block_old_copy(["web.service"])
+    drop_ins.sync({}, lambda _svcname: True)
+    path = drop_ins.mounts_path("web.service")
+    assert f"\nConditionPathExists=!{path}\n" in path.read_text()
 
 
 def test_other_files_of_the_spare_node_need_a_decision_and_are_renamed_before_any_file_is_written(cluster):
@@ -78,6 +110,7 @@ def test_enter_accepts_copies_except_for_a_database(cluster, tmp_path, monkeypat
     with pytest.raises(Refused, match="would not move") as refusal:
         cluster.add("--script", cluster.script, form="text")
     assert "--copy" not in str(refusal.value)
+    assert "attach a second disk to each" in str(refusal.value)
     _, output = cluster.add("--script", cluster.script, "--copy", folder)
     assert f"warning: {folder}/{name} belongs to a database" in output
 
