@@ -17,6 +17,8 @@ from opensvc_hb.admin.session import Operator
 from opensvc_hb.agent.service.local_data import top_paths
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
 
+_SECOND_DISK = "If the servers have one disk each, attach a second disk to each, and repeat this command"
+
 
 class Choice(NamedTuple):
     """What the operator has decided."""
@@ -71,7 +73,10 @@ class DataChooser:
         paths = [place.path for place in places if not place.obstacle and is_copyable(place.path)]
         database = database_file(paths)
         if database is not None:
-            self.operator.report(f"No copies are proposed: {database_text(database)}. See docs/3-run/drbd.md")
+            self.operator.report(
+                f"No copies are proposed: {database_text(database)}.\n"
+                f"It needs a shared or a replicated disk. {_SECOND_DISK}: docs/3-run/drbd.md"
+            )
             return []
         return paths
 
@@ -123,4 +128,5 @@ class DataChooser:
             remedies.append(f"{' '.join(f'--copy {path}' for path in copyable)} copies them regularly")
         section = "DEFAULT" if self.is_embedded else "env"
         remedies.append(f"--kw '{section}.node_paths={paths}' leaves them behind")
-        raise Refused(f"{paths} would not move with the service: {'; '.join(remedies)}")
+        way_out = "" if self.disk or copyable or not self.is_embedded else f". {_SECOND_DISK}"
+        raise Refused(f"{paths} would not move with the service: {'; '.join(remedies)}{way_out}")

@@ -36,6 +36,7 @@ SMALLEST_BYTES = 64 * MIB
 _NOTHING_FOUND = 2  # blkid's exit status
 _BUSY_LIMIT_S = 5.0  # udev opens a device for a moment after each change
 _NOT_PROPOSED = re.compile(r"(loop|ram|zram|sr|fd|nbd|rbd)\d")  # these are gone after a boot, or not local
+_TRANSIENT = re.compile(r"(loop|ram|zram)\d+")
 
 
 @dataclass(frozen=True)
@@ -76,6 +77,13 @@ def why_not_blank(path: str, claimed: Collection[str]) -> Optional[str]:
         return f"is smaller than {SMALLEST_BYTES // MIB} MiB"
     (result,) = run_forked([partial(content_of, path, facts.size_bytes)], QUERY_LIMIT_S + 2 * DISK_TIMEOUT_S)
     return f"cannot be examined: {result.problem}" if result.problem else result.value
+
+
+def transient_layer(path: str) -> Optional[str]:
+    """Return the loop device or RAM disk that a device is, or lies on; None if there is none."""
+    disk = disk_at(path)
+    layers = () if disk is None else disk.layers()
+    return next((layer.path for layer in layers if _TRANSIENT.fullmatch(layer.name)), None)
 
 
 def content_of(path: str, size_bytes: int) -> Optional[str]:
@@ -137,7 +145,8 @@ def backing_of(path: str) -> Backing:
 def blank_devices(claimed: Collection[str]) -> list[Backing]:
     kinds = (DiskKind.PLAIN, DiskKind.PARTITION, DiskKind.ARRAY)
     disks = [disk for disk in all_disks() if disk.kind in kinds and not _NOT_PROPOSED.match(disk.name)]
-    return [backing_of(disk.path) for disk in disks if why_not_blank(disk.path, claimed) is None]
+    paths = [disk.path for disk in disks if transient_layer(disk.path) is None]
+    return [backing_of(path) for path in paths if why_not_blank(path, claimed) is None]
 
 
 def free_groups(volume: str, moving_groups: Collection[str]) -> list[Backing]:
@@ -145,7 +154,7 @@ def free_groups(volume: str, moving_groups: Collection[str]) -> list[Backing]:
     if shutil.which("vgs", path=SYSTEM_PATH) is None:
         return []
     try:
-        groups = lvm.free_space(run)
+        groups = [group for group in lvm.free_space(run) if not _is_transient_group(group.name)]
     except HbError:  # such a group is not proposed, and cannot be named
         return []
     return [
@@ -153,3 +162,7 @@ def free_groups(volume: str, moving_groups: Collection[str]) -> list[Backing]:
         for group in groups
         if group.free_bytes >= SMALLEST_BYTES and group.name not in moving_groups
     ]
+
+
+def _is_transient_group(name: str) -> bool:
+    return any(map(transient_layer, lvm.disks_of_group(run, name)))

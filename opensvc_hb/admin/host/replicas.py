@@ -195,6 +195,7 @@ class SurveyReplicas(Request[ReplicaFacts]):
     def _offers(self, root: Root, node: str, dump: str) -> list[Backing]:
         claimed = _claimed_devices(root, node, dump, self.resource)
         if self.named is not None and self.named.startswith("/"):
+            _require_lasting(self.named)
             _require_blank(self.named, claimed)
             return [blank_devices.backing_of(self.named)]
         groups = blank_devices.free_groups(
@@ -203,7 +204,8 @@ class SurveyReplicas(Request[ReplicaFacts]):
         if self.named is None:
             return [*blank_devices.blank_devices(claimed), *groups]
         if self.named not in (backing.group for backing in groups):
-            raise StepFailed(f"{self.named} is no volume group of this node alone with free space: see vgs")
+            problem = f"{self.named} is no volume group of this node alone with free space"
+            raise StepFailed(f"{problem}, or it lies on a loop device: see vgs and pvs")
         return [backing for backing in groups if backing.group == self.named]
 
 
@@ -238,6 +240,14 @@ def _claimed_devices(root: Root, node: str, dump: str, own_resource: str) -> set
         if name != own_resource:
             names += re.findall(r'disk\s+"?(/[^\s";]+)', body)
     return set(map(device_of, names))
+
+
+def _require_lasting(path: str) -> None:
+    """A replica in a file can also lose blocks in a power cut, and still count as UpToDate."""
+    layer = blank_devices.transient_layer(path)
+    if layer is not None:
+        problem = f"{path} cannot take a replica, because {layer} is gone after a boot"
+        raise StepFailed(f"{problem}: attach a second disk to this node, and name that disk")
 
 
 def _require_blank(path: str, claimed: set[str]) -> None:

@@ -59,7 +59,8 @@ def choose_room(
     if not fitting:
         room = named.name(node) or "blank disk, blank partition or free space of a volume group"
         problem = f"{room} is smaller than" if named.name(node) else f"it has no {room} with"
-        raise Refused(f"{node}: {problem} {size_text(least_bytes)}: give it a larger device")
+        remedy = "give it a larger device" if offers else "attach a second disk to it"
+        raise Refused(f"{node}: {problem} {size_text(least_bytes)}: {remedy}")
     if named.name(node) is not None:
         return fitting[0]
     by_name = {offer.group or offer.path: offer for offer in fitting}

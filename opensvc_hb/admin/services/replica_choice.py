@@ -44,9 +44,8 @@ class ReplicaChooser:
             facts = self._survey(node_facts)
             for node, found in facts.items():
                 if not any(offer.size_bytes >= _least_bytes(needs_bytes) for offer in found.offers):
-                    raise Refused(
-                        f"{node} has no blank device and no free space of a volume group for the data"
-                    )
+                    problem = f"{node} has no blank device and no free space of a volume group for the data"
+                    raise Refused(f"{problem}: attach a second disk to it")
         except HbError as error:
             self._session.report(f"\nNo replicated disk is proposed: {error}")
             return None

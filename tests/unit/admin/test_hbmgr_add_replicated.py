@@ -19,6 +19,7 @@ from opensvc_hb.admin.host.resource_file import with_device
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.storage import lvm
 from tests.unit.admin.add_cluster import NODES, Keyboard
 from tests.unit.admin.data_cluster import ROWS, Killed, files_in
 from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA
@@ -245,3 +246,24 @@ def test_real_device_is_blank_only_without_a_signature_a_user_or_a_byte_at_its_e
         assert blank_devices.why_not_blank(device, ()) is None
         subprocess.run(["mkfs.ext4", "-q", device], check=True)
         assert blank_devices.why_not_blank(device, ()) == "holds ext4"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a loop device")
+def test_loop_device_is_refused_as_a_replica(cluster):
+    with loop_device(80 * MIB) as device:
+        for machine in cluster.drbd.machines.values():
+            machine.devices = {device: BLANK}
+        with pytest.raises(Refused, match=f"{device} is gone after a boot"):
+            replicate(cluster, "--replicate", device)
+    assert contents(cluster) == [{device: BLANK}] * 2
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a loop device")
+def test_volume_group_on_a_loop_device_is_not_offered(monkeypatch):
+    groups = [lvm.FreeSpace(name, name, GIB) for name in ("in-file", "vg0")]
+    monkeypatch.setattr(blank_devices.shutil, "which", lambda name, **_: name)
+    monkeypatch.setattr(lvm, "free_space", lambda _run: groups)
+    with loop_device(80 * MIB) as device:
+        disks = {"in-file": ("/dev/sdy", device), "vg0": ("/dev/sdz",)}
+        monkeypatch.setattr(lvm, "disks_of_group", lambda _run, name: disks[name])
+        assert [room.group for room in blank_devices.free_groups("web", ())] == ["vg0"]
