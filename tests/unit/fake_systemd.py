@@ -64,6 +64,8 @@ class FakeSystemd(Recorder):
         self.ran.append(" ".join(argv))
         if argv[0] == "busctl":
             return self._get_property(argv)
+        if argv[0] == "journalctl":
+            return CommandResult(tuple(argv), 0, "", "")
         if argv[0] == "loginctl":
             text = "Id={}\nService={}\nTimestampMonotonic={}".format(argv[2], *self.sessions[argv[2]])
             return CommandResult(tuple(argv), 0, text, "")

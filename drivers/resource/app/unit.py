@@ -53,6 +53,7 @@ from ._start_order import POSITION_KEYWORDS, start_sort_key, stop_sort_key
 # The runtime directory of a real node. A node that runs under another root directory shares systemd with
 # other nodes, so it installs no drop-ins.
 SYSTEM_RUNTIME = "/run/opensvc"
+RECENT_RESTART_S = 60.0  # for so long after a restart by systemd, the status quotes the program that ended
 
 
 def parse_unit(text: str) -> str:
@@ -118,6 +119,9 @@ class UnitApp(ExternallyManagedResource):
         may_run_here = unit_groups.is_permitted(self.context.runtime, self.managed.name)
         if status is Status.DOWN and self.managed.was_stopped and may_run_here:
             self.say_stopped(busy_packager())
+        failure = self.managed.last_failure(RECENT_RESTART_S) if may_run_here else None
+        if failure is not None:
+            self.say(failure)
         return status
 
     def _run_check_command(self, status: Status) -> Status:

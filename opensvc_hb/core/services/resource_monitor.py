@@ -129,7 +129,7 @@ def _count_manager_restarts(
         return record
     # The manager is quicker than our probes, so its count stands for the failure that they have missed.
     _probe(turn, instance)
-    detail = "it has failed again, and its manager has restarted it"
+    detail = "; ".join(filter(None, ("it has failed again, and its manager has restarted it", record.detail)))
     return replace(record, status=ProbeStatus.DOWN, downs_count=2, detail=detail, cause=Cause.RESTARTING)
 
 

@@ -625,3 +625,29 @@ def test_failed_start_explains_the_result_of_systemd(result, exit_status, explan
         f"systemctl start db.service: it failed with the result '{result}'{explanation}; "
         "its last log line: no such port; see: journalctl -u db.service"
     )
+
+
+@pytest.mark.parametrize(
+    ("state", "is_quoted", "is_limited"),
+    [
+        ("ActiveState=failed", True, False),
+        ("ActiveState=activating\nSubState=auto-restart", True, False),
+        ("ActiveState=active\nNRestarts=1\nRestart=always", True, True),
+        ("ActiveState=active\nNRestarts=0\nRestart=always", False, False),
+        ("ActiveState=inactive", False, False),
+    ],
+)
+def test_last_line_of_a_program_that_has_died_is_quoted_without_a_password(state, is_quoted, is_limited):
+    journal_calls = []
+
+    def run(argv, _limit_s):
+        if argv[0] != "journalctl":
+            return CommandResult(argv, 0, state, "")
+        journal_calls.append(" ".join(argv))
+        return CommandResult(argv, 0, "no login with password=hunter22\n", "")
+
+    unit = Unit("db.service", run)
+    unit.query()
+    expected = "see journalctl -u db.service; its last line before it ended: no login with password=***"
+    assert unit.last_failure(within_s=float("inf")) == (expected if is_quoted else None)
+    assert ["--until=" in call for call in journal_calls] == [is_limited] * is_quoted
