@@ -16,7 +16,7 @@ from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 from opensvc_hb.errors import HbError
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.watchdog import needed_timeout_s, read_facts
-from opensvc_hb.guardian.watchdog_holder import FIRST_DEVICE_NAMES, process_using
+from opensvc_hb.guardian.watchdog_holder import FIRST_DEVICE_NAMES, foreign_use
 from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.process.programs import Program
@@ -39,16 +39,20 @@ def free_watchdog(root: Root, settings: Settings) -> Optional[FoundWatchdog]:
         return None
     device = settings.watchdog or WATCHDOG_DEVICE
     facts = read_facts(device)
-    is_taken = settings.watchdog_in_use is None and (
-        facts.accepted_s > 0 or process_using(device) is not None
-    )
-    if facts.nowayout or is_taken:
+    runs_without_us = settings.watchdog_in_use is None and facts.accepted_s > 0
+    if facts.nowayout or runs_without_us or foreign_use(device, facts):
         return None
     if device in FIRST_DEVICE_NAMES and needs_softdog(root, facts):
         return SOFTDOG
     if not facts.exists:
         return None
     return FoundWatchdog(facts.identity or device, needed_timeout_s(facts.shortest_s))
+
+
+def watchdog_use(root: Root, settings: Settings) -> Optional[str]:
+    """Say which other program has the watchdog; None if none is seen."""
+    device = settings.watchdog or WATCHDOG_DEVICE
+    return foreign_use(device, read_facts(device)) if _is_whole_machine(root) else None
 
 
 def _is_whole_machine(root: Root) -> bool:

@@ -15,7 +15,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
-from opensvc_hb.admin.cluster.discovery import free_watchdog, is_virtual_machine, local_disks, own_settings
+from opensvc_hb.admin.cluster.discovery import (
+    free_watchdog,
+    is_virtual_machine,
+    local_disks,
+    own_settings,
+    watchdog_use,
+)
 from opensvc_hb.admin.cluster.files import DiskInfo, File, FoundWatchdog, significant_lines
 from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.errors import Refused
@@ -69,6 +75,7 @@ class SetupFacts:
     has_agent: bool = False
     takes_watchdog: bool = False  # False up to release 0.6.0, whose `JudgeFiles` refuses each watchdog
     excludes_watchdog: bool = False  # True if its `reset` has the guardian open no device
+    watchdog_use: Optional[str] = None  # names the other program that has the device
 
     def file(self, name: str) -> File:
         return File(name, self.files[name], self.modes[name])
@@ -117,6 +124,7 @@ class DescribeNode(SetupRequest[SetupFacts]):
             is_virtual=is_virtual_machine(root),
             has_agent=choose_agent(root).active is not None,
             takes_watchdog=True,
+            watchdog_use=watchdog_use(root, settings),
             excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
         )
 
@@ -133,7 +141,7 @@ class DescribeNode(SetupRequest[SetupFacts]):
             if name not in facts.modes:
                 raise ValueError(f"{name!r} has no mode")
             _require_safe_file(facts.file(name))
-        texts = [facts.folder, facts.watchdog.identity if facts.watchdog else ""]
+        texts = [facts.folder, facts.watchdog.identity if facts.watchdog else "", facts.watchdog_use or ""]
         for disk in facts.disks:
             texts += [*disk.names, disk.content]
         for text in texts:

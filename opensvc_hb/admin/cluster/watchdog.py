@@ -98,6 +98,9 @@ def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
     excluding = [facts.node for facts in nodes if facts.excludes_watchdog]
     if excluding:
         return f"the keyword reset on {' and '.join(excluding)} excludes it: write reset = auto into hb.conf"
+    uses = [f"on {facts.node}, {facts.watchdog_use}" for facts in nodes if facts.watchdog_use]
+    if uses:
+        return "; ".join(uses)
     lacking = [facts.node for facts in nodes if facts.watchdog is None]
     if lacking:
         return (

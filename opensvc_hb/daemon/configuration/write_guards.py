@@ -15,6 +15,7 @@ from typing import Collection, Iterator, Optional
 from opensvc_hb.core.model.config import Config, FenceFallback, TakeoverPolicy
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time
+from opensvc_hb.guardian.watchdog_holder import foreign_use
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node.finding.record import ADVICE, Finding, command
 
@@ -36,7 +37,10 @@ def write_guard(files: ClusterFiles, peers: Collection[str]) -> Optional[str]:
 
 def has_sure_watchdog(device: Optional[str], timeout_s: float) -> bool:
     """Tell whether this node is certain to be reset before a takeover, if it stalls."""
-    if device is None or not resets_in_time(device, timeout_s, read_facts(device)):
+    if device is None:
+        return False
+    facts = read_facts(device)
+    if not resets_in_time(device, timeout_s, facts) or foreign_use(device, facts):
         return False
     try:
         return _is_physical_machine()

@@ -7,7 +7,7 @@ from typing import Callable, Optional
 
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.guardian.watchdog_holder import Holder, process_using
+from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
 from opensvc_hb.node.paths import Root
 
 
@@ -16,7 +16,7 @@ def check_watchdog(
     timeout_s: float,
     root: Root,
     read_device_facts: Callable[[str], Facts] = read_facts,
-    find_holder: Callable[[str], Optional[Holder]] = process_using,
+    find_holder: Callable[[str, Facts], Optional[Holder]] = holder_of,
     runs_here: bool = False,
 ) -> LeaseCheck:
     """Tell whether a watchdog device resets this node in time, and which program has it open."""
@@ -25,12 +25,9 @@ def check_watchdog(
     if root.top != Path("/"):
         return LeaseCheck(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
     device_facts = read_device_facts(device)
-    holder_process = find_holder(device)
-    if holder_process is not None and holder_process[1] != "the guardian":
-        pid, name = holder_process
-        hint = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
-        problem = f"{name} (process {pid}) has {device}, so the guardian cannot use it"
-        return LeaseCheck(False, problem, (hint,))
+    holder_process = find_holder(device, device_facts)
+    if holder_process is not None and not holder_process.is_guardian:
+        return LeaseCheck(False, holder_process.problem(device), (holder_process.remedy,))
     [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
     if not resets_in_time(device, timeout_s, device_facts):
         return LeaseCheck(False, watchdog_note, ("see docs/1-plan/how-it-works.md",))

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.cluster import discovery
 from opensvc_hb.agent.resource import Concern, Resource, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
-from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog, process_using
+from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
 from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.daemon.configuration import self_check
+from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.guardian.watchdog import Facts
+from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -284,16 +289,16 @@ def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
 @pytest.mark.parametrize(
     ("facts", "holder", "runs_here", "is_well", "message"),
     [
-        (Facts(min_timeout_s=1), (7, "the guardian"), True, True, "the guardian has it"),
+        (Facts(min_timeout_s=1), Holder(7, "python3", True), True, True, "the guardian has it"),
         (Facts(min_timeout_s=1), None, False, True, "opens it when a service starts here"),
         (Facts(min_timeout_s=1), None, True, False, "the guardian does not have /dev/watchdog open"),
-        (Facts(min_timeout_s=1), (1, "systemd"), True, False, "systemd (process 1) has /dev/watchdog"),
+        (Facts(min_timeout_s=1), Holder(1, "systemd"), True, False, "systemd (process 1) has /dev/watchdog"),
         (Facts(exists=False), None, False, False, "there is no such device"),
         (Facts(min_timeout_s=30), None, False, False, "too long for a timeout of 10 s"),
     ],
 )
 def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, message):
-    ask = (lambda _path: facts, lambda _path: holder)
+    ask = (lambda _path: facts, lambda _path, _facts: holder)
     shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
     assert (shown.passed, message in shown.text) == (is_well, True)
     assert bool(shown.next_steps) is not is_well
@@ -302,10 +307,30 @@ def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, 
 def test_process_holding_device_open_is_reported_with_pid_and_name(tmp_path):
     device = tmp_path / "watchdog"
     device.touch()
-    assert process_using(str(device)) is None
+    assert holder_of(str(device), Facts()) is None
     with device.open():
-        found = process_using(str(device))
-    assert found is not None
+        assert holder_of(str(device), Facts()).pid == os.getpid()
+    assert holder_of(str(device), Facts()) is None
+
+
+def test_daemon_setup_and_guard_test_name_the_same_holder_of_the_watchdog(tmp_path, monkeypatch):
+    device = tmp_path / "watchdog"
+    device.touch()
+    facts = Facts(min_timeout_s=1)
+    for module in (self_check, discovery):
+        monkeypatch.setattr(module, "read_facts", lambda _device: facts)
+    monkeypatch.setattr(discovery, "_is_whole_machine", lambda _root: True)
+    settings = Settings(watchdog=str(device))
+    config = SimpleNamespace(nodes=("n1", "n2"), longest_timeout_s=10.0)
+    root = Root(Path("/"))
+    assert [finding.id for finding in self_check.watchdog_findings(settings, config)] == ["advice"]
+    with device.open():
+        [finding] = self_check.watchdog_findings(settings, config)
+        problem = check_watchdog(str(device), 10.0, root, lambda _device: facts).text
+        assert f"(process {os.getpid()})" in problem
+        assert (finding.id, problem in finding.facts["reason"]) == ("needs-repair", True)
+        assert problem in discovery.watchdog_use(root, settings)
+        assert discovery.free_watchdog(root, settings) is None
 
 
 def test_result_line_is_wrapped_to_fit_narrow_screen():
