@@ -37,6 +37,7 @@ from opensvc_hb.node.services_table import may_list, services_path
 _JOBS_CACHE_S = 2.0  # how long one reading is reused for further services
 # `hbmgr health` has to print || as //. A line that was copied from there guards nothing.
 _OUR_GUARD = re.compile(r"hbmgr status (?:(\S+) --here(?! //)|--here ([\w.,-]+))")
+_GUARD_PROGRAM = re.compile(r"([\w./$-]*hbmgr) status (?:\S+ )?--here")
 _OTHER_GUARD = re.compile(r"\b(mountpoint|findmnt|is-active|ConditionPathIsMountPoint)\b")
 _HOME = re.compile(r"""(?<![^\s=])~([\w.-]*)(?![^/\s;])|\$HOME\b"?|\$\{HOME\}"?""")
 _SOURCED = re.compile(r"""(?m)(?:^|[;&|]|\bthen)\s*(?:\.|source)\s+["']?(/[\w./@+-]+)""")
@@ -100,6 +101,16 @@ class NodeJob(NamedTuple):
     def is_guarded(self) -> bool:
         return bool(_OUR_GUARD.search(self.text) or _OTHER_GUARD.search(self.text))
 
+    @property
+    def missing_program(self) -> Optional[str]:
+        """The program of its guard, if the job does not find it. A job that sets PATH is not judged."""
+        programs: list[str] = _GUARD_PROGRAM.findall(self.text)
+        for program in programs:
+            is_judged = program.startswith("/") or (program == "hbmgr" and "PATH=" not in self.text)
+            if is_judged and shutil.which(program, path=self.job.search_path) is None:
+                return program
+        return None
+
 
 def node_jobs(top: Path) -> Sequence[NodeJob]:
     """Return the jobs of the node whose root directory is `top`; raises ActionError."""
@@ -146,6 +157,10 @@ def _scripts_in(command: str) -> dict[str, str]:
 def unguarded_jobs(top: Path, svcname: str, names: ServiceNames) -> Iterator[tuple[str, str]]:
     """Yield the name and the warning of each job that uses a service, and has no guard that works."""
     for found in node_jobs(top):
+        missing = found.missing_program if svcname in found.services else None
+        if missing is not None:
+            problem = f"the job {found.job.name} never runs here, because it does not find {missing}"
+            yield found.job.name, f"{problem}: write {_own_program()} in its place"
         used = None if found.is_of_package else names.in_commands(found.text)
         if used is None or svcname in found.services:
             continue
@@ -172,9 +187,14 @@ def guarded_jobs(top: Path, svcname: str) -> list[str]:
     return list(dict.fromkeys(found.job.name for found in node_jobs(top) if svcname in found.services))
 
 
+def _own_program() -> str:
+    return shutil.which("hbmgr") or "the whole path of hbmgr"
+
+
 def _remedy(job: Job, svcname: str) -> str:
-    program = shutil.which("hbmgr") or "hbmgr"  # cron's PATH has only /usr/bin and /bin
-    guard = f"{program.removeprefix('/usr/bin/')} status {svcname} --here"
+    is_found = shutil.which("hbmgr", path=job.search_path) is not None
+    program = "hbmgr" if is_found else shutil.which("hbmgr") or "hbmgr"
+    guard = f"{program} status {svcname} --here"
     if job.kind is JobKind.TIMER:
         return f"Write  ExecCondition={guard}  into [Service] of {job.unit}"
     if job.kind is JobKind.SCRIPT:

@@ -14,8 +14,10 @@ from typing import Iterator, NamedTuple
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.tracking.settings import small_text, without_comments
 
+CRON_PATH = "/usr/bin:/bin"
 _USER_FOLDERS = ("var/spool/cron/crontabs", "var/spool/cron")  # Debian's, and Red Hat's
 _PERIODS = ("hourly", "daily", "weekly", "monthly", "yearly")
 _UNIT_FOLDERS = (
@@ -28,6 +30,7 @@ _SKIPPED_NAME = re.compile(r"\..*|.*(~|\.(bak|old|orig|swp|disabled|dpkg-\w+|ucf
 _SCHEDULE = r"(?:@\w+|[\d*]\S*(?:\s+\S+){4})\s+"
 _USER_LINE = re.compile(rf"({_SCHEDULE})(.+)")
 _SYSTEM_LINE = re.compile(rf"({_SCHEDULE}\S+\s+)(.+)")  # it also names the user
+_PATH_LINE = re.compile(r"""(?m)^[ \t]*PATH[ \t]*=[ \t]*["']?([^"'\s]*)""")
 _UNIT_WORK = re.compile(r"(?m)^\s*(?:Exec|Condition|Environment|WorkingDirectory)\w*\s*=.*")
 
 
@@ -48,6 +51,7 @@ class Job(NamedTuple):
     schedule: str = ""  # the part of a crontab's line before the command
     unit: str = ""  # the unit that a timer starts
     files: tuple[str, ...] = ()  # the files that define it
+    search_path: str = SYSTEM_PATH  # its PATH
 
     @property
     def user(self) -> str:
@@ -61,16 +65,18 @@ class Job(NamedTuple):
 def scheduled_jobs(top: Path) -> list[Job]:
     """Return the jobs of the node whose root directory is `top`, except the timers of services."""
     jobs: list[Job] = []
+    cron_path = _stated_path(top / "etc/environment", CRON_PATH)  # cron reads that file through PAM
     for file in (str(top / "etc/crontab"), *_files_of(top / "etc/cron.d")):
-        jobs += _lines_of(file, _SYSTEM_LINE)
+        jobs += _lines_of(file, _SYSTEM_LINE, cron_path)
     for folder in _USER_FOLDERS:
         for file in _files_of(top / folder):
-            jobs += _lines_of(file, _USER_LINE)
+            jobs += _lines_of(file, _USER_LINE, cron_path)
+    script_path = _stated_path(top / "etc/anacrontab", _stated_path(top / "etc/crontab", cron_path))
     for period in _PERIODS:
         for file in _files_of(top / f"etc/cron.{period}"):
             if os.access(file, os.X_OK):
                 script = without_comments(small_text(Path(file)) or "")
-                jobs.append(Job(JobKind.SCRIPT, file, script, files=(file,)))
+                jobs.append(Job(JobKind.SCRIPT, file, script, files=(file,), search_path=script_path))
     return [*jobs, *_timers(top)]
 
 
@@ -78,11 +84,19 @@ def _files_of(folder: Path) -> list[str]:
     return [str(folder / name) for name in sorted(names_in(folder)) if not _SKIPPED_NAME.fullmatch(name)]
 
 
-def _lines_of(file: str, pattern: re.Pattern[str]) -> Iterator[Job]:
+def _lines_of(file: str, pattern: re.Pattern[str], search_path: str) -> Iterator[Job]:
     for line in (small_text(Path(file)) or "").splitlines():
+        setting = _PATH_LINE.match(line)
+        if setting:
+            search_path = setting[1]
         match = pattern.fullmatch(line.strip())
         if match:
-            yield Job(JobKind.LINE, file, match[2], " ".join(match[1].split()), files=(file,))
+            yield Job(JobKind.LINE, file, match[2], " ".join(match[1].split()), "", (file,), search_path)
+
+
+def _stated_path(file: Path, default: str) -> str:
+    stated: list[str] = _PATH_LINE.findall(text_of(file))
+    return stated[-1] if stated else default
 
 
 def _timers(top: Path) -> Iterator[Job]:

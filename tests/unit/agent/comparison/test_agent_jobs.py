@@ -36,7 +36,7 @@ def plain_node(nodes, monkeypatch):
     """A node without packages, whose jobs are read at each question."""
     monkeypatch.setattr(packages, "DPKG_STATUS", str(nodes.write("status")))
     monkeypatch.setattr(jobs, "_read_jobs", jobs._read_jobs.__wrapped__)
-    monkeypatch.setattr(jobs, "shutil", SimpleNamespace(which=lambda _: "/usr/bin/hbmgr"))
+    monkeypatch.setattr(jobs, "shutil", SimpleNamespace(which=lambda *_, **__: "/usr/bin/hbmgr"))
     monkeypatch.setattr(jobs, "read_mounts", tuple)
     monkeypatch.setattr(mount_points, "busy_packager", str)
 
@@ -181,6 +181,26 @@ def test_guard_answers_any_user_and_reports_what_it_cannot_know(nodes, monkeypat
         guard(nodes, monkeypatch, down)
     set_started(nodes.root, "db")
     assert guard(nodes, monkeypatch, forbidden) == guard(nodes, monkeypatch, down) == 0
+
+
+@pytest.mark.parametrize(
+    ("text", "is_found"),
+    [
+        (f"@daily root {GUARD} || exit 0; true", False),
+        (f"@daily root /opt/gone/{GUARD} || exit 0; true", False),
+        (f"@daily root {GUARD} || exit 0; true\nPATH=/bin:/opt/pip", False),
+        (f"PATH=/bin:/opt/pip\n@daily root {GUARD} || exit 0; true", True),
+        (f"@daily root /opt/pip/{GUARD} || exit 0; true", True),
+    ],
+)
+def test_program_of_a_guard_is_looked_up_with_the_path_of_cron(nodes, monkeypatch, text, is_found):
+    def which(program, path="/opt/pip"):
+        names = [os.path.join(folder, program) for folder in path.split(":")]
+        return "/opt/pip/hbmgr" if "/opt/pip/hbmgr" in names else None
+
+    monkeypatch.setattr(jobs, "shutil", SimpleNamespace(which=which))
+    nodes.write("node/etc/cron.d/backup", text)
+    assert ["write /opt/pip/hbmgr" in warning for warning in warnings(nodes)] == ([] if is_found else [True])
 
 
 def configure_mount(nodes, folder, lines="guard_jobs = true"):
