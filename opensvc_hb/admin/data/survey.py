@@ -33,11 +33,14 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
 from opensvc_hb.agent.service.node_named_data import named_data_finder, running_since
+from opensvc_hb.agent.service.ports import ServicePorts
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.network.listeners import read_listeners
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import settings
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below, is_disk_type
@@ -61,6 +64,8 @@ class DataReport:
     binds_each_address: bool = False  # True if it listens at single addresses, which it finds at its start
     named_after_node: tuple[str, ...] = ()  # the paths of its data that have this node's name
     required: tuple[str, ...] = ()  # the directories that move without a question
+    ports: tuple[str, ...] = ()  # where it waits for clients of other machines, as 80 or 53/udp
+    open_databases: tuple[str, ...] = ()  # the files of databases that it writes, wherever they lie
 
 
 @dataclass(frozen=True)
@@ -124,7 +129,23 @@ class DataSurvey:
             binds_each_address=self._binds_each_address(),
             named_after_node=self._named_after_node(folders),
             required=tuple(place.path for place in required),
+            ports=self._ports(),
+            open_databases=self._open_databases(finder),
         )
+
+    def _ports(self) -> tuple[str, ...]:
+        ports = ServicePorts(self._root, self._service.name, self._holdings, read_listeners(), run)
+        listeners = set(listeners_of(self._pids))
+        with contextlib.suppress(HbError):  # a manager that does not run has no sockets and no containers
+            listeners.update(ports.needed(with_published=True))
+        public = [each for each in sorted(listeners) if not ipaddress.ip_address(each.address).is_loopback]
+        return tuple(dict.fromkeys(listener.name for listener in public))
+
+    def _open_databases(self, finder: DataFinder) -> tuple[str, ...]:
+        paths: set[str] = set()
+        for pid in self._pids:
+            paths.update(finder.open_databases(pid))
+        return tuple(sorted(paths))
 
     def _binds_each_address(self) -> bool:
         addresses = [ipaddress.ip_address(listener.address) for listener in listeners_of(self._pids)]

@@ -51,7 +51,7 @@ from opensvc_hb.admin.plan import (
 )
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services import app_check
-from opensvc_hb.admin.services.addresses import shown_text
+from opensvc_hb.admin.services.addresses import clients_text, shown_text
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
@@ -279,6 +279,7 @@ class AddCommand:
             report(f"warning: a paused node can destroy the data on its disk: hbmgr protect {name}")
         for node in nodes_running(self._session.root, name) if has_started else ():
             report(f"\n{name} runs on {node}. To see its file: svcmgr -s {name} print config")
+        report(clients_text(name, change.text, self._draft.ports))
         if not has_started:
             report(f"written; the service starts with: hbmgr on {name}")
         elif has_peers:

@@ -8,10 +8,13 @@ from functools import partial
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.admin.host.network import FindRoutes
+from opensvc_hb.admin.service_text import sections_of
 from opensvc_hb.admin.services.node_facts import NodeFacts, interfaces_of
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.process.secret_words import MASK
+from opensvc_hb.parsing.ini import parse
 
 PROVIDER_SECTION = "ip#provider"
 _NODE_REFERENCE = re.compile(r"(?i)(?<![$%])\{(\w*(?:node|host)\w*)\}")
@@ -84,3 +87,19 @@ class AddressPlacer:
                 raise ValueError(f"{node} has no route to {address}: add --kw {section}.ipdev=INTERFACE")
             self._by_route[node, address] = source.interface
         return self._by_route[node, address]
+
+
+def clients_text(service: str, config_text: str, ports: Sequence[str]) -> str:
+    """Say how clients reach a service whose application listens on these ports."""
+    file = parse(config_text, "", KEYS)
+    entries = [file.own(section, "ipname") for section in sections_of(config_text, "ip")]
+    addresses = " or ".join(entry.value if entry else "the address in its file" for entry in entries)
+    port_text = f"port {', '.join(ports)}"
+    if addresses:
+        return f"Clients reach {service} at {addresses}" + (f", {port_text}" if ports else "")
+    if not ports:
+        return f"The cluster moves no address with {service}"
+    return (
+        f"warning: {service} listens on {port_text}, and no address moves with it. After a move, its clients "
+        f"must use the other node's address. To add an [ip#N]: svcmgr -s {service} edit config"
+    )

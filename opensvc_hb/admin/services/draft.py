@@ -76,6 +76,7 @@ class ServiceDraft:
         self.left_behind: Sequence[DataPlace] = ()
         self.warnings: Sequence[str] = ()
         self.addresses = wanted.addresses
+        self.ports: Sequence[str] = ()  # where the application waits for clients
         self.needs_restart = False  # True if the application would not notice its new address
         self.node_facts: dict[str, NodeFacts] = {}
 
@@ -215,7 +216,9 @@ class ServiceDraft:
             self.directories = [questions.choose_mount(proposal) if is_interactive else proposal]
 
     def _choose_addresses(self, questions: AddQuestions) -> None:
-        self.addresses = questions.choose_addresses(shared_networks(self.node_facts))
+        self.addresses = questions.choose_addresses(
+            shared_networks(self.node_facts), self._data_report().ports
+        )
         self._interfaces()  # it finds the routed addresses
         if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
             self._ip_command = questions.choose_ip_command()
@@ -430,8 +433,11 @@ class ServiceDraft:
         self.directories += choice.moved
         self.synced += choice.synced
         self.left_behind = choice.left
+        self.ports = report.ports
+        moved = [os.path.realpath(folder) for folder in (*self.directories, *self.synced)]
+        if spare_nodes:
+            self._warn_of_databases([path for path in report.open_databases if not is_below(path, moved)])
         if (self.disk or self.synced) and spare_nodes:
-            moved = [os.path.realpath(folder) for folder in (*self.directories, *self.synced)]
             self._warn_of_named_data([path for path in report.named_after_node if is_below(path, moved)])
 
     def _policy_lines(self, report: DataReport) -> list[str]:
@@ -446,6 +452,17 @@ class ServiceDraft:
             if report.binds_each_address and address not in self._placer.netmasks:
                 lines.append(f"ip#{number}.alias=false")
         return lines
+
+    def _warn_of_databases(self, paths: Sequence[str]) -> None:
+        """A database in a cache may be dispensable, so this is only a warning."""
+        for path in paths:
+            option = "--mount" if self.disk else "--copy"
+            warning = (
+                f"warning: the open database {path} stays on {self._session.node}. "
+                f"If {self._name} needs it on each node, name its directory with {option}"
+            )
+            self._session.report(warning)
+            self.warnings = [*self.warnings, warning]
 
     def _warn_of_named_data(self, paths: Sequence[str]) -> None:
         """The name may be there by chance, so without a terminal this is only a warning."""

@@ -18,6 +18,7 @@ from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.stored_containers import volume_device
 from opensvc_hb.linux.homes import person_in
 from opensvc_hb.linux.kernel_files import names_in, open_files, text_of
+from opensvc_hb.linux.storage.databases import database_of
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, parse_mountinfo
 
 _DISK_FS_TYPES = re.compile(
@@ -180,6 +181,12 @@ class DataFinder:
         may_have_data = folder.startswith(("/var/lib/", "/var/spool/")) and not _PODMAN_FILES.match(folder)
         if may_have_data and self.is_on_local_disk(folder):
             yield from self.of_folder(data_folder(f"{folder}/file", self._skipped), f"{program} works there")
+
+    def open_databases(self, pid: int) -> Iterator[str]:
+        """Yield the databases that a process writes, also among caches and temporary files."""
+        for path, _ in written_files(pid):
+            if self.is_on_local_disk(path) and not _ENGINE_FOLDER.match(path) and database_of(path):
+                yield path
 
     def _of_container(
         self, pid: int, program: str, mounts: Sequence[Mount], user: MountUser

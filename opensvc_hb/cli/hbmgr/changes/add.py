@@ -112,8 +112,11 @@ class AddDialogue:
     def choose_mount(self, default: str) -> str:
         return questions.prompt("Directory on which the disk is mounted", default, parse_mount)
 
-    def choose_addresses(self, networks: str) -> list[str]:
-        answer = _prompt_optional(f"Address that moves with it, a free one of {networks}", "none")
+    def choose_addresses(self, networks: str, ports: Sequence[str]) -> list[str]:
+        if ports:
+            print(f"\nIt listens on port {', '.join(ports)}. Its clients need an address that moves with it.")
+        default = "" if ports else "none"
+        answer = _prompt_optional(f"Address that moves with it, a free one of {networks}", default)
         return [] if answer is None else [answer]
 
     def choose_ip_command(self) -> Optional[str]:
