@@ -20,6 +20,7 @@ from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest
 from opensvc_hb.agent.adapters.declare import valid_monitoring
 from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram
+from opensvc_hb.agent.adapters.installed_engine import forget_dead_engine
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_needs import pings_addresses
@@ -160,7 +161,9 @@ class InstalledAdapter(Agent):
             with contextlib.suppress(HbError):  # the agent reports a missing file
                 saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
         run_file.remove(self._urgent_stop_flag(svcname))
-        exit_code = self._calls.act(svcname, "start", self._readable_service(svcname))
+        service = self._readable_service(svcname)
+        forget_dead_engine(service)
+        exit_code = self._calls.act(svcname, "start", service)
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
         return exit_code

@@ -1,28 +1,32 @@
 """A container that an installed agent runs in the service's own engine.
 
 That engine does not run on a spare node. Its images need no check, because they move with the service.
+The file may name the engine's folder in ways that only the agent resolves, so a running engine is found by
+the pid file that the agent has given it.
 """
 
 from __future__ import annotations
 
 import re
 from pathlib import PurePath
-from typing import Iterator, NamedTuple, Optional
+from typing import Iterator, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_names import AgentContainer
-from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, is_disabled, value_of
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentVolume
+from opensvc_hb.agent.adapters.installed_sections import data_dir_of, is_disabled, value_of, volume_of
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Occasion, Severity
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.containers.private_engine import PrivateEngine
+from opensvc_hb.linux.containers.private_engine import PrivateEngine, option_value
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
-from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, container_notes
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
@@ -30,6 +34,12 @@ from opensvc_hb.parsing.values import Kind
 _PUBLISH = re.compile(r"""(?<!\S)(?:-p|--publish)[=\s]*["']?([^\s"']+)""")
 _DEFAULT_ADDRESS = re.compile(r"(?<!\S)--ip[=\s]+(\S+)")
 _WITHOUT_IPTABLES = ("--iptables=false", "--iptables=0")
+# What runc and containerd keep of running processes. An exec root that a file names may hold data as well.
+_PROCESS_RECORDS = (
+    "runtime-runc",
+    "containerd/containerd.pid",
+    "containerd/daemon/io.containerd.runtime.v2.task",
+)
 
 
 class OwnEngine(NamedTuple):
@@ -40,16 +50,71 @@ class OwnEngine(NamedTuple):
     daemons: tuple[str, ...]
     arguments: str
     rids: tuple[str, ...]  # the sections of its containers
+    # `locate_engine` sets the fields below
+    mount_points: frozenset[str] = frozenset()  # those of the service and its volumes that hold `data_dir`
+    pid_file: str = ""
+    exec_root: str = ""  # "" if it is not known
+    is_exec_root_stated: bool = False  # False if the agent has chosen that folder, for this engine alone
 
 
 def engine_settings(config: ResolvedConfig) -> OwnEngine:
     return OwnEngine(
-        data_dir=next(filter(None, (value_of(config, DEFAULT, key) for key in DATA_DIR_KEYS)), ""),
+        data_dir=data_dir_of(config),
         clients=(value_of(config, DEFAULT, "docker_exe"), "docker.io", "docker"),
         daemons=(value_of(config, DEFAULT, "dockerd_exe"), "dockerd"),
         arguments=value_of(config, DEFAULT, "docker_daemon_args", Kind.TEXT),
         rids=tuple(section for section in config.file.sections if _is_docker_container(config, section)),
     )
+
+
+def locate_engine(agent: InstalledAgent, config: ResolvedConfig, members: Sequence[ServiceResource]) -> None:
+    """Tell a service's containers where their engine has its files; `members` include the volumes' parts."""
+    containers = [member.resource for member in members if isinstance(member.resource, OwnEngineContainer)]
+    if not containers:
+        return
+    engine = engine_settings(config)
+    data_dir = PurePath(_without_volume(config, members, engine.data_dir))
+    stated_root = option_value(engine.arguments.split(), "--exec-root")
+    service_id = value_of(config, DEFAULT, "id")
+    has_default_root = agent.family is Family.V2 and re.fullmatch(r"[\w-]+", service_id)
+    engine = engine._replace(
+        data_dir=str(data_dir),
+        mount_points=frozenset(path for path in _mount_points(members) if data_dir.is_relative_to(path)),
+        pid_file=str(agent.status_file(config.svcname).with_name("docker.pid")),
+        exec_root=stated_root or (str(agent.var / "dockerx" / service_id) if has_default_root else ""),
+        is_exec_root_stated=bool(stated_root),
+    )
+    for container in containers:
+        if container.rid in config.file.sections:  # a volume's container is not in this engine
+            container.engine = engine
+
+
+def _mount_points(members: Sequence[ServiceResource]) -> list[str]:
+    paths = (member.resource.options.get("mnt") for member in members)
+    return [str(PurePath(path)) for path in paths if path]
+
+
+def _without_volume(config: ResolvedConfig, members: Sequence[ServiceResource], path: str) -> str:
+    """Replace a volume's name or `{volume#N.mnt}` at the start of a path by its first mount point."""
+    first_name, slash, rest = path.partition("/")
+    for member in members:
+        if not isinstance(member.resource, AgentVolume):
+            continue
+        name = volume_of(config, member.rid, member.resource.options["name"] or "").name
+        mount_points = _mount_points([part for part in members if part.rid.startswith(f"{member.rid}/")])
+        if mount_points and first_name in (name, f"{{{member.rid}.mnt}}"):
+            return min(mount_points) + slash + rest
+    return path
+
+
+def forget_dead_engine(service: Optional[Service]) -> None:
+    """Before a start, delete what the service's own engine has left of its processes, as after a power cut.
+
+    The agent keeps these records on the node's disk. With them, runc refuses each container once.
+    """
+    for member in () if service is None else service.members:
+        if isinstance(member.resource, OwnEngineContainer) and member.resource.speaks_for_engine:
+            member.resource.forget_dead_engine()
 
 
 def _is_docker_container(config: ResolvedConfig, section: str) -> bool:
@@ -68,12 +133,25 @@ class OwnEngineContainer(AgentContainer):
 
     @property
     def private_engine(self) -> PrivateEngine:
-        return PrivateEngine(self.engine.data_dir)
+        folder = container_notes(self.context.runtime, self.context.svcname)
+        noted_ids = [name for name in names_in(folder) if bytes_of(folder / name) == OWN_ENGINE_NOTE]
+        return PrivateEngine(self.engine.data_dir, self.engine.pid_file, noted_ids)
 
     @property
     def speaks_for_engine(self) -> bool:
         """Whether this is the first container, which is the last one to stop."""
-        return self.engine.rids[:1] == (self.rid,) and self.engine.data_dir.startswith("/")
+        return self.engine.rids[:1] == (self.rid,)
+
+    def forget_dead_engine(self) -> None:
+        exec_root = self.engine.exec_root
+        names = _PROCESS_RECORDS if self.engine.is_exec_root_stated else (".",)
+        try:
+            if self.private_engine.forget_if_dead(exec_root, names):
+                self.context.info(
+                    f"the docker daemon has ended: deleted its records of processes in {exec_root}"
+                )
+        except OSError as error:  # the start may succeed all the same
+            self.context.warning(f"cannot delete {error.filename}: {error.strerror}")
 
     def protect(self) -> None:
         """Note the engine's containers as the service's, for the guardian and for the observation."""
@@ -98,7 +176,7 @@ class OwnEngineContainer(AgentContainer):
         if next((each for each in resources if isinstance(each, OwnEngineContainer)), self) is self:
             yield from self._program_findings()
             yield from self._storage_findings()
-        has_data = not self._data_mount_points().isdisjoint(mount.mount_point for mount in read_mounts())
+        has_data = not self.engine.mount_points.isdisjoint(mount.mount_point for mount in read_mounts())
         if not self.is_started_here and not has_data:  # otherwise the container itself may have its ports
             yield from self._port_findings()
 
@@ -121,13 +199,8 @@ class OwnEngineContainer(AgentContainer):
         if refusal:
             yield DriverFinding(refusal)
 
-    def _data_mount_points(self) -> set[str]:
-        data_dir = PurePath(self.engine.data_dir)
-        paths = (resource.options.get("mnt") for resource in self.context.service_resources())
-        return {str(PurePath(path)) for path in paths if path and data_dir.is_relative_to(path)}
-
     def _storage_findings(self) -> Iterator[DriverFinding]:
-        if not self._data_mount_points():
+        if not self.engine.mount_points:
             cause = (
                 f"{self.engine.data_dir} is on no [fs#N] of this service, so this node may lack the images"
             )

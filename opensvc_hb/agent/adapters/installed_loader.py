@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters.installed_config import (
     refuse_orchestrate,
     unknown_service_reason,
 )
-from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings
+from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings, locate_engine
 from opensvc_hb.agent.adapters.installed_names import (
     AgentApplication,
     AgentContainer,
@@ -418,6 +418,7 @@ class InstalledLoader(Loader):
         members = list(service.members)
         for member in service.enabled:
             members += self._volume_members(builder.config, member, asks)
+        locate_engine(self._agent, builder.config, members)
         current = set(map(identity_of, file_holdings(service._replace(members=tuple(members)))))
         former = [
             holding for holding in former_holdings.read(str(self.root.run), svcname) if holding not in current

@@ -90,13 +90,21 @@ def has_trigger(config: ResolvedConfig, sections: Iterable[str], prefix: str = "
     return any(value_of(config, section, keyword) for section in sections for keyword in keywords)
 
 
+def data_dir_of(config: ResolvedConfig) -> str:
+    """Return the folder of a service's own engine, with any reference that only the agent resolves."""
+    values = (
+        value_of(config, DEFAULT, key, kind) for key in DATA_DIR_KEYS for kind in (Kind.WORD, Kind.TEXT)
+    )
+    return next(filter(None, values), "")
+
+
 def has_own_engine(config: ResolvedConfig, engine: str = "docker") -> bool:
     """Tell whether the service's containers are in an engine that only this service uses."""
     switch = "docker_daemon_private"
     is_private = (
         engine != "docker" or is_set(config, DEFAULT, switch) or not value_of(config, DEFAULT, switch)
     )
-    return is_private and any(value_of(config, DEFAULT, key) for key in DATA_DIR_KEYS)
+    return is_private and bool(data_dir_of(config))
 
 
 def holdings_of(config: ResolvedConfig) -> Iterator[Holding]:

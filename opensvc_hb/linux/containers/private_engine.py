@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Iterator, Optional, Sequence
+import shutil
+from pathlib import Path
+from typing import Collection, Iterator, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.containers.declared import processes_of
@@ -16,7 +18,7 @@ from opensvc_hb.linux.containers.direct_stop import end_containers
 from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 from opensvc_hb.linux.containers.engine_files import container_id_of
-from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
+from opensvc_hb.linux.kernel_files import all_pids, command_line, names_in, text_of
 from opensvc_hb.linux.managers.external_manager import LogLine, pid_list
 from opensvc_hb.linux.process.table import Process, list_processes, with_descendants
 from opensvc_hb.linux.process.terminate import end_after
@@ -38,22 +40,32 @@ def option_value(argv: Sequence[str], *names: str) -> Optional[str]:
 
 
 class PrivateEngine:
-    """The daemon with this data directory, and its containers."""
+    """The daemon with this pid file or this data directory, and its containers.
 
-    def __init__(self, data_dir: str) -> None:
-        self._data_dir = os.path.normpath(data_dir)
+    Args:
+        data_dir: counts only if it is an absolute path; a daemon that runs names its own.
+        known_ids: containers that were seen in this engine. They are also found after the daemon's end.
+    """
+
+    def __init__(self, data_dir: str, pid_file: str = "", known_ids: Collection[str] = ()) -> None:
+        self._pid_file = pid_file
+        self._data_dir = _absolute(data_dir)
+        self._known_ids = known_ids
+        for daemon in filter(self._is_daemon, list_processes().values()):
+            self._data_dir = _data_dir_in(command_line(daemon.pid)) or self._data_dir
 
     def container_ids(self) -> set[str]:
-        """Return the containers that have a process, while the node has their directory mounted."""
+        """Return the containers that have a process, and are known or have files of the directory mounted."""
         mounts = read_mounts()
         mount_points = frozenset(mount.mount_point for mount in mounts)
-        place = locate_path(
-            mounts, real_path(f"{self._data_dir}/containers", mount_points, on_root_only=True)
-        )
+        folder = real_path(f"{self._data_dir}/containers", mount_points, on_root_only=True)
+        place = locate_path(mounts, folder) if self._data_dir else None
         ids: set[str] = set()
         for pid in all_pids():
             container_id = container_id_of(pid)
-            if place and container_id and container_id not in ids and _mounts_files_of(pid, *place):
+            if not container_id or container_id in ids:
+                continue
+            if container_id in self._known_ids or (place and _mounts_files_of(pid, *place)):
                 ids.add(container_id)
         return ids
 
@@ -70,8 +82,28 @@ class PrivateEngine:
         # The paths of a daemon in a container are not the node's.
         if process.name != "dockerd" or container_id_of(process.pid):
             return False
-        data_dir = option_value(command_line(process.pid), "--data-root", "-g")
-        return data_dir is not None and os.path.normpath(data_dir) == self._data_dir
+        argv = command_line(process.pid)
+        has_pid_file = bool(self._pid_file) and option_value(argv, "-p", "--pidfile") == self._pid_file
+        return has_pid_file or (bool(self._data_dir) and _data_dir_in(argv) == self._data_dir)
+
+    def forget_if_dead(self, exec_root: str, names: Sequence[str]) -> bool:
+        """Delete the pid file, and these entries of an exec root that nothing uses; raises OSError.
+
+        Tell whether there were such entries. A daemon that runs keeps everything.
+        """
+        if not self._pid_file or self.daemon_processes() or _is_named(self._pid_file):
+            return False
+        Path(self._pid_file).unlink(missing_ok=True)  # after a boot, its pid may be another daemon's
+        exec_root = _absolute(exec_root)
+        if not exec_root or _is_in_use(exec_root):
+            return False
+        paths = [path for path in (Path(exec_root, name) for name in names) if path.exists()]
+        for path in paths:
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+        return bool(paths)
 
     def _apis(self) -> Iterator[Engine]:
         for daemon in filter(self._is_daemon, self.daemon_processes()):
@@ -91,7 +123,7 @@ class PrivateEngine:
         """End the containers by `deadline`, and then the daemon; raises ActionError if a process survives."""
         containers = self._running_containers()
         if containers:
-            log(f"the containers of the docker daemon in {self._data_dir} still run: ended by signals")
+            log("the containers of the service's docker daemon still run: ended by signals")
             end_containers(containers, deadline)
         end_after(self.daemon_processes, 0.0, DAEMON_GRACE_S, log)
         end_after(self.container_processes, 0.0, 0.0, log)  # the daemon may have obeyed a restart policy
@@ -107,6 +139,31 @@ class PrivateEngine:
             with contextlib.suppress(ActionError):
                 described = {container.id: container for container in api.query().containers}
         return [described.get(each) or Container(each, "", "", "running") for each in ids]
+
+
+def _absolute(path: str) -> str:
+    return os.path.normpath(path) if path.startswith("/") else ""
+
+
+def _data_dir_in(argv: Sequence[str]) -> str:
+    return _absolute(option_value(argv, "--data-root", "-g") or "")
+
+
+def _is_in_use(exec_root: str) -> bool:
+    """Tell whether an exec root has a mount, a container with a process, or a program that names it."""
+    mounts = read_mounts()
+    real_root = real_path(exec_root, frozenset(mount.mount_point for mount in mounts))
+    if any(mount.mount_point.startswith(f"{real_root}/") for mount in mounts):
+        return True
+    runtime = f"{exec_root}/runtime-runc"
+    if processes_of({name for space in names_in(runtime) for name in names_in(f"{runtime}/{space}")}):
+        return True
+    return _is_named(exec_root)
+
+
+def _is_named(path: str) -> bool:
+    """Tell whether a command line has this path, or one below it. A daemon may have any name."""
+    return any(f"{path}/" in f"{word}/" for pid in all_pids() for word in command_line(pid))
 
 
 def _mounts_files_of(pid: int, device: str, folder: str) -> bool:

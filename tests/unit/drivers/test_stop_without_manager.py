@@ -169,6 +169,12 @@ def test_agents_own_engine_has_the_containers_that_mount_its_files(node, monkeyp
     assert (own.poll(), backup.poll()) == (-signal.SIGTERM, None)
 
 
+def test_known_container_of_an_agents_own_engine_is_ended_although_its_directory_is_unknown(node):
+    own, neighbour = node.run("own", key="a" * 64), node.run("neighbour")
+    private_engine.PrivateEngine("volume/docker", known_ids=["a" * 64]).end(boottime() + 30, print)
+    assert (own.poll(), neighbour.poll()) == (-signal.SIGTERM, None)
+
+
 def failing_tool(argv, *_limits):
     return CommandResult(argv, 125, "", "database is locked")
 

@@ -1,15 +1,22 @@
 """A spare node checks the containers that an installed agent runs in a service's own engine."""
 
+import signal
 import socket
+import subprocess
 
 import pytest
 
 from opensvc_hb.agent.adapters import installed_engine
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
+from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.linux.containers import private_engine
+from opensvc_hb.linux.kernel_files import command_line, names_in
+from opensvc_hb.linux.storage.mounts import parse_mountinfo
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
+from tests.waiting import wait_for
 
 WEB = """[DEFAULT]
 nodes = n1 n2
@@ -66,3 +73,121 @@ def test_engine_has_one_finding_for_each_fault_and_otherwise_none(severities, fa
 def test_published_port_is_taken_only_by_a_listener_on_its_address(severities, address, expected):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert severities(option=f"--ip {address}", run_args=f"-p {server.getsockname()[1]}:80") == expected
+
+
+ON_VOLUME = """[DEFAULT]
+nodes = n1 n2
+id = 5b0c1a52
+container_data_dir = {data}
+docker_daemon_args = {option}
+[volume#1]
+name = data
+[container#1]
+type = docker
+image = box:1
+[hb#0]
+type = openha
+"""
+VOLUME = """[fs#1]
+type = ext4
+dev = /dev/sdzz
+mnt = /srv/data/log
+[fs#2]
+type = ext4
+dev = /dev/sdzy
+mnt = /srv/data
+"""
+CONTAINER_ID = "c" * 64
+
+
+class NewAgent:
+    """Agent 2.1 with a service whose engine lies on a volume. The agent resolves no reference."""
+
+    def __init__(self, top):
+        self.root = Root(make_tree(top, "2.1"))
+        self.agent = find_agent(top)
+        self.pid_file = self.agent.var / "svc/web/docker.pid"
+        self.exec_root = self.agent.var / "dockerx/5b0c1a52"
+        self.children = []
+        self.adapter = InstalledAdapter(self.root, "n2", self.agent, lambda *_: ScriptExit(0), dockerd)
+        (self.root.etc / "vol").mkdir()
+        (self.root.etc / "vol/data.conf").write_text(VOLUME)
+        self.pid_file.parent.mkdir(parents=True)
+
+    def container(self, data="data/docker", option=""):
+        (self.root.etc / "web.conf").write_text(ON_VOLUME.format(data=data, option=option))
+        (member,) = self.adapter.loader().service("web").of_group("container")
+        return member.resource
+
+    def run(self, name, *words):
+        """Start a process with this name and these words in its command line."""
+        program = self.root.top / name
+        if not program.exists():
+            program.symlink_to("/bin/sh")
+        child = subprocess.Popen([program, "-c", "read line", *words], stdin=subprocess.PIPE)
+        self.children.append(child)
+        wait_for(lambda: command_line(child.pid)[:1] == [str(program)], "the program runs")
+        return child
+
+    def leave_records(self, exec_root):
+        (exec_root / "runtime-runc/moby" / CONTAINER_ID).mkdir(parents=True)
+        (exec_root / "other").touch()
+        self.pid_file.write_text("1")
+
+
+@pytest.fixture
+def agent(tmp_path, monkeypatch):
+    monkeypatch.setattr(installed_engine, "find_program", lambda name: name)
+    made = NewAgent(tmp_path)
+    yield made
+    for child in made.children:
+        child.communicate()
+
+
+@pytest.mark.parametrize("data", ["data/docker", "{volume#1.mnt}/docker", "/srv/data/docker"])
+def test_engine_on_a_volume_is_on_the_services_storage(agent, data):
+    container = agent.container(data)
+    assert (container.engine.data_dir, list(container.findings(Occasion.CHECK))) == ("/srv/data/docker", [])
+
+
+@pytest.mark.parametrize("data", ["other/docker", "{volume#1.unheard_of}/docker", "/srv/edited"])
+def test_stop_ends_the_daemon_with_the_agents_pid_file_whatever_the_file_says(agent, data):
+    agent.container(data)
+    own = agent.run("dockerd", "--data-root", "/nowhere/own", "-p", agent.pid_file)
+    neighbour = agent.run("dockerd", "--data-root", "/nowhere/db", "-p", f"{agent.pid_file}.db")
+    agent.pid_file.write_text(str(neighbour.pid))
+    agent.adapter.stop_after_failure("web", 5.0, ["volume#1"])
+    assert (own.poll(), neighbour.poll()) == (-signal.SIGTERM, None)
+
+
+def test_start_deletes_the_exec_root_and_the_pid_file_of_an_earlier_boot(agent):
+    agent.container()
+    agent.leave_records(agent.exec_root)
+    assert (agent.adapter.start("web"), agent.exec_root.exists(), agent.pid_file.exists()) == (
+        0,
+        False,
+        False,
+    )
+
+
+def test_start_deletes_only_the_records_of_processes_in_an_exec_root_that_the_file_names(agent, tmp_path):
+    agent.container(option=f"--exec-root={tmp_path}/mine")
+    agent.leave_records(tmp_path / "mine")
+    assert (agent.adapter.start("web"), names_in(tmp_path / "mine")) == (0, ["other"])
+
+
+@pytest.mark.parametrize("user", ["daemon", "containerd", "container", "mount"])
+def test_start_keeps_an_exec_root_that_is_in_use(agent, monkeypatch, user):
+    agent.container()
+    agent.leave_records(agent.exec_root)
+    if user == "daemon":
+        agent.run("dockerd-current", "-p", agent.pid_file)
+    elif user == "containerd":
+        agent.run("containerd", f"--config={agent.exec_root}/containerd/containerd.toml")
+    elif user == "container":
+        monkeypatch.setattr(private_engine, "processes_of", lambda ids: CONTAINER_ID in ids)
+    else:
+        mounts = parse_mountinfo(f"9 1 0:4 net:[1] {agent.exec_root}/netns/default rw - nsfs nsfs rw\n")
+        monkeypatch.setattr(private_engine, "read_mounts", lambda: mounts)
+    assert (agent.adapter.start("web"), sorted(names_in(agent.exec_root))) == (0, ["other", "runtime-runc"])
+    assert agent.pid_file.exists() == (user == "daemon")
