@@ -24,8 +24,8 @@ TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
-.PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-all test-results test-quick \
-	test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm clean
+.PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-all test-results \
+	test-quick test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -72,6 +72,9 @@ test: venv ## lint, the quick tests, and real nodes for the main promises (root 
 test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages; CI runs it after `test` (root)
 	$(call run_for_each_change,$(SLOW_STAGES))
 	$(call run_for_each_change,vm-readme)
+
+test-release: venv setup-all ## the stages that a release needs, on one commit (root; hours; AGENTS=DIR with the real agents in 1.8 and 2.1)
+	@$(RUN_STAGES) --only-these --release-after $$($(BIN)/python -c 'from tests.released import LAST; print(LAST)')
 
 test-all: venv setup-all ## each stage that has not passed for its files (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)

@@ -1,6 +1,7 @@
 """Run stages of tests/stages.ini in the current directory, and print the table of results.
 
-`make test`, `test-slow` and `test-all` call this program. After a failure the other stages still run.
+`make test`, `test-slow`, `test-release` and `test-all` call this program.
+After a failure the other stages still run.
 
 Exit status: 0 if each stage that was asked for has passed, 1 if one has failed, 2 for a wrong argument,
 3 if none has failed but one was not run or was incomplete, 130 after an interrupt.
@@ -22,7 +23,19 @@ import time
 from pathlib import Path
 from typing import Optional, Sequence
 
-from stage_results import Outcome, Record, Result, Tree, current_tree, minutes, results_folder, row, table
+from stage_inputs import matches, tests_of, used_files
+from stage_results import (
+    Outcome,
+    Record,
+    Result,
+    Tree,
+    changed_since,
+    current_tree,
+    minutes,
+    results_folder,
+    row,
+    table,
+)
 
 STAGES_FILE = "tests/stages.ini"
 POLL_S = 0.1
@@ -32,6 +45,7 @@ CLEAN_UP_LIMIT_S = 60.0
 CALLERS_VARIABLES = (
     *("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "PYTEST_ADDOPTS", "SEED", "STEPS", "ROUNDS", "TIMES", "AGENT"),
     *("LAB_SEED", "LAB_STEPS", "LAB_ROUNDS", "LAB_TIMES", "LAB_DEBIAN", "HISTORY_TRIALS", "MONTH_STEPS"),
+    *("WEEK", "SABOTAGE", "SWEEP"),
 )
 """A stage does not get these: `make test-all STEPS=1` must not record a short run as a pass."""
 
@@ -44,7 +58,8 @@ class Stage:
     run: str
     needs: str
     repeats: str
-    ignores: Sequence[str]
+    uses: Sequence[str]
+    subject: Sequence[str]
 
 
 def read_stages(top: Path) -> dict[str, Stage]:
@@ -55,14 +70,23 @@ def read_stages(top: Path) -> dict[str, Stage]:
     for name in parser.sections():
         section = parser[name]
         command = section["run"].replace("\n", " ")
-        ignores = section.get("ignores", "").split()
-        stages[name] = Stage(name, command, section.get("needs", ""), section.get("repeats", ""), ignores)
+        needs, repeats = section.get("needs", ""), section.get("repeats", "")
+        uses, subject = section.get("uses", "*").split(), section.get("subject", "").split()
+        stages[name] = Stage(name, command, needs, repeats, uses, subject)
     return stages
 
 
-def inputs_of(stage: Stage) -> Tree:
-    """Return the files on which the result of a stage depends, as they are now."""
-    return current_tree(Path.cwd()).without(stage.ignores)
+def inputs_of(stage: Stage, tree: Optional[Tree] = None) -> Tree:
+    """Return the part of a tree on which the result of a stage depends; by default, as it is now."""
+    tree = tree or current_tree(Path.cwd())
+    return tree.part(used_files(Path.cwd(), tree.files, stage.uses, stage.run), stage.run)
+
+
+def is_needed_for_release(stage: Stage, changed: Sequence[str]) -> bool:
+    """Tell whether a release needs a stage, if these files have changed since the last release."""
+    if not stage.subject or tests_of(stage.run, changed):
+        return True
+    return any(matches(file, stage.subject) for file in changed)
 
 
 def obstacle(stage: Stage) -> str:
@@ -168,7 +192,7 @@ class Run:
         own = self.ended.get(stage.name)
         if own is not None and (own.outcome is not Outcome.PASSED or tree.digest == ""):
             return own
-        recorded = self.record.for_tree(stage.name, tree.without(stage.ignores))
+        recorded = self.record.for_tree(stage.name, inputs_of(stage, tree))
         if recorded is None:
             return None
         return dataclasses.replace(recorded, commit=tree.commit)  # its inputs are those of this commit
@@ -211,6 +235,7 @@ class Run:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("stages", nargs="*", metavar="STAGE", help="default: all stages")
+    parser.add_argument("--release-after", metavar="COMMIT", help="the stages that the next release needs")
     parser.add_argument("--again", action="store_true", help="also run stages that have passed for this tree")
     parser.add_argument("--at-once", type=int, choices=range(1, 9), default=1, help="stages side by side")
     parser.add_argument("--table", action="store_true", help="run nothing, only print the table")
@@ -244,6 +269,20 @@ def report(run: Run, shown: Sequence[Stage], asked: Sequence[str]) -> int:
     return 0
 
 
+def stages_of_release(stages: Sequence[Stage], last_release: str) -> list[str]:
+    """Return the names of the stages that a release of the last commit needs; raise ValueError if unknown."""
+    if current_tree(Path.cwd()).commit.endswith("+"):
+        raise ValueError("a release is tested on one commit: commit or remove what `git status` shows")
+    try:
+        changed = changed_since(Path.cwd(), last_release)
+    except (OSError, subprocess.CalledProcessError):
+        raise ValueError(f"git does not have the last release, {last_release}: fetch its history") from None
+    needed = [stage.name for stage in stages if is_needed_for_release(stage, changed)]
+    left_out = [stage.name for stage in stages if stage.name not in needed]
+    print(f"Left out, because their subject is as in {last_release}: {' '.join(left_out) or 'none'}")
+    return needed
+
+
 def main() -> int:
     sys.stdout.reconfigure(line_buffering=True)
     arguments = parse_arguments()
@@ -252,6 +291,12 @@ def main() -> int:
     for name in asked:
         if name not in stages:
             print(f"{STAGES_FILE} has no stage {name}. Choose from: {' '.join(stages)}", file=sys.stderr)
+            return 2
+    if arguments.release_after:
+        try:
+            asked = stages_of_release([stages[name] for name in asked], arguments.release_after)
+        except ValueError as error:
+            print(error, file=sys.stderr)
             return 2
     results = results_folder(Path.cwd())
     try:

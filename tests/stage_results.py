@@ -14,7 +14,7 @@ import shutil
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import Mapping, Optional, Sequence
+from typing import Iterable, Mapping, Optional, Sequence
 
 STAGE_LIMIT_S = 40 * 60
 """The table points out a stage that took longer."""
@@ -49,10 +49,10 @@ class Tree:
     def is_same(self, digest: str) -> bool:
         return self.digest != "" and self.digest == digest
 
-    def without(self, ignored: Sequence[str]) -> Tree:
-        """Return the tree without these files and folders."""
-        files = {path: content for path, content in self.files.items() if not is_below(path, ignored)}
-        return Tree(files, self.commit)
+    def part(self, paths: Iterable[str], command: str) -> Tree:
+        """Return the tree of these files, and of the command that is run on them."""
+        files = {path: self.files[path] for path in paths}
+        return Tree({**files, "": command} if files else {}, self.commit)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -66,11 +66,6 @@ class Result:
     commit: str
     note: str
     """The reason of an outcome other than PASSED."""
-
-
-def is_below(path: str, places: Sequence[str]) -> bool:
-    """Tell whether a path is one of these files, or lies in one of these folders."""
-    return any(f"{path}/".startswith(f"{place}/") for place in places)
 
 
 def _git(top: Path, *words: str, **variables: str) -> str:
@@ -117,6 +112,11 @@ def current_tree(top: Path) -> Tree:
         content, _tab, path = entry.partition("\t")
         files[path] = content
     return Tree(files, commit if is_committed else f"{commit}+")
+
+
+def changed_since(top: Path, commit: str) -> list[str]:
+    """Return the files that differ between a commit and the last one, also those that are gone."""
+    return _git(top, "diff", "--name-only", "--no-renames", commit, "HEAD").splitlines()
 
 
 class Record:

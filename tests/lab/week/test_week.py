@@ -1,7 +1,6 @@
 """An administrator's week with stock applications and the default timeout, beside a plain server.
 
-No event may lose a confirmed row, reset a healthy node, or leave one frozen. The clients' waits are only
-printed; `bench.py week` has them too. `WEEK=PATTERN` plays only the events whose functions' names match.
+`week_judge.py` judges each event. `WEEK=PATTERN` plays only the events whose functions' names match.
 With `AGENT=DIRECTORY`, that real OpenSVC agent runs the services.
 """
 
@@ -13,6 +12,7 @@ import re
 import pytest
 
 from tests.lab.week import week_events
+from tests.lab.week.week_base import busy_processors
 from tests.lab.week.week_judge import play
 from tests.lab.week.week_site import Week
 
@@ -21,14 +21,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
-    ("events", "busy_processes"),
+    "events",
     [
-        pytest.param((*week_events.LEASE_EVENTS, *week_events.PATIENCE_EVENTS), 0, id="patience"),
-        pytest.param((*week_events.ROUTINE_EVENTS, *week_events.FAILURE_EVENTS), 0, id="routine"),
-        pytest.param(week_events.LEASE_EVENTS, 2, id="busy"),
+        pytest.param((*week_events.LEASE_EVENTS, *week_events.PATIENCE_EVENTS), id="patience"),
+        pytest.param((*week_events.ROUTINE_EVENTS, *week_events.FAILURE_EVENTS), id="routine"),
     ],
 )
-def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events, busy_processes):
+def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events):
     playable = week_events.playable(Week.traits, events)
     chosen = [event for event in playable if re.search(os.environ.get("WEEK", ""), event.act.__name__)]
     if not chosen:
@@ -36,7 +35,7 @@ def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events, 
     faults = []
     with Week() as week:
         week.begin(workdir)
-        week.keep_processors_busy(busy_processes)
         for event in chosen:
-            faults += [f"{event.name}: {fault.value}" for fault in play(week, event)]
+            with busy_processors(week_events.busy_processes_for(event)):
+                faults += [f"{event.name}: {fault.value}" for fault in play(week, event)]
     assert faults == []

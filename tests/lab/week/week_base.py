@@ -11,7 +11,7 @@ import functools
 import subprocess
 from abc import abstractmethod
 from pathlib import Path
-from typing import Iterable, NamedTuple, Optional, Sequence
+from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
 
 from tests.lab.week.watch import Parts, Watch, now_s
 from tests.nodes import ClusterNode, LabError, on_each
@@ -243,9 +243,12 @@ class BaseWeek(contextlib.ExitStack):
             self.wait_until_protected()
         self.wait_until_served(1.0)
 
-    def keep_processors_busy(self, count: int) -> None:
-        """Start processes that compute until the site is closed."""
+
+@contextlib.contextmanager
+def busy_processors(count: int) -> Iterator[None]:
+    """Have so many processes compute meanwhile."""
+    with contextlib.ExitStack() as processes:
         for _ in range(count):
-            process = subprocess.Popen(["sh", "-c", "while :; do :; done"], start_new_session=True)
-            self.callback(process.wait)
-            self.callback(process.kill)
+            argv = ["sh", "-c", "while :; do :; done"]
+            processes.callback(processes.enter_context(subprocess.Popen(argv, start_new_session=True)).kill)
+        yield

@@ -209,3 +209,8 @@ EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *RESTORE_
 
 def playable(traits: Trait, events: Iterable[Event] = EVENTS) -> list[Event]:
     return [event for event in events if event.needs in traits]
+
+
+def busy_processes_for(event: Event) -> int:
+    """The events of the lease are hardest on a busy host, where a renewal comes late."""
+    return 2 if event in LEASE_EVENTS else 0

@@ -13,8 +13,9 @@ from pathlib import Path
 
 import psutil
 import pytest
-from run_stages import judge, read_stages
-from stage_results import Outcome, Record, Result, is_below, row
+from run_stages import is_needed_for_release, judge, read_stages
+from stage_inputs import matches, used_files
+from stage_results import Outcome, Record, Result, row
 
 from tests.waiting import LIMIT_S, wait_for
 
@@ -73,26 +74,54 @@ def test_ci_runs_every_test_that_is_not_nightly():
 
 
 @functools.cache
-def imported_test_modules(file):
-    """Return the files below tests/ that a module imports."""
-    names = re.findall(r"(?m)^ *import (tests\.[\w.]+)", file.read_text())
-    for package, members in re.findall(r"(?m)^ *from (tests[\w.]*) import (\([^)]*\)|.*)", file.read_text()):
-        names += [package, *(f"{package}.{member}" for member in re.findall(r"\w+", members))]
-    paths = (TOP / f"{name.replace('.', '/')}.py" for name in names)
-    return {path for path in paths if path.exists()}
+def tracked_files():
+    return [str(path.relative_to(TOP)) for path in TOP.glob("[!.]*") if path.is_file()] + [
+        str(path.relative_to(TOP))
+        for folder in ("conf.d", "debian", "docs", "drivers", "opensvc_hb", "packaging", "tests")
+        for path in (TOP / folder).rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
+    ]
 
 
-def test_no_stage_ignores_a_module_that_its_tests_import():
-    for stage in read_stages(TOP).values():
-        assert [place for place in stage.ignores if not (TOP / place).exists()] == []
-        waiting = {file for file, _kind in selection(stage.run) if stage.ignores and file.suffix == ".py"}
-        used = set()
-        while waiting:
-            file = waiting.pop()
-            used.add(file)
-            waiting |= imported_test_modules(file) - used
-        ignored = [file for file in used if is_below(str(file.relative_to(TOP)), stage.ignores)]
-        assert ignored == [], f"change `ignores` of {stage.name}"
+@functools.cache
+def files_of_stages():
+    stages = read_stages(TOP).values()
+    return {stage.name: used_files(TOP, tracked_files(), stage.uses, stage.run) for stage in stages}
+
+
+@pytest.mark.slow
+def test_each_pattern_of_a_stage_fits_a_file():
+    patterns = {pattern for stage in read_stages(TOP).values() for pattern in (*stage.uses, *stage.subject)}
+    places = {pattern.removeprefix("-") for pattern in patterns}
+    assert [place for place in places if not any(matches(file, [place]) for file in tracked_files())] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("file", "voided", "kept"),
+    [
+        ("docs/5-reference/glossary.md", "suite", "decisions sim-long lab-week lab-releases vm-*"),
+        ("debian/changelog", "packaging", "decisions sim-long lab* vm-*"),
+        ("docs/man/hbmgr.1", "suite packaging", "sim-long lab-* vm-*"),
+        ("docs/3-run/recipes.md", "lab-stock lab-week", "sim-* lab-docker vm-tutorial"),
+        ("docs/3-run/drbd.md", "vm-drbd lab-systems", "vm-week-* lab-stock"),
+        ("debian/opensvc-hb.postinst", "lab* vm-*", "sim-* decisions"),
+        ("opensvc_hb/core/step.py", "*", ""),
+        ("tests/lab/programs/week_clients.py", "lab-week vm-week-* vm-readme", "lab-docker sim-*"),
+        ("tests/lab/agents/one/svcmgr.py", "lab* agent-*", "vm-* sim-*"),
+        ("tests/vm/guest/usr/local/sbin/vm-array", "vm-*", "lab-docker sim-*"),
+        ("tests/vm/image-packages.txt", "vm-*", "lab-docker sim-*"),
+        ("tests/vm/test_vm_san.py", "vm-san", "vm-disks vm-week-* lab*"),
+        ("tests/stages.ini", "suite", "lab* vm-* sim-*"),
+        ("tests/vm/conftest.py", "vm-*", "lab-docker"),
+        ("tests/data/tutorial/services.txt", "vm-docker vm-tutorial lab-systems", "vm-week-copies"),
+    ],
+)
+def test_change_of_a_file_voids_the_stages_that_use_it_and_no_others(file, voided, kept):
+    assert file in tracked_files()
+    for name, used in files_of_stages().items():
+        if matches(name, voided.split()) or matches(name, kept.split()):
+            assert (file in used) == matches(name, voided.split()), name
 
 
 class Project:
@@ -171,16 +200,49 @@ def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project)
     assert project.git("count-objects") == objects
 
 
-def test_change_of_an_ignored_file_keeps_the_result_of_that_stage_only(project):
-    project.create(ONE_AND_TWO + "ignores = notes\n")
-    project.run()
-    (project.top / "notes").mkdir()
-    (project.top / "notes/today").write_text("a comma")
-    assert project.run().returncode == 0
-    assert project.ran() == ["one", "two", "one"]
-    (project.top / "notes.py").write_text("pass")
-    assert project.run("two").returncode == 0
-    assert project.ran() == ["one", "two", "one", "two"]
+@pytest.mark.slow
+def test_result_survives_a_change_of_a_file_that_its_stage_does_not_use(project):
+    project.create(ONE_AND_TWO + "uses = tests/check.py source -source/notes\n")
+    (project.top / "tests/check.py").write_text('"""See other.md."""\nfrom tests import support')
+    (project.top / "tests/support.py").write_text('PAGE = "guide.md#steps"')
+    (project.top / "source").mkdir()
+    project.run("two")
+    for changed, runs in (("other.md", 1), ("source/notes", 1), ("source/notes.py", 2), ("guide.md", 3)):
+        (project.top / changed).write_text("a comma")
+        assert (project.run("two").returncode, len(project.ran())) == (0, runs), changed
+
+
+@pytest.mark.slow
+def test_result_survives_a_change_of_another_stage_but_not_of_its_own_command(project):
+    stages = ONE_AND_TWO + "uses = source\n"
+    project.create(stages)
+    (project.top / "source").touch()
+    project.run("two")
+    for word, runs in (("one", ["two"]), ("two", ["two", "new"])):
+        (project.top / "tests/stages.ini").write_text(stages.replace(f"echo {word}", "echo new"))
+        assert (project.run("two").returncode, project.ran()) == (0, runs)
+
+
+@pytest.mark.slow
+def test_release_needs_one_commit_and_runs_a_stage_with_a_subject_only_if_that_has_changed(project):
+    three = "[three]\nsubject = docker\nrun = echo three >>../ran\n"
+    last_release = project.create(f"{ONE_AND_TWO}subject = disks\n{three}")
+    (project.top / "disks").touch()
+    refused = project.run("--release-after", last_release)
+    assert (refused.returncode, "one commit" in refused.stderr) == (2, True)
+    project.commit()
+    assert (project.run("--release-after", "0123abcd").returncode, project.ran()) == (2, [])
+    done = project.run("--only-these", "--release-after", last_release)
+    assert (done.returncode, project.ran()) == (0, ["one", "two"])
+    assert f"as in {last_release}: three\n" in done.stdout
+
+
+def test_release_always_needs_the_stages_of_ci_the_weeks_and_the_upgrades():
+    always = {name for name, stage in read_stages(TOP).items() if is_needed_for_release(stage, [])}
+    of_ci = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", (TOP / "Makefile").read_text()))
+    weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores"
+    others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long sim-fresh agent-1.8 agent-2.1"
+    assert always == set(f"{of_ci} vm-readme {weeks} {others}".split())
 
 
 @pytest.mark.slow

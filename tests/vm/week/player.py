@@ -8,18 +8,22 @@ from typing import Callable, Iterable, Optional
 
 import pytest
 
-from tests.lab.week.week_events import EVENTS, playable
+from tests.lab.week.week_base import Trait, busy_processors
+from tests.lab.week.week_events import EVENTS, RESTORE_EVENTS, busy_processes_for, playable
 from tests.lab.week.week_judge import Event, Fault, play
 from tests.vm.readme_beds import ReadmeBed
 from tests.vm.week.kernel_week import KernelWeek
 from tests.vm.week.known_faults import KNOWN_FAULTS
+
+# The restores have a stage of their own, so that no stage takes too long.
+ORDINARY_EVENTS = [event for event in EVENTS if event not in RESTORE_EVENTS]
 
 
 class KnownFaultSeen(AssertionError):
     """An event has shown its known fault, and no other one."""
 
 
-def each_event(kind: type[KernelWeek], events: Iterable[Event] = EVENTS):
+def each_event(kind: type[KernelWeek], events: Iterable[Event] = ORDINARY_EVENTS):
     """Return the mark that gives a test each event of a cluster. A known fault must show."""
     cases = []
     for event in playable(kind.traits, events):
@@ -39,10 +43,11 @@ class Player(contextlib.ExitStack):
         self._bed: Optional[ReadmeBed] = None
         self._sound_week: Optional[KernelWeek] = None
 
-    def play(self, kind: type[KernelWeek], event: Event, busy_processes: int = 0) -> None:
-        week = self._sound_week if isinstance(self._sound_week, kind) else self._begin(kind, busy_processes)
+    def play(self, kind: type[KernelWeek], event: Event) -> None:
+        week = self._sound_week if isinstance(self._sound_week, kind) else self._begin(kind)
         self._sound_week = None
-        faults: set[Fault] = set(play(week, event))
+        with busy_processors(busy_processes_for(event) if Trait.WITNESS in kind.traits else 0):
+            faults: set[Fault] = set(play(week, event))
         known = KNOWN_FAULTS.get((kind, event.act))
         assert faults <= (known.faults if known else set())
         self._sound_week = week
@@ -54,7 +59,7 @@ class Player(contextlib.ExitStack):
         if self._bed is not None:
             self._bed.save_evidence(folder)
 
-    def _begin(self, kind: type[KernelWeek], busy_processes: int) -> KernelWeek:
+    def _begin(self, kind: type[KernelWeek]) -> KernelWeek:
         self.close()
         self._bed = self.enter_context(self._new_bed(kind.bed_kind))
         self._restore(self._bed)
@@ -62,5 +67,4 @@ class Player(contextlib.ExitStack):
         week = self.enter_context(kind(self._bed))
         week.begin()
         week.open_chat()
-        week.keep_processors_busy(busy_processes)
         return week
