@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 import sys
+import time
 from dataclasses import dataclass
 
 from tests.lab.lab import LATE_S, POLL_S, TREE, Lab
@@ -261,6 +262,22 @@ class Bed:
     def survives_power_cut(self):
         self.lab.node("n1").kill()
         return comes_true(self.is_served, 6 * LATE_S)  # without a lease, n2 first waits for its turn to fence
+
+
+def try_way(bed, way):
+    """Fail if an output stays green, if no finding names the cause, or if the repair does not help."""
+    n1 = bed.lab.node("n1")
+    print(time.strftime("%X"), way.name)
+    bed.spoil(way)
+    comes_true(lambda: bed.findings(n1, way.says) and bed.pages_are(is_green=False))
+    findings = bed.findings(n1, way.says)
+    green = [name for name, is_green in bed.outputs().items() if is_green]
+    if green:
+        outcome = "served" if bed.survives_power_cut() else "NOT served"
+        raise AssertionError(f"{way.name}: after a power cut the client is {outcome}; green were {green}")
+    assert findings, f"{way.name}: the cause is not among {bed.findings(n1)}"
+    bed.repair(way, bed.findings(n1, way.says))  # after `check`, each has its fix as a command
+    bed.wait_until_well(f"after the repair of: {way.name}")
 
 
 def comes_true(condition, limit_s=DOCUMENTED_S + 3 * LATE_S):

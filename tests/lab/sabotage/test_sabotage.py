@@ -7,7 +7,6 @@ The ways of a scene share one cluster, because a way that every output reports n
 import contextlib
 import os
 import re
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from tests.lab.agents.trees import REAL
 from tests.lab.docker_node import FOREVER, DockerNodes, write_image
 from tests.lab.power_strip import PowerStrip
 from tests.lab.sabotage.sabotage_agents import AGENT_SCENES, DRIVERS, AgentBed, AgentClientLab, shared_disk
-from tests.lab.sabotage.sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true
+from tests.lab.sabotage.sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true, try_way
 from tests.lab.sabotage.sabotage_ways import SCENES
 
 pytestmark = pytest.mark.lab
@@ -51,21 +50,6 @@ def bed(request, workdir, needs_root):
                 engines.prepare_podman(node)
             scene = replace(scene, sections=scene.sections.replace("$GROUP", engines.group))
         yield Bed(lab, scene, settings)
-
-
-def try_way(bed, way):
-    n1 = bed.lab.node("n1")
-    print(time.strftime("%X"), way.name)
-    bed.spoil(way)
-    comes_true(lambda: bed.findings(n1, way.says) and bed.pages_are(is_green=False))
-    findings = bed.findings(n1, way.says)
-    green = [name for name, is_green in bed.outputs().items() if is_green]
-    if green:
-        outcome = "served" if bed.survives_power_cut() else "NOT served"
-        pytest.fail(f"{way.name}: after a power cut the client is {outcome}; green were {green}")
-    assert findings, f"{way.name}: the cause is not among {bed.findings(n1)}"
-    bed.repair(way, bed.findings(n1, way.says))  # after `check`, each has its fix as a command
-    bed.wait_until_well(f"after the repair of: {way.name}")
 
 
 @pytest.mark.timeout(2400 if REAL else 1200)
