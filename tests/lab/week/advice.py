@@ -53,8 +53,8 @@ def says_all_is_well(node: ClusterNode) -> bool:
     return _is_well(node.daemon_status())
 
 
-def follow_advice_until_well(week: BaseWeek) -> None:
-    """Type each lasting command once. Return at the moment when one node says that all is well."""
+def follow_advice_until_well(week: BaseWeek) -> set[str]:
+    """Type each lasting command once, until one node says that all is well; return their findings."""
     first_seen_at: dict[Advice, float] = {}
     typed: set[Advice] = set()
 
@@ -73,6 +73,7 @@ def follow_advice_until_well(week: BaseWeek) -> None:
 
     if not poll(look, 2 * LIMIT_S, pause_s=0.5):
         raise LabError(f"no status says that all is well, after {sorted(typed)}\n{week.report()}")
+    return {advice.finding for advice in typed}
 
 
 def _is_well(status: Optional[dict]) -> bool:

@@ -33,6 +33,7 @@ DAYS_WORK = f"""
 {PSQL} -c 'create table if not exists days (number int, filler text)' -c checkpoint \\
     -c "insert into days select generate_series(1, {DAYS_ROWS}), repeat('x', 200)" -c checkpoint
 """
+DAY_S = 25.0  # a node is known to be restored if it has lost 20 s of its run time
 SNAPSHOT_TRIES = 3
 
 Restore = Callable[[], None]
@@ -112,7 +113,8 @@ class KernelWeek(BaseWeek):
 
     def do_days_work(self) -> None:
         """Return when both nodes have writes that an earlier snapshot lacks."""
-        self.wait_until_served()
+        self.wait_until_served(3.0)
+        time.sleep(DAY_S)
 
     def before_power_cut(self) -> None:
         """Save what only the running node's memory can tell the judge."""

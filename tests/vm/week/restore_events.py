@@ -14,13 +14,15 @@ from tests.lab.week.week_base import type_on
 from tests.vm.vm import Vm
 from tests.vm.week.kernel_week import KernelWeek, Restore, SharedDiskWeek
 
+NOTICED = "node-restored"
+
 
 def restore_spare(week: KernelWeek) -> None:
-    _lose_and_restore(week, week.spare, week.snapshot_machine(week.spare))
+    assert NOTICED in _lose_and_restore(week, week.spare, week.snapshot_machine(week.spare))
 
 
 def restore_former_owner(week: KernelWeek) -> None:
-    _lose_and_restore(week, week.active, week.snapshot_machine(week.active))
+    assert NOTICED in _lose_and_restore(week, week.active, week.snapshot_machine(week.active))
 
 
 def restore_data_of_spare(week: KernelWeek) -> None:
@@ -45,7 +47,8 @@ def restore_shared_data(week: SharedDiskWeek) -> None:
     cut_power(week)
 
 
-def _lose_and_restore(week: KernelWeek, restored: Vm, restore: Restore) -> None:
+def _lose_and_restore(week: KernelWeek, restored: Vm, restore: Restore) -> set[str]:
+    """Return the findings whose commands were typed."""
     [running] = set(week.pair) - {restored}
     week.do_days_work()
     restored.kill()
@@ -54,10 +57,11 @@ def _lose_and_restore(week: KernelWeek, restored: Vm, restore: Restore) -> None:
     restore()
     with ThreadPoolExecutor(1) as pool:  # the status may be wrong for only a moment of this boot
         boot = pool.submit(week.power_on, restored)
-        follow_advice_until_well(week)
+        findings = follow_advice_until_well(week)
         week.before_power_cut()
         running.kill()
         boot.result()
     restored.wait_for(lambda: week.services_on(restored), "it takes over")
     week.wait_until_served(3.0)
     week.power_on(running)
+    return findings
