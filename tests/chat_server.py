@@ -15,7 +15,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if self.server.status == 200:
-            self.server.messages.append(message)
+            self.server.messages.append({**message, "priority": self.headers["X-Priority"]})
         self.send_response(self.server.status)
         self.end_headers()
 
@@ -31,7 +31,7 @@ class _MailHandler(socketserver.StreamRequestHandler):
                 self.wfile.write(b"354 go on\r\n")
                 content = b"".join(itertools.takewhile(lambda each: each != b".\r\n", self.rfile))
                 self.server.messages.append(email.message_from_bytes(content, policy=email.policy.default))
-            self.wfile.write(b"250 ok\r\n")
+            self.wfile.write(b"550 no such user\r\n" if b"<left@" in line else b"250 ok\r\n")
 
 
 @contextlib.contextmanager

@@ -1,6 +1,7 @@
 """Where do the cluster's messages go? To the URL in a file of its own, which only root can read.
 
 The URL is a secret, so no error quotes it. An older release ignores the file; it would refuse a new keyword.
+Several targets are one line, joined by commas: Apprise splits that line, so release 0.7.0 sends to them all.
 """
 
 from __future__ import annotations
@@ -27,6 +28,11 @@ def is_url(text: str) -> bool:
     return has_form and text.isprintable() and len(text) <= URL_CHARS_MAX
 
 
+def targets_of(url: str) -> list[str]:
+    """Return the single URLs of a line."""
+    return list(dict.fromkeys(re.split(r"[\s,]+(?=[A-Za-z0-9]+://)", url)))
+
+
 def read_url(root: Root) -> Optional[str]:
     """Return the URL; None if none is set. Raises ConfigurationError."""
     path = url_path(root)
@@ -35,5 +41,5 @@ def read_url(root: Root) -> Optional[str]:
     lines = [line.strip() for line in text_file.read(path).text.split("\n")]
     urls = [line for line in lines if line and not line.startswith("#")]
     if len(urls) != 1 or not is_url(urls[0]):
-        raise ConfigurationError(str(path), 0, "", f"must have one URL, such as {EXAMPLE}")
+        raise ConfigurationError(str(path), 0, "", f"must have one line with a URL, such as {EXAMPLE}")
     return urls[0]

@@ -10,6 +10,7 @@ from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.incidents.announcer import Announcer, Word
 from opensvc_hb.daemon.incidents.course import Memory
 from opensvc_hb.daemon.incidents.situation import assess
+from opensvc_hb.linux.apprise import Outcome
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.record import WARNING
 from opensvc_hb.sim.invariants.checker import Checker
@@ -111,7 +112,9 @@ class Cluster:
         heard = {name: word for name, word in words.items() if name in evidence.reports}
         attempt = announcer.step(situation, heard, now, self._wall_s(node, now))
         if attempt is not None:
-            announcer.finish(attempt, "no route" if node in self.muted else None, now)
+            announcer.finish(
+                attempt, Outcome(False, "no route") if node in self.muted else Outcome(True), now
+            )
             if node not in self.muted:
                 self.messages.append(attempt.message)
 

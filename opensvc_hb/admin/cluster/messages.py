@@ -10,6 +10,7 @@ import contextlib
 import os
 import shutil
 from dataclasses import dataclass
+from functools import partial
 from typing import Optional
 
 from opensvc_hb.admin.cluster.files import SECRET_MODE
@@ -24,7 +25,7 @@ from opensvc_hb.errors import HbError, WrongInvocation
 from opensvc_hb.linux import apprise
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.node.atomic_file import remove_file, replace_file
-from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, url_path
+from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, targets_of, url_path
 from opensvc_hb.node.paths import Root
 
 _SUBJECT = "URL"  # of the stored plan
@@ -32,16 +33,18 @@ _APT = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--yes", "-o", "DPkg
 
 
 def set_url(session: Session, url: str) -> None:
+    url = ",".join(targets_of(url))
     if not is_url(url):
-        raise WrongInvocation(f"notify set: give one URL without spaces, such as {EXAMPLE}")
+        raise WrongInvocation(f"notify set: give a URL without spaces for each target, such as {EXAMPLE}")
     facts = session.nodes.send_to_all(DescribeMessages(url))
     steps = []
     for node, found in facts.items():
         if found.has_apprise:
+            _warn_of_version(session, node, url, found)
             continue
         if not found.can_install:
             raise Refused(f"{node} lacks Apprise, which sends the messages; run there: {found.install_line}")
-        steps.append(Step(f"install the package apprise on {node}", On(node, InstallApprise())))
+        steps.append(Step(f"install the package apprise on {node}", partial(_install, node, url)))
     lacking = [node for node, found in facts.items() if not found.is_equal]
     if not steps and not lacking:
         mark_finished(session, "notify", _SUBJECT)
@@ -56,6 +59,18 @@ def set_url(session: Session, url: str) -> None:
             "See whether a test has arrived from each node. "
             "From now on you get one message for an incident, and one for its end."
         )
+
+
+def _install(node: str, url: str, session: Session) -> None:
+    session.nodes.send(node, InstallApprise())
+    _warn_of_version(session, node, url, session.nodes.send(node, DescribeMessages(url)))
+
+
+def _warn_of_version(session: Session, node: str, url: str, found: MessageFacts) -> None:
+    version = ".".join(map(str, found.version)) or "an unknown version"
+    for target in targets_of(url):
+        for text in apprise.shortcomings(target, found.version):
+            session.report(f"warning: {text}, and {node} has {version}: see docs/4-operate/monitoring.md")
 
 
 def remove_url(session: Session) -> None:
@@ -78,6 +93,7 @@ class MessageFacts:
     has_apprise: bool
     can_install: bool
     install_line: str
+    version: tuple[int, ...] = ()  # of Apprise, if it matters for the URL
 
 
 @dataclass(frozen=True)
@@ -94,7 +110,9 @@ class DescribeMessages(Request[MessageFacts]):
             is_equal = read_url(root) == self.url
         can_install = not root.shares_machine and shutil.which("apt-get") is not None
         has_apprise = apprise.is_installed(os.environ)
-        return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM))
+        needs_version = any(apprise.shortcomings(target, ()) for target in targets_of(self.url or ""))
+        version = apprise.installed_version(os.environ) if needs_version else ()
+        return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM), version)
 
 
 @dataclass(frozen=True)
@@ -123,9 +141,16 @@ class SendTest(Request[None]):
     def answer(self, root: Root, node: str) -> None:
         title = f"{cluster_label({node, *cluster_nodes(root)})} TEST from {node}"
         body = f"{node} can send the cluster's alarms to you. You need not act."
-        failure = apprise.send(self.url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
-        if failure is not None:
-            raise StepFailed(f"the test was not sent: {failure}. Check the URL: docs/4-operate/monitoring.md")
+        problems = []
+        for url in targets_of(self.url):
+            outcome = apprise.send(url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
+            if outcome.failure:
+                extent = "has not reached all recipients" if outcome.is_sent else "was not sent"
+                spelling = apprise.ntfy_spelling(url)
+                remedy = f"For ntfy, write {spelling}" if spelling else f"Check the URL {apprise.shown(url)}"
+                problems.append(f"the test {extent}: {outcome.failure}. {remedy}")
+        if problems:
+            raise StepFailed(f"{'; '.join(problems)}; see docs/4-operate/monitoring.md")
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from typing import Mapping, NamedTuple, Optional
 from opensvc_hb.daemon.incidents.course import Course, Memory, Notice
 from opensvc_hb.daemon.incidents.situation import Situation
 from opensvc_hb.daemon.incidents.wording import clock_text, compose
-from opensvc_hb.linux.apprise import Message
+from opensvc_hb.linux.apprise import Message, Outcome
 
 CLAIM_S = 5.0  # in this time the peers hear that a node is ready, and that node hears their answer
 YIELD_MAX_S = 120.0  # the thread of a peer that is ready for longer has hung
@@ -30,11 +30,10 @@ class Intent(enum.Enum):
 
 @dataclass(frozen=True)
 class Word:
-    """What a node tells its peers."""
+    """What a node tells its peers about one target."""
 
     notice: Notice = field(default_factory=Notice)
     intent: Intent = Intent.NONE
-    in_work: tuple[str, ...] = ()  # the services and nodes that a command on that node changes now
 
 
 class Attempt(NamedTuple):
@@ -46,12 +45,13 @@ class Attempt(NamedTuple):
 
 
 class Announcer:
-    """One node's part in the cluster's messages."""
+    """One node's part in the cluster's messages to one target."""
 
     def __init__(self, node: str, memory: Memory, now: float) -> None:
         self.course = Course(memory, now)
         self.intent = Intent.NONE
         self.failure: Optional[str] = None  # why the message that is due could not be sent from here
+        self.refusal = ""  # why a recipient lacks the last message, which this node has sent to the others
         self._node = node
         self._heard: set[str] = set()
         self._ready_at = now
@@ -64,6 +64,8 @@ class Announcer:
         """Return the message to send now. `words` are those of the peers that are heard."""
         course = self.course
         for word in words.values():
+            if word.notice > course.memory.notice:
+                self.refusal = ""
             course.adopt(word.notice, now, wall_s)
         course.follow(situation, now, wall_s)
         if not course.is_pending(situation, wall_s):
@@ -82,13 +84,14 @@ class Announcer:
         message = compose(situation, course.interruptions(situation, wall_s), course.memory, notice, wall_s)
         return Attempt(message, notice, wall_s)
 
-    def finish(self, attempt: Attempt, failure: Optional[str], now: float) -> None:
+    def finish(self, attempt: Attempt, outcome: Outcome, now: float) -> None:
         self.intent = Intent.NONE
-        if failure is None:
+        if outcome.is_sent:  # another attempt would repeat the message to those who have it
+            self.refusal = outcome.failure
             self.course.record(attempt.notice, now, attempt.wall_s)
             self._forget_failures()
             return
-        self.failure = failure
+        self.failure = outcome.failure
         self._retry_at = now + RETRY_DELAYS_S[min(self._failure_count, len(RETRY_DELAYS_S) - 1)]
         self._failure_count += 1
         if attempt.notice.is_open:

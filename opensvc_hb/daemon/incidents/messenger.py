@@ -1,4 +1,4 @@
-"""The thread that sends the cluster's messages to the URL of `hbmgr notify set`.
+"""The thread that sends the cluster's messages to the targets of `hbmgr notify set`.
 
 The observer gives it each status from which the mail's summary is made. Its word to the peers is a document
 that the heartbeats carry. The core learns nothing of this.
@@ -8,9 +8,11 @@ Runs in: its own thread; any thread may read `findings`, and call `offer`.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import json
 import logging
-from typing import Any, Callable, Mapping, Optional
+from dataclasses import dataclass
+from typing import Any, Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.daemon.incidents.announcer import Announcer, Attempt, Intent, Word
 from opensvc_hb.daemon.incidents.course import Memory
@@ -26,7 +28,7 @@ from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.record import WARNING, Finding, command
-from opensvc_hb.node.notify_url import read_url, url_path
+from opensvc_hb.node.notify_url import read_url, targets_of, url_path
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.node.stored_plans import is_plan_running, stored_plans
@@ -42,8 +44,19 @@ JOURNAL_BYTES = 256 << 10
 JOURNAL_BYTES_PER_SERVICE = 8 << 10
 
 
+@dataclass(frozen=True)
+class _Words(Word):
+    """A node's document. Release 0.7.0 has one word for all targets; it reads that of the first target."""
+
+    in_work: tuple[str, ...] = ()  # the services and nodes that a command on that node changes now
+    targets: Optional[Mapping[str, Word]] = None  # by `_key`
+
+    def about(self, url: str) -> Word:
+        return self if self.targets is None else self.targets.get(_key(url), Word())
+
+
 class Messenger(Worker):
-    """Gives an `Announcer` the status, the journals and the peers' words, and runs Apprise for it."""
+    """Gives each target's `Announcer` the status, the journals and the peers' words, and runs Apprise."""
 
     def __init__(
         self,
@@ -63,8 +76,8 @@ class Messenger(Worker):
         self._environment = environment
         self._yield_to_actions = yield_to_actions
         self._clock = clock
-        self._announcer: Optional[Announcer] = None
-        self._stored: Optional[Memory] = None
+        self._announcers: dict[str, Announcer] = {}  # by URL
+        self._stored = b""
 
     def offer(self, status: NodeStatus) -> None:
         if self.wants_status:
@@ -75,7 +88,7 @@ class Messenger(Worker):
         url = self._read_url()
         self.wants_status = url is not None
         if url is None:
-            self._announcer = None
+            self._announcers = {}
             self._status = None
             self.discard()
             return IDLE_POLL_S
@@ -85,9 +98,12 @@ class Messenger(Worker):
         if status is None or status["phase"] != "running" or self.is_closing:
             self._request_status()
             return PENDING_POLL_S
-        if self._announcer is None:
-            self._announcer = Announcer(status["node"], self._read_memory(), self._clock())
-        return self._announce(self._announcer, url, status)
+        self._announcers = {
+            target: self._announcers.get(target)
+            or Announcer(status["node"], self._read_memory(target), self._clock())
+            for target in targets_of(url)
+        }
+        return self._announce(status)
 
     def discard(self) -> None:
         """Let no peer wait for this node."""
@@ -105,44 +121,61 @@ class Messenger(Worker):
             self.findings = ()
         return url
 
-    def _announce(self, announcer: Announcer, url: str, status: NodeStatus) -> float:
+    def _announce(self, status: NodeStatus) -> float:
         words = self._words_of_peers(status)
         in_work = set(self._in_work()).union(*(word.in_work for word in words.values()))
         tail_bytes = JOURNAL_BYTES + JOURNAL_BYTES_PER_SERVICE * len(status["services"])
         situation = assess(status, local_histories(self._root.log / JOURNAL_NAME, tail_bytes), in_work)
-        attempt = announcer.step(situation, words, self._clock(), wall_clock_s())
-        self._publish(announcer, status)
-        if attempt is not None:
-            announcer.finish(attempt, self._send(url, attempt), self._clock())
-            self._publish(announcer, status)
-        self.findings = self._delivery_findings(announcer)
-        self._store(announcer.course.memory)
-        if announcer.intent is Intent.READY:
+        # A target that is down can take a minute, so it comes last, and a round sends one message at most.
+        for url, announcer in sorted(self._announcers.items(), key=lambda item: item[1].failure is not None):
+            heard = {node: word.about(url) for node, word in words.items()}
+            attempt = announcer.step(situation, heard, self._clock(), wall_clock_s())
+            if attempt is not None:
+                self._publish(status)
+                announcer.finish(attempt, self._send(url, attempt), self._clock())
+                break
+        self._publish(status)
+        self.findings = tuple(self._delivery_findings())
+        self._store()
+        if any(announcer.intent is Intent.READY for announcer in self._announcers.values()):
             self._request_status()  # the message must describe the present
             return 0.0
-        return PENDING_POLL_S if announcer.course.is_pending(situation, wall_clock_s()) else IDLE_POLL_S
+        is_pending = any(
+            each.course.is_pending(situation, wall_clock_s()) for each in self._announcers.values()
+        )
+        return PENDING_POLL_S if is_pending else IDLE_POLL_S
 
-    def _send(self, url: str, attempt: Attempt) -> Optional[str]:
-        failure = apprise.send(url, attempt.message, self._environment)
-        if failure is None:
-            log.info("sent: %s", attempt.message.title)
+    def _send(self, url: str, attempt: Attempt) -> apprise.Outcome:
+        outcome = apprise.send(url, attempt.message, self._environment)
+        subject = f"{attempt.message.title} (to {apprise.shown(url)})"
+        if not outcome.is_sent:
+            log.warning("not sent, and kept: %s: %s", subject, outcome.failure)
+        elif outcome.failure:
+            log.warning("sent, but not to all recipients: %s: %s", subject, outcome.failure)
         else:
-            log.warning("not sent, and kept: %s: %s", attempt.message.title, failure)
-        return failure
+            log.info("sent: %s", subject)
+        return outcome
 
-    def _delivery_findings(self, announcer: Announcer) -> tuple[Finding, ...]:
+    def _delivery_findings(self) -> Iterator[Finding]:
         if not apprise.is_installed(self._environment):
             fix = command(*install_command(apprise.PROGRAM).split())
-            return (Finding.of("notify-fails/no-apprise", WARNING, fix, subject="URL"),)
-        if announcer.failure is None:
-            return ()
+            yield Finding.of("notify-fails/no-apprise", WARNING, fix, subject="URL")
+            return
         fix = command("hbmgr", "notify", "test")
-        return (Finding.of("notify-fails/url", WARNING, fix, subject="URL", reason=announcer.failure),)
+        for number, announcer in enumerate(self._announcers.values(), 1):
+            subject = "URL" if number == 1 else f"URL {number}"
+            target = f"target {number}: " if len(self._announcers) > 1 else ""
+            if announcer.failure is not None:
+                reason = target + announcer.failure
+                yield Finding.of("notify-fails/url", WARNING, fix, subject=subject, reason=reason)
+            elif announcer.refusal:
+                reason = target + announcer.refusal
+                yield Finding.of("notify-fails/recipient", WARNING, fix, subject=subject, reason=reason)
 
     def _in_work(self) -> tuple[str, ...]:
         return tuple(plan.subject for plan in stored_plans(self._root) if is_plan_running(self._root, plan))
 
-    def _words_of_peers(self, status: NodeStatus) -> dict[str, Word]:
+    def _words_of_peers(self, status: NodeStatus) -> dict[str, _Words]:
         words = {}
         for node, (incarnation, word) in self.documents.received(_decode).items():
             peer = status["peers"].get(node)
@@ -150,8 +183,13 @@ class Messenger(Worker):
                 words[node] = word
         return words
 
-    def _publish(self, announcer: Announcer, status: NodeStatus) -> None:
-        word = Word(announcer.course.memory.notice, announcer.intent, self._in_work())
+    def _publish(self, status: NodeStatus) -> None:
+        targets = {
+            _key(url): Word(announcer.course.memory.notice, announcer.intent)
+            for url, announcer in self._announcers.items()
+        }
+        first = next(iter(targets.values()))
+        word = _Words(first.notice, first.intent, self._in_work(), targets)
         # This value changes when a peer or a link returns, so that the peer gets the word at once.
         listeners = [
             [(peer["incarnation"], peer["liveness"]) for peer in status["peers"].values()],
@@ -159,21 +197,30 @@ class Messenger(Worker):
         ]
         self.documents.publish({**json.loads(json.dumps(word, default=to_json_value)), "to": listeners})
 
-    def _read_memory(self) -> Memory:
-        """Return what the last daemon has stored. A new URL gets no outage from before its time."""
+    def _read_memory(self, url: str) -> Memory:
+        """Return what the last daemon has stored. A new target gets no outage from before its time."""
         set_at_s = url_path(self._root).stat().st_mtime
         path = self._root.var / MEMORY_NAME
         with contextlib.suppress(OSError, ValueError):
-            if path.stat().st_mtime >= set_at_s:
-                return read_record(Memory, json.loads(path.read_bytes()))
+            document = json.loads(path.read_bytes())
+            if path.stat().st_mtime >= set_at_s and not self._stored and isinstance(document, dict):
+                return read_record(Memory, document.get(_key(url), document))  # 0.7.0 has one for all targets
         return Memory(reported_until_s=set_at_s, closed_until_s=set_at_s)
 
-    def _store(self, memory: Memory) -> None:
-        if memory != self._stored:
+    def _store(self) -> None:
+        memories = {_key(url): announcer.course.memory for url, announcer in self._announcers.items()}
+        first = next(iter(memories.values()))
+        content = json.dumps({**vars(first), **memories}, default=to_json_value).encode()
+        if content != self._stored:
             with contextlib.suppress(WriteError):  # a disk that cannot be written has its own alarm
-                replace_file(self._root.var / MEMORY_NAME, json.dumps(memory, default=to_json_value).encode())
-                self._stored = memory
+                replace_file(self._root.var / MEMORY_NAME, content, 0o600)
+                self._stored = content
 
 
-def _decode(_node: str, document: Any) -> Word:
-    return read_record(Word, document)
+def _key(url: str) -> str:
+    """Name a target in a file and to the peers, without its secret."""
+    return hashlib.sha256(url.encode()).hexdigest()[:8]
+
+
+def _decode(_node: str, document: Any) -> _Words:
+    return read_record(_Words, document)

@@ -23,6 +23,7 @@ HEALING_S = 6 * 3600.0  # the cluster is repairing it, such as a replica that ca
 _MOVING_STATES = {state.name for state in TRANSITIONAL}
 _PASSING_RULES = {rule.id for rule in RELATION_RULES if rule.is_passing}
 _UNSERVED_IDS = ids_with(Urgency.UNSERVED)
+_FAILED_MESSAGES = (("notify-fails", "url"), ("notify-fails", "recipient"))  # each message changes these
 _DANGER_IDS = ids_with(Urgency.DANGER)
 _GRAVE_PAST_IDS = ids_with(Urgency.GRAVE_PAST)
 _HARMLESS_PAST_IDS = ids_with(Urgency.HARMLESS_PAST)
@@ -69,7 +70,7 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
     for finding in notable_findings(status, with_repetitions=False):
         if finding.id in (*_GRAVE_PAST_IDS, *_HARMLESS_PAST_IDS):
             past_events[_key(finding)] = finding
-        elif (finding.id, finding.variant) != ("notify-fails", "url"):  # a message that arrives ends it
+        elif (finding.id, finding.variant) not in _FAILED_MESSAGES:
             lasting.append(finding)
     interruptions = _interruptions(status, histories)
     unserved = {finding.service for finding in lasting if _is_unserved(finding)}

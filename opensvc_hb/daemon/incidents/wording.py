@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from typing import Iterable, Sequence
 
@@ -20,7 +21,8 @@ TITLE_CHARS_MAX = 120
 CAUSE_CHARS_MAX = 80  # in a title; a longer cause loses its details
 LINE_CHARS_MAX = 300
 NAMES_MAX = 4
-ITEMS_MAX = 3  # of outages, and of alarms; Telegram and ntfy take 4 kB
+ITEMS_MAX = 3  # of outages, and of alarms
+BODY_BYTES_MAX = 3900  # with the title, Telegram and ntfy take 4,096
 # By rule, for the causes whose sentence in the journal is for an expert.
 _PLAIN_CAUSES = {
     "L1": "{node} reached neither the other nodes nor the witness or heartbeat disk, and had to stop",
@@ -35,18 +37,10 @@ def compose(
     entries = make_entries([*situation.findings, *events], "")
     grave_keys = sorted(situation.grave_events.difference(memory.notice.past_events))
     has_grave_event = bool(grave_keys)
-    lines = [
-        *_client_lines(situation, interruptions, memory.notice),
-        *_place_lines(status),
-        _duty_line(situation, notice, has_grave_event),
-    ]
+    facts = [*_client_lines(situation, interruptions, memory.notice), *_place_lines(status)]
+    duty = [_duty_line(situation, notice, has_grave_event)]
     if memory.undelivered and not notice.is_open:
-        lines.append(f"This could not be sent at {memory.undelivered}")
-    for entry in entries[:ITEMS_MAX]:
-        lines += ["", *_entry_lines(entry)]
-    if len(entries) > ITEMS_MAX:
-        lines += ["", f"hbmgr status shows {len(entries) - ITEMS_MAX} more."]
-    lines += ["", f"Sent by {status['node']} at {clock_text(wall_s)}."]
+        duty.append(f"This could not be sent at {memory.undelivered}")
     if notice.is_open or (has_grave_event and not (interruptions or memory.notice.is_open)):
         tone = Tone.FAILURE if situation.unserved else Tone.WARNING
         title = f"ALARM: {_bad_news(situation, interruptions, entries)}"
@@ -59,9 +53,28 @@ def compose(
         title = f"OVER: {_good_news(status, interruptions, memory.notice)}"
     return Message(
         printable(f"{cluster_label([status['node'], *status['peers']])} {title}", TITLE_CHARS_MAX),
-        "\n".join(printable(line, LINE_CHARS_MAX) for line in lines),
+        _body(facts, duty, entries, f"Sent by {status['node']} at {clock_text(wall_s)}."),
         tone,
+        is_urgent=bool(situation.unserved) or situation.has_danger,  # the cases of "You must act"
     )
+
+
+def _body(facts: Sequence[str], duty: Sequence[str], entries: Sequence[Entry], signature: str) -> str:
+    """Leave out whole alarms, and then the last facts, until the text fits. A command is never cut."""
+    shown_count = min(len(entries), ITEMS_MAX)
+    while True:
+        lines = [*facts, *duty]
+        for entry in entries[:shown_count]:
+            lines += ["", *_entry_lines(entry)]
+        if len(entries) > shown_count:
+            lines += ["", f"hbmgr status shows {len(entries) - shown_count} more."]
+        body = "\n".join(printable(line, LINE_CHARS_MAX) for line in [*lines, "", signature])
+        if len(json.dumps(body)) <= BODY_BYTES_MAX or not facts:  # Apprise sends JSON, which is longer
+            return body
+        if shown_count:
+            shown_count -= 1
+        else:
+            facts = facts[:-1]
 
 
 def cluster_label(nodes: Iterable[str]) -> str:

@@ -1,14 +1,17 @@
 """`hbmgr notify set` and the daemon's messenger, with the real Apprise and a server of our own."""
 
+import json
 import os
 from argparse import Namespace
+from dataclasses import replace
 
 import pytest
 
 from opensvc_hb.admin.cluster.messages import remove_url, set_url
 from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.cli.hbmgr.changes.notify import COMMANDS
 from opensvc_hb.cli.hbmgr.terminal import Terminal
-from opensvc_hb.daemon.incidents import messenger
+from opensvc_hb.daemon.incidents import messenger, wording
 from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
 from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.queue import NotificationQueue
@@ -25,7 +28,9 @@ ALARM = apprise.Message(
     "[n1, n2] ALARM: web is down",
     "See <this> & größe:\nhbmgr confirm-dead n2 --reason 'off'  # on n1",
     apprise.Tone.FAILURE,
+    is_urgent=True,
 )
+SENT = apprise.Outcome(True)
 
 
 @pytest.fixture
@@ -75,21 +80,22 @@ def test_url_that_fails_is_neither_stored_nor_shown(session, chat, scheme, words
 
 @pytest.mark.slow
 def test_ntfy_gets_the_text_unchanged(chat):
-    assert apprise.send(chat.url.replace("json", "ntfy"), ALARM, os.environ) is None
+    assert apprise.send(chat.url.replace("json", "ntfy"), ALARM, os.environ) == SENT
     [message] = chat.messages
     assert (message["topic"], message["title"], message["message"]) == (SECRET, ALARM.title, ALARM.body)
+    assert message["priority"] == "max"
 
 
 @pytest.mark.slow
 def test_mail_has_the_text_unchanged():
     with mail_server() as server:
-        assert apprise.send(server.url, ALARM, os.environ) is None
+        assert apprise.send(server.url, ALARM, os.environ) == SENT
     [mail] = server.messages
-    assert (mail["To"], mail["Subject"]) == ("ops@example.com", ALARM.title)
+    assert (mail["To"], mail["Subject"], mail["X-Priority"]) == ("ops@example.com", ALARM.title, "1")
     assert mail.get_body().get_content().splitlines() == ALARM.body.splitlines()
 
 
-@pytest.mark.parametrize("text", ["", "ops@example.com", "a://b c://d", "a://b\0", "a://" + "b" * 5000])
+@pytest.mark.parametrize("text", ["", "ops@example.com", "a://b c", "a://b\0", "a://" + "b" * 5000])
 def test_text_that_is_no_url_is_refused(session, text):
     with pytest.raises(WrongInvocation):
         set_url(session, text)
@@ -111,40 +117,128 @@ def test_damaged_file_is_a_finding_that_does_not_quote_it(session, content):
     assert "hidden" not in finding.facts["reason"].replace(str(session.root.top), "")
 
 
-@pytest.mark.slow
-def test_messenger_tries_again_and_its_successor_repeats_nothing(session, chat, monkeypatch):
+class Daemon:
+    """The messengers of n1, one after the other, while n2 is dead."""
+
+    def __init__(self, root, url):
+        url_path(root).write_text(url)
+        self.root = root
+        world = running()
+        world.kill("n2")
+        world.run(8)
+        self.sight = Sight(status_on(world, "n1"))
+        self.now = 0
+
+    def start(self, environment=os.environ):
+        queue = NotificationQueue(None, pytest.fail)
+        observer = Observer("n1", lambda: self.sight, queue, MetricsFile(None), settle_s=0.0)
+        self.worker = messenger.Messenger(
+            self.root, observer.step, environment, lambda: None, lambda: self.now
+        )
+        observer.messenger = self.worker
+        self.worker.step()  # finds the URL, and asks for a status
+        return self
+
+    def variants_after(self, *moments):
+        for self.now in moments:
+            self.worker.step()
+        return [finding.variant for finding in self.worker.findings]
+
+
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch):
     monkeypatch.setattr(messenger, "PAUSE_S", 0.0)
-    url_path(session.root).write_text(chat.url)
-    world = running()
-    world.kill("n2")
-    world.run(8)
-    sight = Sight(status_on(world, "n1"))
-    times = []
 
-    def start(environment=os.environ):
-        observer = Observer(
-            "n1", lambda: sight, NotificationQueue(None, pytest.fail), MetricsFile(None), settle_s=0.0
-        )
-        worker = messenger.Messenger(
-            session.root, observer.step, environment, lambda: None, lambda: times[-1]
-        )
-        observer.messenger = worker
-        worker.step()  # finds the URL, and asks for a status
-        return worker
 
-    def variants_after(worker, *moments):
-        for moment in moments:
-            times.append(moment)
-            worker.step()
-        return [finding.variant for finding in worker.findings]
-
-    assert variants_after(start({"PATH": "/nowhere"}), 0) == ["no-apprise"]
-    worker = start()
+@pytest.mark.slow
+def test_messenger_tries_again_and_its_successor_repeats_nothing(session, chat):
+    daemon = Daemon(session.root, chat.url)
+    assert daemon.start({"PATH": "/nowhere"}).variants_after(0) == ["no-apprise"]
     chat.status = 500
-    assert variants_after(worker, 0, 310, 320) == ["url"]
+    assert daemon.start().variants_after(0, 310, 320) == ["url"]
     chat.status = 200
-    assert variants_after(worker, 340, 350) == []
-    assert variants_after(start(), 400, 900, 910) == []
+    assert daemon.variants_after(340, 350) == []
+    assert daemon.start().variants_after(400, 900, 910) == []
     [message] = chat.messages
     assert message["title"].startswith("[n1, n2] ALARM: ")
     assert "db, web run on n1." in message["message"]
+
+
+@pytest.mark.slow
+def test_target_that_is_down_repeats_nothing_to_the_other_one_and_gets_its_message_later(session, chat):
+    with chat_server() as down:
+        down.status = 500
+        daemon = Daemon(session.root, f"{down.url},{chat.url.replace('json', 'ntfy')}").start()
+        assert daemon.variants_after(0, 310, 320, 321, 400, 410) == ["url"]
+        down.status = 200
+        assert daemon.start().variants_after(500, 810, 820, 821) == []
+    assert (len(down.messages), len(chat.messages)) == (1, 1)
+    assert chat.messages[0]["priority"] is None  # all services run, so nobody is woken
+
+
+@pytest.mark.slow
+def test_refused_recipient_is_a_finding_and_the_others_get_one_mail(session):
+    with mail_server() as server:
+        daemon = Daemon(session.root, f"{server.url},left@example.com").start()
+        assert daemon.variants_after(0, 310, 320, 400, 410) == ["recipient"]
+    assert len(server.messages) == 1
+    assert "left@example.com" in daemon.worker.findings[0].facts["reason"]
+
+
+def test_word_of_release_0_7_counts_for_each_target():
+    words = messenger._decode("n2", {"notice": {"serial": 3}, "intent": "READY", "in_work": []})
+    assert [words.about(url).notice.serial for url in ("a://b", "c://d")] == [3, 3]
+
+
+@pytest.mark.slow
+def test_address_of_ntfy_from_a_browser_gets_its_spelling(session, chat):
+    with pytest.raises(
+        HbError, match=f"For ntfy, write ntfy://127.0.0.1:{chat.server_port}/TOPIC"
+    ) as refusal:
+        set_url(session, chat.url.replace("json", "http"))
+    assert SECRET not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("url", "shown"),
+    [
+        ("ntfys://me:hidden@ntfy.example.com/hidden?token=hidden", "ntfys://ntfy.example.com/***"),
+        ("ntfy://hidden", "ntfy://***"),
+        ("tgram://12:hidden/34", "tgram://***"),
+        ("mailtos://me:hidden@example.com?pass=hidden&to=a@b.org", "mailtos://example.com?to=a@b.org"),
+        ("mailtos://me.too:hid/den@example.com", "mailtos://***"),
+    ],
+)
+def test_show_lists_each_target_without_its_secret(session, capsys, url, shown):
+    url_path(session.root).write_text(f"{url},json://127.0.0.1:1/hidden\n")
+    COMMANDS["notify"].run(Namespace(what="show", url=[], format="json"), session.root)
+    assert json.loads(capsys.readouterr().out)["targets"] == [shown, "json://127.0.0.1:1/***"]
+
+
+def test_error_hides_only_the_secret():
+    url = "mailtos://ops:p%40ss-word@example.com:587?smtp=mail.example.com&to=ops@example.com"
+    text = "Sending to ops@example.com by smtp at mail.example.com:587 failed: "
+    assert apprise._without_secrets(text + "p@ss-word", url) == text + "***"
+
+
+@pytest.mark.parametrize(
+    ("url", "version", "count"),
+    [
+        ("mailtos://a:b@example.com", (1, 9, 3), 1),
+        ("mailtos://a:b@example.com", (1, 12, 0), 0),
+        ("https://a.b.environment.api.powerplatform.com:443/c", (1, 9, 3), 1),
+        ("https://a.b.environment.api.powerplatform.com:443/c", (1, 9, 5), 0),
+        ("ntfys://example.com/a", (1, 2, 0), 0),
+    ],
+)
+def test_set_warns_of_an_apprise_that_is_too_old_for_the_url(session, monkeypatch, url, version, count):
+    monkeypatch.setattr(apprise, "is_installed", lambda _environment: True)
+    monkeypatch.setattr(apprise, "installed_version", lambda _environment: version)
+    set_url(replace(session, is_dry_run=True), url)
+    assert sum("Apprise before" in line and "n2 has" in line for line in session.operator.output) == count
+
+
+def test_long_message_fits_ntfy_and_keeps_the_duty():
+    body = wording._body(["ü€" * 150] * 9, ["You must act now."], [], "Sent by n1.")
+    assert len(body.encode()) < 4096
+    assert body.endswith("ü€\nYou must act now.\n\nSent by n1.")

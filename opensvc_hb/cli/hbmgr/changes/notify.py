@@ -1,4 +1,4 @@
-"""`hbmgr notify`: set the URL for the cluster's messages, remove it, or send a test."""
+"""`hbmgr notify`: set the targets of the cluster's messages, show or remove them, or send a test."""
 
 from __future__ import annotations
 
@@ -18,17 +18,20 @@ from opensvc_hb.daemon.journal.format import format_wall_time
 from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
 from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
-from opensvc_hb.node.notify_url import URL_CHARS_MAX, read_url
+from opensvc_hb.linux import apprise
+from opensvc_hb.node.notify_url import URL_CHARS_MAX, read_url, targets_of
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.runner.protocol.messages import Request
 from opensvc_hb.runner.worker.notifications import run_notify_command
 
 
 def _run(options: argparse.Namespace, root: Root) -> ExitCode:
-    if options.url is not None and options.what != "set":
+    if options.url and options.what != "set":
         raise WrongInvocation(f"notify {options.what}: takes no URL; to try a new one: hbmgr notify set")
     if options.what == "test":
         return _send_tests(options, root)
+    if options.what == "show":
+        return _show_targets(options, root)
     terminal = Terminal(options)
 
     def change() -> None:
@@ -38,7 +41,7 @@ def _run(options: argparse.Namespace, root: Root) -> ExitCode:
         if options.what == "off":
             remove_url(session)
         else:
-            set_url(session, (_ask_for_url() if options.url is None else options.url).strip())
+            set_url(session, (" ".join(options.url) if options.url else _ask_for_url()).strip())
 
     return terminal.run(change)
 
@@ -47,6 +50,18 @@ def _ask_for_url() -> str:
     if sys.stdin.isatty():
         return questions.prompt_secret("URL for the messages (docs/4-operate/monitoring.md; it is not shown)")
     return sys.stdin.buffer.read(2 * URL_CHARS_MAX).decode("utf-8-sig", "surrogateescape")
+
+
+def _show_targets(options: argparse.Namespace, root: Root) -> ExitCode:
+    url = read_url(root)
+    targets = [] if url is None else [apprise.shown(target) for target in targets_of(url)]
+    program = read_settings(root.hb, under_root=str(root.top) != "/").notify
+    lines = [f"target {number}: {target}\n" for number, target in enumerate(targets, 1)]
+    if program is not None:
+        lines.append(f"program of hb.conf: {program}\n")
+    document = {"targets": targets, "program": None if program is None else str(program)}
+    print_result(options, document, "".join(lines) or "No target is set: hbmgr notify set\n")
+    return ExitCode.DONE
 
 
 def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -64,7 +79,7 @@ def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
         )
     if url is not None:
         SendTest(url).answer(root, node_name())
-        lines.append("A test was sent to the URL: see whether it arrives.")
+        lines.append("A test was sent to each target: see whether it arrives.")
     text = "\n".join(lines)
     print_result(options, {"ok": True, "text": text}, f"{text}\n")
     return ExitCode.DONE
@@ -83,9 +98,9 @@ def _test_command(command: str, user: str) -> None:
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("what", choices=("set", "test", "off"))
+    parser.add_argument("what", choices=("set", "show", "test", "off"))
     add_value(
-        parser, "url", "URL", "of ntfy, Telegram, Slack, Teams or mail; without it, set asks", nargs="?"
+        parser, "url", "URL", "of ntfy, Telegram, Slack, Teams or mail; without it, set asks", nargs="*"
     )
     add_plan_options(parser)
 

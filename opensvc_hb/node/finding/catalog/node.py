@@ -137,6 +137,13 @@ ALARMS = {
             "To repair that:",
         ),
         Case(
+            "recipient",
+            "the last message has not reached all recipients, and is not repeated: {reason}; to send a test:",
+            "The last message of {node} has not reached all recipients: {reason}.",
+            "That message is not repeated.",
+            "To send a test:",
+        ),
+        Case(
             "url",
             "a message could not be sent, and is tried again: {reason}; to send a test:",
             "{node} could not send you a message: {reason}.",
