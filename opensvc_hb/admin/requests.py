@@ -29,6 +29,7 @@ from opensvc_hb.admin.cluster.requests import (
     TakeFilesBack,
     WriteFiles,
 )
+from opensvc_hb.admin.cluster.restored import FreezeRemoved, ReadRunTimes, Rejoin, RenewFiles
 from opensvc_hb.admin.cluster.revoking import ListLogins, RevokeLogins
 from opensvc_hb.admin.cluster.routes import TryHeartbeat
 from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, PackService, UnpackService
@@ -101,6 +102,8 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
     (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins),
+    # rejoin
+    (ReadRunTimes, RenewFiles, FreezeRemoved, Rejoin),
     # notify
     (DescribeMessages, InstallApprise, SendTest, StoreUrl),
     # the survey of a service

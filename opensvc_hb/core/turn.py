@@ -234,7 +234,7 @@ class Turn:
         order = fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields)
         self.effects.append(order)
         action = RunningAction(action_id, verb, purpose, ok_state, self.now, rid=order.rid)
-        action = action if copy is None else replace(action, copies_data=True)
+        action = action if copy is None else replace(action, copies_to=copy.nodes)
         return self.put(replace(instance, action=action))
 
     def cancel_probe(self, instance: Instance, stops: bool = False) -> Instance:

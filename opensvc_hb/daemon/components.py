@@ -50,6 +50,7 @@ from opensvc_hb.daemon.process.inherited_state import Inherited, guardian_config
 from opensvc_hb.daemon.process.thread_priority import start_links
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.report_exchange import ReportExchange
+from opensvc_hb.daemon.store.run_time import RUN_TIME_NAME, RunTimeKeeper
 from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Protection
@@ -143,6 +144,9 @@ class Components:
         self._journal_exchange = JournalExchange(self.board, journal_writer)
         self._journal = JournalThread(journal_writer, on_write=self._journal_exchange.wake)
         self._store = StoreThread(self._inherited_state.store, self._inbox.put)
+        self._run_time = RunTimeKeeper(
+            self._root.var / RUN_TIME_NAME, lambda: self.board.state, self._inbox.put
+        )
         self._state_files = StateFiles(settings.openha_tree)
         self._notifier = EventDispatcher(
             node,
@@ -337,6 +341,7 @@ class Components:
             evidence=self._evidence,
             last_verdict=lambda: self._reports.verdict,
             acknowledge=self._acknowledge,
+            rejoin=self._run_time.rejoin,
             write_journal=lambda entry: self._journal.put(self._journal.stamp(entry)),
             adapt_commands=self._adapt_commands,
         )
@@ -349,6 +354,7 @@ class Components:
             self.errands,
             *self._notifier.workers,
             self._messenger,
+            self._run_time,
             self._state_files,
             self._interfaces,
             self._failures,

@@ -21,7 +21,7 @@ from opensvc_hb.admin.cluster.requests import (
 )
 from opensvc_hb.admin.cluster.routes import routed_nets
 from opensvc_hb.admin.cluster.running import checked_change, plan_change
-from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, SendService
+from opensvc_hb.admin.cluster.service_files import missing_service_steps
 from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES, SetupDraft
 from opensvc_hb.admin.cluster.wanted import (
     conflict,
@@ -216,22 +216,13 @@ class ExistingCluster:
                 self._report(f"no service's file is taken from {node}: {error}")
 
     def _copy_steps(self, node: str, member_nodes: Sequence[str]) -> list[Step]:
-        """Return a step for each service that a node may run, and whose file it lacks."""
-        lists = self._session.nodes.send_to_all(ListServices(node, tuple(member_nodes)))
-        sources = {}  # for each service, the first node that has its file
-        for source in reversed(lists):
-            for svcname in lists[source].meant:
-                sources[svcname] = source
-        steps = []
-        services = tuple(sorted(set(sources) - set(lists[node].all)))
-        for svcname in services:
-            text = f"send the files of {svcname} from {sources[svcname]} to {node}"
-            discard = On(node, DiscardService(svcname, but=lists[node].entries))
-            steps.append(Step(text, SendService(svcname, sources[svcname], node), discard))
+        steps = missing_service_steps(self._session, node, member_nodes)
+        services = tuple(steps)
+        if services:
             self._draft.next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         can_start = self._facts[node].can_start
         if services:
             self._draft.fills.append(fill_step(node, services, can_start))
         if services and can_start:
             self._draft.stops.append(stop_step(node, services))
-        return steps
+        return list(steps.values())

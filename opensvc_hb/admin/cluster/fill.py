@@ -1,4 +1,4 @@
-"""How does a new or reinstalled node get the settings, images and data of the services that run?
+"""How does a new, reinstalled or restored node get the settings, images and data of the services that run?
 
 That node is never a source, whatever the times of its files. It keeps each file that is replaced.
 """
@@ -6,7 +6,7 @@ That node is never a source, whatever the times of its files. It keeps each file
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Sequence
+from typing import Mapping, Sequence
 
 from opensvc_hb.admin.data.application import StopApplication
 from opensvc_hb.admin.data.service_file import ReadFile
@@ -59,35 +59,39 @@ class FillNode:
     has_daemon: bool  # if not, the data follow with a scheduled copy
 
     def __call__(self, session: Session) -> None:
-        run = SyncRun(session)
-        with run.noting_failure():
-            self._fill(session, run)
-        for line in dict.fromkeys(run.left):
+        try:
+            left = fill_node(session, self.node, _sources(session, self.node, self.services), self.has_daemon)
+        except Refused as error:
+            left = [str(error)]
+        for line in left:
             session.report(f"warning: {line}")
-        if run.left:
+        if left:
             session.report("After the repair: hbmgr sync --all")
 
-    def _fill(self, session: Session, run: SyncRun) -> None:
-        sources = _sources(session, self.node, self.services)
+
+def fill_node(session: Session, node: str, sources: Mapping[str, str], has_daemon: bool) -> list[str]:
+    """Send a node what the source of each service has; return what stays different, each with its remedy."""
+    run = SyncRun(session)
+    with run.noting_failure():
         for service, source in sources.items():
-            run.plan(service, source, [self.node])
+            run.plan(service, source, [node])
         run.settle_shared_files()
         run.show_plan()
         for step in delivery_steps(run.deliveries):
             run.left += [failure.text for failure in results_of(Undelivered, [step.do(session)])]
         run.remember()
-        if self.has_daemon:
-            self._copy_data(session, run, sources)
+        if has_daemon:
+            _copy_data(session, run, node, sources)
+    return list(dict.fromkeys(run.left))
 
-    def _copy_data(self, session: Session, run: SyncRun, sources: dict[str, str]) -> None:
-        for service, source in sources.items():
-            settled = session.nodes.send(
-                source, SettleData(service, self.node, Settlement.MERGE, DAEMON_WAIT_S)
-            )
-            if not settled.is_equal:
-                run.left += settled.lines
-        for source in set(sources.values()):
-            session.nodes.send(source, Recheck(self.services))
+
+def _copy_data(session: Session, run: SyncRun, node: str, sources: Mapping[str, str]) -> None:
+    for service, source in sources.items():
+        settled = session.nodes.send(source, SettleData(service, node, Settlement.MERGE, DAEMON_WAIT_S))
+        if not settled.is_equal:
+            run.left += settled.lines
+    for source in set(sources.values()):
+        session.nodes.send(source, Recheck(tuple(sources)))
 
 
 def _sources(session: Session, new_node: str, services: Sequence[str]) -> dict[str, str]:

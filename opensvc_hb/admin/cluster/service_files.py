@@ -12,10 +12,11 @@ import shutil
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar, Mapping
+from typing import ClassVar, Mapping, Sequence
 
 from opensvc_hb.admin.cluster.requests import SetupRequest
 from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -133,6 +134,21 @@ class SendService:
     def __call__(self, session: Session) -> None:
         archive = session.nodes.send(self.source, PackService(self.service)).archive
         session.nodes.send(self.node, UnpackService(self.service, archive))
+
+
+def missing_service_steps(session: Session, node: str, member_nodes: Sequence[str]) -> dict[str, Step]:
+    """Return a step for each service that a node may run, and whose file it lacks."""
+    lists = session.nodes.send_to_all(ListServices(node, tuple(member_nodes)))
+    sources = {}  # for each service, the first node that has its file
+    for source in reversed(lists):
+        for svcname in lists[source].meant:
+            sources[svcname] = source
+    steps = {}
+    for svcname in sorted(set(sources) - set(lists[node].all)):
+        text = f"send the files of {svcname} from {sources[svcname]} to {node}"
+        discard = On(node, DiscardService(svcname, but=lists[node].entries))
+        steps[svcname] = Step(text, SendService(svcname, sources[svcname], node), discard)
+    return steps
 
 
 def _service_entries(name: str) -> list[str]:

@@ -77,6 +77,7 @@ OTHER_GROUPS: Groups = {
         Entry("unmount", "changes.services", "unmount them, so that the service can start again"),
     ],
     "after a repair by hand": [
+        Entry("rejoin", "changes.rejoin", "make a node that was restored from a backup a spare again"),
         Entry(
             "force-stop", "commands.services", "declare a service STOPPED here after a failure; runs nothing"
         ),

@@ -15,7 +15,7 @@ from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
 from opensvc_hb.core.lifecycle.shutdown import resume_deferred
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import DaemonStarted
-from opensvc_hb.core.model.instance import Freeze, Instance, LastOwner, Purpose
+from opensvc_hb.core.model.instance import Copies, Freeze, Instance, LastOwner, Purpose
 from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.model.monitored_resources import MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
@@ -23,7 +23,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, RUNNING, UP, ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.target import allows_running
-from opensvc_hb.core.peers import duplicate_node, restart_promises
+from opensvc_hb.core.peers import duplicate_node, restart_promises, restored_node
 from opensvc_hb.core.peers.membership import new_peer
 from opensvc_hb.core.queries.owners import uninformed_peers
 from opensvc_hb.core.rules import retry
@@ -82,6 +82,7 @@ def on_start(turn: Turn, event: DaemonStarted) -> None:
         dup_check=check,
         duplicates=duplicate_node.initial_signs(event),
         standby=event.stored.standby,
+        run_time=restored_node.initial_run_time(event),
     )
     turn.state = state
     turn.instances = {}
@@ -135,6 +136,7 @@ def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
         confirmed_dead=record.confirmed_dead and not event.booted,
         longest_timeout_s=record.longest_timeout_s,
         acquired=poison_pill.stored_acquisition(record, event.booted),
+        run_time_s=record.run_time_s,
     )
 
 
@@ -189,6 +191,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     instance = pending_stop.set_outcome(instance, record.ends_as, freeze if will_freeze else None)
     instance = pending_stop.stop_children_first(instance, record.stops_children)
     instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
+    instance = instance_health.with_copies(instance, Copies(record.copy_gaps))
     if booted and record.runs_on_good_replica:
         instance = instance_health.note_last_owner(instance, LastOwner.RECORDED)
     turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, stored_state, VERIFY_LIMIT_S)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Optional, Union
+from typing import Mapping, Optional, Union
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.link_events import (
@@ -23,6 +23,7 @@ from opensvc_hb.core.model.link_events import (
     OwnLinkListening,
     OwnSlotUnchanged,
     PromiseFound,
+    RunTimeFound,
     SlotFound,
     SlotView,
     SlotWritten,
@@ -47,6 +48,7 @@ __all__ = [
     "OwnLinkListening",
     "OwnSlotUnchanged",
     "PromiseFound",
+    "RunTimeFound",
     "SlotFound",
     "SlotView",
     "SlotWritten",
@@ -81,6 +83,13 @@ class BeatRepeated(Event):
 @dataclass(frozen=True)
 class StatesStored(Event):
     """A slow write of the store has finished: its states may be announced."""
+
+
+@dataclass(frozen=True)
+class RunTimeStored(Event):
+    """This run time has reached the node's disk, and may be announced."""
+
+    run_time_s: int
 
 
 class ActionResult(enum.Enum):
@@ -195,6 +204,10 @@ class ResourcesReported(Event):
     checks: Optional[tuple[ResourceReport, ...]] = None  # the results of `[check#N]` sections, if known
     has_lost_storage: bool = False  # the kernel has given up all file systems of the service
     is_idle: bool = False  # the service does not run here, so the status has checked what a start needs
+    # By node, the stamp of its last complete copy of the data; None if the status has no copies. A stamp is a
+    # time of the wall clock, so only its change means something.
+    copy_stamps: Optional[Mapping[str, Optional[float]]] = None
+    is_copy_late: bool = False  # whether a copy of the data is missing, overdue or incomplete
 
 
 @dataclass(frozen=True)
@@ -324,6 +337,7 @@ class DaemonStarted(Event):
     # may still run here
     is_complete: bool = True
     first_start: bool = False  # no heartbeat was sent since boot, so this machine may be a clone of a node
+    run_time_s: Optional[int] = None  # the run time on this node's disk; None if it has none
 
 
 class StopKind(enum.Enum):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import math
 from dataclasses import dataclass
-from typing import Optional
+from typing import Mapping, Optional
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.edge import NO_RESULT, UnprovenCheck
@@ -119,7 +119,7 @@ class RunningAction:
     awaited_child: Optional[str] = None
     checks_first: bool = False  # whether the queued stop is skipped if a resource would stay busy
     rid: str = ""  # the resource that a restart is for
-    copies_data: bool = False  # whether a stop sends the service's data to another node
+    copies_to: tuple[str, ...] = ()  # the nodes to which a stop sends the service's data
 
 
 @dataclass(frozen=True)
@@ -288,6 +288,15 @@ class DiskQuestion:
 
 
 @dataclass(frozen=True)
+class Copies:
+    """The copies of a service's data that this node sends. See `services/copy_gaps`."""
+
+    gaps: tuple[tuple[str, int], ...] = ()  # each node that gets none, and our run time since when; sorted
+    stamps: Optional[Mapping[str, Optional[float]]] = None  # the last `ResourcesReported.copy_stamps`
+    is_late: bool = False  # the last `ResourcesReported.is_copy_late`
+
+
+@dataclass(frozen=True)
 class InstanceHealth:
     """The known condition of the service's resources on this node. Only `instance_health` changes it."""
 
@@ -306,6 +315,7 @@ class InstanceHealth:
     force_started: bool = False  # whether the service is up only according to `force-start`; no restarts
     after_boot: bool = False  # whether any active resources can only have been activated by the node's boot
     last_owner: LastOwner = LastOwner.NO  # set at a boot; then `storage/last_owner` decides
+    copies: Copies = Copies()  # what the spare nodes lack of the data
 
 
 @dataclass(frozen=True)

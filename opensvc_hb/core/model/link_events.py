@@ -156,6 +156,14 @@ class TableFound(Event):
 
 
 @dataclass(frozen=True)
+class RunTimeFound(Event):
+    """Before this daemon wrote our own slot, the slot had a higher run time than the beat to be written."""
+
+    link_id: str
+    run_time_s: int
+
+
+@dataclass(frozen=True)
 class OwnLinkListening(Event):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 

@@ -82,6 +82,14 @@ class Entry:
     refused_sequence: int = 0
     why_refused: str = ""
     has_copies: bool = False  # whether data are copied, and each switch is announced; never in older releases
+    # `NODE=SECONDS` for each node that gets no copies, with the sender's run time at the beginning of that
+    # gap, separated by blanks. It bumps `state_sequence`; older releases do not send it.
+    copy_gaps: str = ""
+
+    def copy_gap_since_s(self, node: str) -> Optional[int]:
+        """Return the sender's run time since which a node has had no copy; None if it lacks none."""
+        since = dict(gap.partition("=")[::2] for gap in self.copy_gaps.split()).get(node, "")
+        return int(since) if since.isdecimal() else None
 
     @property
     def failed_resources(self) -> str:
@@ -130,6 +138,7 @@ class Ack:
     slot_unreadable: bool = False
     is_waived: bool = False  # whether the sender has a waiver for the peer; 0.6.0 and older do not say
     pledge: Optional[Pledge] = None
+    run_time_s: int = 0  # the highest run time that the peer has announced; 0 if that is no news
 
 
 @dataclass(frozen=True)
@@ -186,6 +195,8 @@ class Beat:
     macs: bytes = b""
     standby: StandbyOrders = ()  # the nodes' standby orders; sent with `table`, and part of its digest
     fence_turn: Optional[FenceTurn] = None  # None if the sender powers nobody off, or is of an older release
+    run_time_s: int = 0  # `RunTime.announced_s` of the sender; 0 from an older release
+    is_restored: bool = False  # whether the sender has gone back in time, and has not rejoined yet
     crash_promise_s: float = 0.0  # the promise for a crash after this beat (`crash_notice`); never sent
     table_error: Optional[str] = None  # why the table that came with this beat is unreadable; never sent
 
@@ -220,6 +231,7 @@ class LeaseBlock:
     # whether each replica of the writer equals the other node's; see `storage/last_owner`
     replicas_in_step: bool = False
     has_lost_slot: bool = False  # `Beat.has_lost_slot`
+    run_time_s: int = 0  # `Beat.run_time_s`
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
@@ -263,6 +275,8 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         has_lost_slot=newest.has_lost_slot,
         node_degraded=newest.node_degraded,
         sent_at=newest.sent_at,
+        run_time_s=newest.run_time_s,
+        is_restored=newest.is_restored,
     )
 
 

@@ -16,6 +16,7 @@ from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import Entry, FenceTurn, Pledge
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.run_time import NO_RUN_TIME, RunTime
 from opensvc_hb.core.model.standby import StandbyOrders, order_for
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import StoredInstance
@@ -321,6 +322,9 @@ class Peer:
     mac_addresses: bytes = b""  # the peer's MAC addresses, 6 bytes each
     acquired: Optional[AcquiredLease] = None  # our acquisition of the peer's lease, until acknowledged
     last_pill: Optional[SeenPill] = None  # the peer's last poison pill that was no repeat
+    run_time_s: int = 0  # the highest run time that the peer has announced; saved with the next record
+    beat_run_time_s: int = 0  # the run time in the newest beat
+    is_restored: bool = False  # `Beat.is_restored` of the newest beat
 
     def state_of(self, service: str) -> Optional[State]:
         """Return the state that the peer reports for a service; None if its table lacks the service."""
@@ -456,6 +460,7 @@ class NodeState:
     abandoned: Mapping[str, State] = field(default_factory=dict)
     duplicates: DuplicateSigns = DuplicateSigns()  # the signs of a duplicate of this node
     dup_check: Optional[DuplicateCheck] = None  # the running duplicate name check, which suspends heartbeats
+    run_time: RunTime = NO_RUN_TIME  # shows whether this node has gone back in time
     lease: Lease = Lease()  # this node's lease
     lease_since: Optional[float] = None  # the time since which our lease was held without a break
     replica_wait: Optional[ReplicaWait] = None  # set while the lease is expired, if there are replicas

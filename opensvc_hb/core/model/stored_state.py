@@ -41,6 +41,7 @@ class StoredInstance:
     moving_to: str = ""  # the node to which the service's group is being switched; "" for none
     stops_children: bool = False  # whether the pending stop waits for the children on all nodes
     runs_on_good_replica: bool = False  # whether the service runs here, on a replica that is up to date
+    copy_gaps: tuple[tuple[str, int], ...] = ()  # `Copies.gaps`
 
 
 @dataclass(frozen=True)
@@ -59,6 +60,7 @@ class StoredPeer:
     has_reset_us: bool = False  # this node reset itself because the peer had acquired our lease unnoticed
     failed_to_stop: tuple[str, ...] = ()
     pledge: Optional[Pledge] = None  # our pledge to that incarnation of the peer
+    run_time_s: int = 0  # the peer's highest run time
 
 
 @dataclass(frozen=True)
@@ -70,3 +72,4 @@ class Stored:
     peers: Mapping[str, StoredPeer] = field(default_factory=dict)
     standby: StandbyOrders = ()
     suspects_duplicate: bool = False  # the daemon was listening for another machine with this node's name
+    remembered_run_time_s: int = 0  # `RunTime.remembered_s` while this node counts as restored; else 0

@@ -37,6 +37,7 @@ class Summary:
     disputed: frozenset[str]
     peer_may_ignore_targets: bool  # whether a peer may be an older program that ignores targets
     lacks_guardian: bool
+    is_restored: bool
     standby: StandbyOrders
     parts: Mapping[str, InstanceSummary]  # each instance's own summary, sorted by service name
     table: Table

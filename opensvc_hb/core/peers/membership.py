@@ -195,6 +195,8 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         has_left=beat.left,
         has_lost_slot=beat.has_lost_slot,
         heeds_waived_acks=beat.heeds_waived_acks,
+        beat_run_time_s=beat.run_time_s,
+        is_restored=beat.is_restored,
     )
     if beat.sees_duplicate:
         duplicate_node.on_peer_warning(turn, peer)

@@ -36,6 +36,7 @@ def make_beat(state: NodeState) -> Beat:
             slot_unreadable=peer.liveness is Liveness.UNKNOWN and may_hold_lease(state, peer),
             is_waived=needs_waiver(state, peer),
             pledge=None if peer.pledge is None or peer.pledge.is_inherited else peer.pledge.terms,
+            run_time_s=_run_time_to_tell(peer),
         )
         for peer in state.peers.values()
     )
@@ -66,7 +67,15 @@ def make_beat(state: NodeState) -> Beat:
         sent_at=state.step_at,
         standby=state.standby,
         fence_turn=announced_turn(state),
+        run_time_s=state.run_time.announced_s,
+        is_restored=state.run_time.is_restored,
     )
+
+
+def _run_time_to_tell(peer: Peer) -> int:
+    """Return 0 for a live peer that knows its run time: with many nodes, a beat has little room."""
+    is_known = peer.liveness is Liveness.ALIVE and peer.beat_run_time_s == peer.run_time_s
+    return 0 if is_known else peer.run_time_s
 
 
 def _are_replicas_in_step(state: NodeState) -> bool:
@@ -133,11 +142,13 @@ def make_stored_state(state: NodeState) -> Stored:
             state.takeover is not None and state.takeover.will_reset and state.takeover.node == peer.node,
             tuple(sorted(peer.failed_to_stop)),
             None if peer.pledge is None else peer.pledge.terms,
+            peer.run_time_s,
         )
         for peer in state.peers.values()
     }
     suspects_duplicate = state.dup_check is not None and state.dup_check.is_suspicion
-    return Stored(state.incarnation, instances, peers, state.standby, suspects_duplicate)
+    remembered_s = state.run_time.remembered_s if state.run_time.is_restored else 0
+    return Stored(state.incarnation, instances, peers, state.standby, suspects_duplicate, remembered_s)
 
 
 def record_sent(sent_beats: tuple[Sent, ...], beat_seq: int, at: float, longest_s: float) -> tuple[Sent, ...]:

@@ -64,6 +64,7 @@ class StatusRecord:
     dangers: tuple[tuple[str, str], ...]  # the rid and the text of each danger, whatever the status
     late_copies: tuple[ResourceProbe, ...]  # the copies of data that are missing, overdue or incomplete
     copy_reports: tuple[CopyReport, ...]
+    copied_at: Optional[Mapping[str, Optional[float]]]  # None if the status knows no copies
     is_frozen: bool
     is_in_action: bool
     is_idle: bool  # the service does not run here, so the status has checked what a start needs
@@ -114,6 +115,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
         dangers=tuple(dangers),
         late_copies=tuple(late_copies),
         copy_reports=tuple(CopyReport(*fields) for fields in ours.get("copy_reports", ())),
+        copied_at=ours.get("copied_at"),
         is_frozen=bool(document.get("frozen")),
         is_in_action=ours.get("in_hand", False),
         is_idle="lacks" in ours,

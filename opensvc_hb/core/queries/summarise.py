@@ -97,6 +97,7 @@ def summary_of(state: NodeState) -> Summary:
         disputed=state.disputed,
         peer_may_ignore_targets=hide_stopped,
         lacks_guardian=state.lacks_guardian,
+        is_restored=state.run_time.is_restored,
         standby=state.standby,
         parts=parts,
         table=table,
@@ -117,6 +118,7 @@ def _has_same_inputs(summary: Summary, state: NodeState) -> bool:
         and summary.lease_expired is state.lease.is_expired
         and summary.disputed == state.disputed
         and summary.lacks_guardian is state.lacks_guardian
+        and summary.is_restored is state.run_time.is_restored
         and summary.standby is state.standby
         and summary.peer_may_ignore_targets is peer_may_ignore_targets(state)
     )
@@ -256,6 +258,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         disk_answer=instance.health.disk_question.answered,
         has_down_resource=_has_down_resource(instance),
         has_copies=service is not None and service.copy_limit_s > 0,
+        copy_gaps=" ".join(f"{spare}={since_s}" for spare, since_s in instance.health.copies.gaps),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,
     )
@@ -295,9 +298,11 @@ def _problem_text(instance: Instance, start_blocker: str) -> str:
 
 
 def start_delay(state: NodeState, instance: Instance) -> str:
-    """Return why this node's lease or guardian delays the start of an instance; "" if neither does."""
+    """Return why this node's past, lease or guardian delays the start of an instance; "" if none does."""
     if instance.state not in IDLE or not is_shared(state, instance.service):
         return ""
+    if state.run_time.is_restored:
+        return "it was restored from a snapshot or a backup, and has not rejoined"
     if state.lease.is_expired:
         return "its lease expired, and not all that ran there has ended"
     return "its guardian does not answer" if state.lacks_guardian else ""
@@ -347,4 +352,5 @@ def _stored_record(instance: Instance) -> StoredInstance:
         moving_to=instance.switchover.to if is_moving and instance.switchover.group else "",
         stops_children=instance.pending_stop.stops_children,
         runs_on_good_replica=instance.state is State.STARTED and has_good_replica,
+        copy_gaps=instance.health.copies.gaps,
     )

@@ -12,7 +12,12 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, TRANSITIONAL, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.groups import moving_parent, newest_target, with_followers
-from opensvc_hb.core.queries.newest_data import has_copied_data, peer_with_newest_data, unheard_peer
+from opensvc_hb.core.queries.newest_data import (
+    has_copied_data,
+    missed_data,
+    peer_with_newest_data,
+    unheard_peer,
+)
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
 from opensvc_hb.core.queries.takeover_candidates import could_take, unproven_check, why_barred
@@ -57,6 +62,10 @@ _DATA_MAY_BE_OLD = _row(
     "{peer} was not heard yet and may have newer data, so this node waits (wait_for_peer)",
     is_passing=True,
 )
+DATA_ARE_OLD = replace(
+    _row("R18", "{peer} has run it long after the last copy to this node, so this node waits for {peer}"),
+    alarm=True,
+)
 RELATION_RULES = (
     _AWAITS_PARENT,
     _AWAITS_LEADER,
@@ -69,6 +78,7 @@ RELATION_RULES = (
     _AWAITS_REPORTS,
     _PEER_HAS_NEWEST_DATA,
     _DATA_MAY_BE_OLD,
+    DATA_ARE_OLD,
 )
 RELATION_RULE_IDS = frozenset(rule.id for rule in RELATION_RULES)
 _RULE_BY_KIND = {
@@ -94,14 +104,17 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
         outcome = f"to start it anyway: hbmgr start {name} --force"
         is_alarm = rule.id in timed_out or not may_become_met
         return replace(rule, outcome=outcome, outcome_is_advice=True, alarm=is_alarm)
+    old_data_rule = _old_data_rule(state, name)
     if instance.state is State.START_READY:
-        return None
+        return old_data_rule and replace(old_data_rule, verdict=Verdict.WITHDRAW)
     parent = moving_parent(state, name)
     if parent:
         return _with_detail(_PARENT_MOVES, parent)
     data_rule = _data_rule(state, name)
     if data_rule is not None and data_rule.id not in timed_out:
         return data_rule
+    if old_data_rule is not None:
+        return old_data_rule
     if _AWAITS_REPORTS.id not in timed_out and _awaits_reports(state, name):
         return _AWAITS_REPORTS
     if _OTHER_GOES_FIRST.id in timed_out:
@@ -123,6 +136,14 @@ def _data_rule(state: NodeState, name: str) -> Optional[Rule]:
         outcome = f"to start it with the data of this node: hbmgr start {name} --force"
         return replace(_DATA_MAY_BE_OLD, peer=peer.node, outcome=outcome, outcome_is_advice=True)
     return None
+
+
+def _old_data_rule(state: NodeState, name: str) -> Optional[Rule]:
+    missed = missed_data(state, name)
+    if missed is None:
+        return None
+    outcome = f"to start it with the old data of this node: hbmgr start {name} --force"
+    return replace(DATA_ARE_OLD, peer=missed.node, outcome=outcome, outcome_is_advice=True)
 
 
 def _may_start_soon(state: NodeState, name: str, peer: Peer) -> bool:

@@ -147,6 +147,7 @@ class Situation:
     obstructed: bool = False
     # the state of the check for another machine with this node's name
     duplicate: DuplicateNode = DuplicateNode.NONE
+    restored: bool = False  # this node has gone back in time, and the service has another node
     refused: bool = False  # the service is frozen or disabled in this node's agent
     retry: RetryTiming = RetryTiming.NEVER  # when a start that failed here is tried again by itself
     peer_first: bool = False  # this node could start, but the peer has precedence
@@ -185,6 +186,7 @@ class Condition:
     released: Optional[bool] = None
     disks: Optional[ReservationState] = None
     duplicate: Optional[DuplicateNode] = None
+    restored: Optional[bool] = None
     refused: Optional[bool] = None
     retry: Optional[RetryTiming] = None
     peer_first: Optional[bool] = None

@@ -27,7 +27,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import CANCELLABLE, FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.rules import retry
-from opensvc_hb.core.services import failed_start, partial_restart
+from opensvc_hb.core.services import copy_gaps, failed_start, partial_restart
 from opensvc_hb.core.services.failed_move import recover_failed_copy, recover_failed_stop
 from opensvc_hb.core.services.resource_monitor import is_monitored, on_attempt_finished, on_resource_report
 from opensvc_hb.core.services.split_brain import note_resources, settle_loser, stop_as_loser
@@ -194,7 +194,7 @@ def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
     if instance is None or instance.action is not None or not instance.verified or event.checks:
         return True
     health = instance.health
-    if health.disk_question.answered != health.disk_question.heard:
+    if health.disk_question.answered != health.disk_question.heard or copy_gaps.has_news(instance, event):
         return True
     is_status_known = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
@@ -297,11 +297,13 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     was_refused = was_skipped and stop_verb(turn, instance, action.purpose) is ActionVerb.STOP
     if was_refused and recover_failed_stop(turn, instance, action, event):
         return
-    has_failed_copy = action.copies_data and event.exit_status == NOT_COPIED and not was_skipped
+    has_failed_copy = action.copies_to and event.exit_status == NOT_COPIED and not was_skipped
     if has_failed_copy:
         if recover_failed_copy(turn, instance, action, event):
             return
         instance = turn.instances[instance.service]
+    elif event.outcome is ActionResult.DONE:
+        instance = copy_gaps.close_gaps(turn, instance, action.copies_to)
     # If the stop's worker died, repeat the stop, but only once.
     if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:
         _repeat_stop(turn, instance, action)

@@ -197,6 +197,7 @@ def _local_situation(state: NodeState, instance: Instance, now: float) -> Situat
         # with no peer that has the service, no heartbeat will report on lost disks: count them as released
         disks=ReservationState.RELEASED if reservations.lost_disks(instance) else ReservationState.NO,
         duplicate=duplicate_node.duplicate_state(state),
+        restored=state.run_time.is_restored and is_shared(state, instance.service),
         refused=bool(refusal(state, instance.service)),
         retry=retry.retry_state(state, instance, now),
         standby=state.in_standby(),

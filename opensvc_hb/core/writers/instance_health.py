@@ -5,7 +5,14 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.instance import CheckRound, DiskQuestion, Instance, InstanceHealth, LastOwner
+from opensvc_hb.core.model.instance import (
+    CheckRound,
+    Copies,
+    DiskQuestion,
+    Instance,
+    InstanceHealth,
+    LastOwner,
+)
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import NODE_FAULTS, UP, Cause, State
 
@@ -35,6 +42,10 @@ def note_checks(
 
 def with_check_round(instance: Instance, check_round: CheckRound) -> Instance:
     return replace(instance, health=replace(instance.health, check_round=check_round))
+
+
+def with_copies(instance: Instance, copies: Copies) -> Instance:
+    return replace(instance, health=replace(instance.health, copies=copies))
 
 
 def with_disk_question(instance: Instance, question: DiskQuestion) -> Instance:

@@ -28,6 +28,7 @@ from opensvc_hb.node.finding.record import Finding
 ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Finding]]] = (
     peers.openha_peer_alarms,
     peers.duplicate_name_alarms,
+    peers.restored_node_alarms,
     peers.removed_node_alarms,
     node.local_openha_alarms,
     peers.takeovers,

@@ -20,6 +20,7 @@ from opensvc_hb.daemon.alarms.service_files import has_other_config, missing_ser
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
+from opensvc_hb.parsing.printable import duration_text
 
 TAKEOVER_ALARM_S = 3600.0  # how long a takeover stays an alarm, so that the operator on call sees it
 # How long the alarm about a duplicate node name stays after the duplicate was last heard.
@@ -269,6 +270,19 @@ def duplicate_name_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     for peer in state.peers.values():
         if peer.duplicate_at is not None and inputs.now - peer.duplicate_at < DUPLICATE_ALARM_S:
             yield Finding.of("duplicate-node/peer", ERROR, _STOP, subject=peer.node)
+
+
+def restored_node_alarms(inputs: AlarmInput) -> Iterator[Finding]:
+    """Report that this node has gone back in time. Without a newer node, a person decides."""
+    state = inputs.state
+    if not state.run_time.is_restored:
+        return
+    node = state.config.node
+    lost = duration_text(state.run_time.lost_s)
+    if any(peer.liveness is Liveness.ALIVE and not peer.is_restored for peer in state.peers.values()):
+        yield Finding.of("node-restored", ERROR, command("hbmgr", "rejoin", node), subject=node, lost=lost)
+    else:
+        yield Finding.of("node-restored/no-source", ERROR, subject=node, lost=lost)
 
 
 def takeovers(inputs: AlarmInput) -> Iterator[Finding]:

@@ -16,12 +16,14 @@ from opensvc_hb.core.queries.health import (
     AgentStatus,
     summary,
 )
+from opensvc_hb.core.queries.newest_data import missed_data
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import is_unknown, nodes_in
 from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.monitor_table import MonitorVerdict
+from opensvc_hb.core.rules.related import DATA_ARE_OLD
 from opensvc_hb.core.rules.retry import failed_lately
 from opensvc_hb.core.rules.running import RETRY_LATER_ID
 from opensvc_hb.core.rules.situation import Rule
@@ -36,6 +38,7 @@ from opensvc_hb.linux.tracking.stale_mounts import RESET_COMMAND
 from opensvc_hb.node.finding.edge import failure_cause, split_driver_message
 from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
+from opensvc_hb.parsing.printable import duration_text
 
 ALARM_DELAY_S = 10.0  # an alarm waits this long, so that a repeated probe can answer first
 _STOPPED_STATES = frozenset({State.STOPPED, State.FROZEN_STOP})
@@ -76,6 +79,10 @@ def _failed_action_alarm(state: NodeState, instance: Instance, rule: Rule) -> Fi
 
 def _rule_alarm(state: NodeState, instance: Instance, rule: Rule) -> Finding:
     name = instance.service
+    missed = missed_data(state, name) if rule.id == DATA_ARE_OLD.id else None
+    if missed is not None:  # a choice that gives up data has no command to paste
+        lost = duration_text(missed.seconds)
+        return Finding.of("copy-is-old", ERROR, service=name, subject=rule.id, peer=missed.node, lost=lost)
     problems = summary(unmonitored_problems(state.config.services[name], instance))
     alarm = Finding("service-rule", ERROR, name, rule.id, {"state": problems or instance.state.name})
     return with_rule_advice(alarm, state, rule)

@@ -66,7 +66,7 @@ def long_actions(state: NodeState, now: float) -> Iterator[tuple[str, Service, R
         service = state.config.services.get(name)
         action = instance.action
         if service is not None and action is not None and action.verb in _VERBS and not action.awaited_child:
-            stop_limit_s = service.planned_stop_limit_s if action.copies_data else service.stop_limit_s
+            stop_limit_s = service.planned_stop_limit_s if action.copies_to else service.stop_limit_s
             limit_s = service.start_limit_s if action.verb is ActionVerb.START else stop_limit_s
             if now - action.started_at >= min(SLOW_ACTION_S, limit_s / 2):
                 yield name, service, action, limit_s

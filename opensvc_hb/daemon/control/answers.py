@@ -83,6 +83,8 @@ class Sources:
     evidence: Callable[[NodeState], Evidence] = lambda _state: Evidence()
     last_verdict: Callable[[], Optional[ClusterVerdict]] = lambda: None  # the verdict that was made last
     acknowledge: Callable[[], None] = lambda: None  # ends the alarms about past events
+    # writes a run time to this node's disk; the callback gets the error, or ""
+    rejoin: Callable[[int, Callable[[str], None]], None] = lambda _run_time_s, on_done: on_done("")
     write_journal: Callable[[Journal], None] = lambda _entry: None
     # rewrites the commands suggested in an answer so that they suit this node's OpenSVC agent
     adapt_commands: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
@@ -268,6 +270,12 @@ class RequestHandler:
         name = state.config.name_by_alias.get(str(request.get("service", "")))
         return {"ok": True, "elsewhere_until": None if name is None else self._sources.ran_elsewhere_at(name)}
 
+    def _query_run_times(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+        """Answer `{"request": "run-times"}`: the run time on our disk, and the highest known of each node."""
+        remembered_s = {node: peer.run_time_s for node, peer in state.peers.items()}
+        remembered_s[state.config.node] = state.run_time.announced_s
+        return {"ok": True, "own_s": state.run_time.own_s, "remembered_s": remembered_s}
+
     def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         services = {
             name: {"age_s": round(cached_status.age_s, 3), "status": cached_status.document}
@@ -435,6 +443,18 @@ class RequestHandler:
         event = ev.StandbyGiven(next(self._ids), order)
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
+    def _handle_rejoin(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "rejoin"}`: the files and data of this restored node count again."""
+        run_time = self._state().run_time
+        if not run_time.is_restored:
+            reply({"ok": True})
+            return
+        self._journal_command("rejoin", client)
+        self._sources.rejoin(
+            run_time.remembered_s,
+            lambda error: reply(error_answer(ExitCode.FAILED, error) if error else {"ok": True}),
+        )
+
     def _handle_leave(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         self._journal_command("leave", client)
         kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
@@ -507,6 +527,7 @@ _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, 
     "statuses": RequestHandler._query_statuses,
     "replica": RequestHandler._query_replica,
     "reservation": RequestHandler._query_reservation,
+    "run-times": RequestHandler._query_run_times,
     "ran": RequestHandler._query_last_run,
 }
 
@@ -520,6 +541,7 @@ _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCred
     "leave": RequestHandler._handle_leave,
     "standby": RequestHandler._handle_standby,
     "online": RequestHandler._handle_standby,
+    "rejoin": RequestHandler._handle_rejoin,
     "reload": RequestHandler._handle_reload,
     "split-brain": RequestHandler._on_split_brain,
 }

@@ -17,6 +17,7 @@ from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.last_reset import last_reset
 from opensvc_hb.daemon.process import boot_detection
+from opensvc_hb.daemon.store.run_time import RUN_TIME_NAME, read_run_time
 from opensvc_hb.daemon.store.spare import STORE_NAME, SpareStore
 from opensvc_hb.guardian.client import Guardian
 from opensvc_hb.guardian.log import UnreadReport, take_unread_reports
@@ -47,6 +48,7 @@ class Inherited:
     found_guardian: Union[FoundGuardian, str]  # the guardian, or why there is none
     reset: Optional[GuardianActed] = None  # the guardian's reset that ended the last boot, if any
     unread_reports: Sequence[UnreadReport] = ()  # what guardians have done while no daemon read their reports
+    run_time_s: Optional[int] = None  # the run time on this node's disk
 
     @property
     def incarnations(self) -> Mapping[str, int]:
@@ -58,8 +60,15 @@ class Inherited:
         found_guardian = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
         lease = (None, 0.0, ()) if found_guardian is None else found_guardian.lease
         new_boot = bool(self.new_boot_id)
-        config = loaded.config
-        started = DaemonStarted(config, self.stored, new_boot, *lease, loaded.complete, first_start=new_boot)
+        started = DaemonStarted(
+            loaded.config,
+            self.stored,
+            new_boot,
+            *lease,
+            loaded.complete,
+            first_start=new_boot,
+            run_time_s=self.run_time_s,
+        )
         action_reports = () if found_guardian is None else found_guardian.reports
         reset_events = () if self.reset is None else (self.reset,)
         guardian_events = [
@@ -98,8 +107,16 @@ def load_inherited_state(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inh
     if isinstance(found_guardian, FoundGuardian):
         found_guardian = supervisor.await_idle(found_guardian)
     reports = take_unread_reports(root.log / GUARDIAN_LOG_NAME)
+    run_time_s = read_run_time(root.var / RUN_TIME_NAME)
     return Inherited(
-        state_store, stored_state, new_boot_id, supervisor, found_guardian, guardian_reset, reports
+        state_store,
+        stored_state,
+        new_boot_id,
+        supervisor,
+        found_guardian,
+        guardian_reset,
+        reports,
+        run_time_s,
     )
 
 

@@ -92,6 +92,8 @@ def _instance_as_json(instance: StoredInstance, max_chars: Optional[int]) -> dic
         json_fields["good_replica"] = True
     if instance.stops_children:
         json_fields["stops_children"] = True
+    if instance.copy_gaps:
+        json_fields["copy_gaps"] = dict(instance.copy_gaps)
     if instance.start_error is not None:
         json_fields["start_error"] = instance.start_error[:max_chars]
     if instance.target is not None:
@@ -172,6 +174,7 @@ def _encode_payload(stored: Stored, max_chars: Optional[int], record_cache: Reco
                 **({"has_reset_us": True} if peer.has_reset_us else {}),
                 **({"unended": list(peer.failed_to_stop)} if peer.failed_to_stop else {}),
                 **({"pledge": [peer.pledge.sequence, peer.pledge.within_s]} if peer.pledge else {}),
+                **({"run_time_s": peer.run_time_s} if peer.run_time_s else {}),
             }
             for name, peer in stored.peers.items()
         }
@@ -180,6 +183,8 @@ def _encode_payload(stored: Stored, max_chars: Optional[int], record_cache: Reco
     optional_keys = f',"standby":{_to_json(standby_orders)}' if standby_orders else ""
     if stored.suspects_duplicate:
         optional_keys += ',"suspects_duplicate":true'
+    if stored.remembered_run_time_s:
+        optional_keys += f',"remembered_run_time_s":{stored.remembered_run_time_s}'
     body = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{optional_keys}}}'
     # An operator's text may contain command-line bytes that are not valid UTF-8; they are preserved.
     return body.encode("utf-8", "surrogatepass")
@@ -192,6 +197,7 @@ def _decode_payload(payload: bytes) -> Stored:
         incarnation=payload_json["incarnation"],
         standby=orders_from_json(payload_json.get("standby", ())),
         suspects_duplicate=bool(payload_json.get("suspects_duplicate", False)),
+        remembered_run_time_s=int(payload_json.get("remembered_run_time_s", 0)),
         instances={
             name: StoredInstance(
                 state=State[json_fields["state"]],
@@ -214,6 +220,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 moving_to=json_fields.get("moving_to", ""),
                 stops_children=bool(json_fields.get("stops_children", False)),
                 runs_on_good_replica=bool(json_fields.get("good_replica", False)),
+                copy_gaps=tuple(json_fields.get("copy_gaps", {}).items()),
             )
             for name, json_fields in payload_json["instances"].items()
         },
@@ -229,6 +236,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 has_reset_us=bool(json_fields.get("has_reset_us", False)),
                 failed_to_stop=tuple(json_fields.get("unended", ())),
                 pledge=Pledge(*map(int, json_fields["pledge"])) if "pledge" in json_fields else None,
+                run_time_s=int(json_fields.get("run_time_s", 0)),
             )
             for name, json_fields in payload_json["peers"].items()
         },

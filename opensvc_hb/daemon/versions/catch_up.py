@@ -1,7 +1,9 @@
 """When does a peer get the service files that it has missed (`node/unsent_files`)? As soon as it is heard.
 
 Nothing is written to a node that runs the service, or over a newer file: the alarm about different files
-leaves those cases to an operator. Runs in: its own thread; each transfer in a process.
+leaves those cases to an operator. A restored node sends nothing.
+
+Runs in: its own thread; each transfer in a process.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ def next_step(state: NodeState, service: Service, node: str, keeps_failing: bool
     peer = state.peers.get(node)
     if peer is None or node not in service.nodes:
         return NextStep.FORGET
-    if peer.liveness is not Liveness.ALIVE or not peer.table_current:
+    if peer.liveness is not Liveness.ALIVE or not peer.table_current or state.run_time.is_restored:
         return NextStep.WAIT
     active_nodes = nodes_in(state, name, {*RUNNING, State.START_READY})
     if version_on(state, name, node) == service.file:

@@ -4,6 +4,7 @@ Each thread and process of a node, what it owns, and how it communicates:
 
 - event loop: the core's state, timers. It takes events from its queue, puts work into all other queues.
 - store: the file that survives a power cut. It uses a mailbox that keeps the newest record.
+- run-time: the file with this node's run time. It puts `RunTimeStored` into the event loop's queue.
 - a sender for each of this node's lines in the monitor file: its socket or device. It uses a mailbox that
   keeps the latest heartbeat.
 - a listener for each other line: its socket or device, replay state. It puts events into the event loop's

@@ -6,7 +6,7 @@ that beat on a network knows the lease's age.
 
 A path is read before its first write, because the slot remembers this node's incarnations even if its store
 does not. A beat below the slot's is not written, since no reader would accept it; the core learns of it
-(`SlotFound`) and takes a higher incarnation.
+(`SlotFound`) and takes a higher incarnation. The core also learns of a higher run time (`RunTimeFound`).
 
 If the slot is empty although this daemon wrote it before, the name leads to another disk, which other nodes
 may not see. Only the next daemon writes there.
@@ -22,7 +22,7 @@ import errno
 from dataclasses import dataclass, replace
 from typing import Callable, Optional
 
-from opensvc_hb.core.model.events import DuplicateNodeDetected, SlotFound, SlotWritten
+from opensvc_hb.core.model.events import DuplicateNodeDetected, RunTimeFound, SlotFound, SlotWritten
 from opensvc_hb.core.model.messages import Beat, LeaseBlock, Table
 from opensvc_hb.links.carrier import SlotCarrier
 from opensvc_hb.links.threads.base import LOG, Clock, PutEvent, error_text
@@ -71,6 +71,7 @@ def lease_block_of(beat: Beat, write_count: int) -> LeaseBlock:
         has_lease_level=beat.has_lease_level,
         replicas_in_step=beat.replicas_in_step,
         has_lost_slot=beat.has_lost_slot,
+        run_time_s=beat.run_time_s,
     )
 
 
@@ -149,6 +150,9 @@ class SlotSender(Sender):
                 problem = "it is another disk than before: if that is meant, systemctl restart opensvc-hb"
                 raise OSError(errno.ESTALE, f"{self.link.device}: {problem}")
             self._beat_id_at_open = self._beat_id_in(slot_content)
+            lease = self._lease_in(slot_content)
+            if lease is not None and lease.run_time_s > beat.run_time_s:
+                self._put(RunTimeFound(self.link.id, lease.run_time_s))
         is_beat_older = (beat.incarnation, beat.sequence) < self._beat_id_at_open
         self._no_write_reason = ""
         if is_beat_older:
@@ -170,11 +174,15 @@ class SlotSender(Sender):
             self._put(DuplicateNodeDetected(self.link.id))
 
     def _beat_id_in(self, slot_content: bytes) -> tuple[int, int]:
+        lease = self._lease_in(slot_content)
+        return (0, 0) if lease is None else (lease.incarnation, lease.sequence)
+
+    def _lease_in(self, slot_content: bytes) -> Optional[LeaseBlock]:
         slot = decode_slot(slot_content[-SLOT_BYTES:], self._slot.cluster_tag)
         if isinstance(slot, SlotProblem):
-            return 0, 0
+            return None
         lease = self._lease_seal.decode(slot.lease, slot.datagram)
-        return (0, 0) if isinstance(lease, NoLease) else (lease.incarnation, lease.sequence)
+        return None if isinstance(lease, NoLease) else lease
 
     def _write_beat(self, queued: OutgoingBeat, began_at: float) -> bool:
         if self._slot_has_newer_beat(queued.beat):

@@ -46,16 +46,23 @@ _LEASE_BITS_PSEUDO_NODE = "  "
 # incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its first link.
 _EXTRAS_NODE = " "
 # The flags byte is full. Further flags are in the tag of that first link, which older releases ignore.
-_EXTRA_FLAG_BY_FIELD = {"hears_nobody": 0x01, "has_lost_slot": 0x02, "heeds_waived_acks": 0x04}
+_EXTRA_FLAG_BY_FIELD = {
+    "hears_nobody": 0x01,
+    "has_lost_slot": 0x02,
+    "heeds_waived_acks": 0x04,
+    "is_restored": 0x08,
+}
 # A further link with this tag carries `Beat.fence_turn` as its sequence: the length in milliseconds, followed
 # by the bits of the position.
 _FENCE_TURN_TAG = 1
 _POSITION_BITS = 16
+_RUN_TIME_TAG = 2  # a further link with this tag carries `Beat.run_time_s` as its sequence
 # A further link is a note on one acknowledgement if the first byte of its tag is one of these kinds. The next
 # byte is the index of the acknowledgement. For a pledge, the rest has its seconds.
 _NOTE_TAG = struct.Struct("!BBH")
 _WAIVER_NOTE = 1
 _PLEDGE_NOTE = 2
+_RUN_TIME_NOTE = 3
 
 
 class MalformedError(ValueError):
@@ -98,6 +105,8 @@ def _extra_links(beat: Beat) -> list[LinkAck]:
     if beat.fence_turn is not None:
         length_ms = round(beat.fence_turn.length_s * 1000)
         further.append(LinkAck(_FENCE_TURN_TAG, length_ms << _POSITION_BITS | beat.fence_turn.position))
+    if beat.run_time_s:
+        further.append(LinkAck(_RUN_TIME_TAG, beat.run_time_s))
     for index, ack in enumerate(beat.acks):
         further += _notes_on(ack, index)
     if not (flags or beat.sent_at or further):
@@ -112,6 +121,8 @@ def _notes_on(ack: Ack, index: int) -> list[LinkAck]:
     notes = [LinkAck(tag(_WAIVER_NOTE, 0), 0)] if ack.is_waived else []
     if ack.pledge is not None:
         notes.append(LinkAck(tag(_PLEDGE_NOTE, ack.pledge.within_s), ack.pledge.sequence))
+    if ack.run_time_s:
+        notes.append(LinkAck(tag(_RUN_TIME_NOTE, 0), ack.run_time_s))
     return notes
 
 
@@ -119,12 +130,14 @@ def _with_notes(acks: Sequence[Ack], extra_links: Sequence[LinkAck]) -> tuple[Ac
     noted = list(acks)
     for link in extra_links[1:]:
         kind, index, seconds = _NOTE_TAG.unpack(link.tag.to_bytes(_NOTE_TAG.size, "big"))
-        if kind in (_WAIVER_NOTE, _PLEDGE_NOTE) and index >= len(noted):
+        if kind in (_WAIVER_NOTE, _PLEDGE_NOTE, _RUN_TIME_NOTE) and index >= len(noted):
             raise MalformedError("a note belongs to no acknowledgement")
         if kind == _WAIVER_NOTE:
             noted[index] = replace(noted[index], is_waived=True)
         elif kind == _PLEDGE_NOTE:
             noted[index] = replace(noted[index], pledge=Pledge(link.sequence, seconds))
+        elif kind == _RUN_TIME_NOTE:
+            noted[index] = replace(noted[index], run_time_s=link.sequence)
     return tuple(noted)
 
 
@@ -204,6 +217,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         macs=macs,
         sent_at=first_extra.sequence / 1000,
         fence_turn=_decode_fence_turn(extra_links),
+        run_time_s=next((link.sequence for link in extra_links[1:] if link.tag == _RUN_TIME_TAG), 0),
         **flag_fields,
     )
 

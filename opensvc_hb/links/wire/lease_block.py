@@ -8,11 +8,11 @@ or to a `NoLease` with the reason.
 Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8),
 link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
 lengths of the node's name (1) and of the claimed node's name (1), both names, the number of nodes that the
-writer has a waiver for (1), the tag of each (2), zeros, one bit for each tag of a service in maintenance
-mode (56), and the seal (last 16). Flag 1 is `LeaseBlock.counts_from_beat`, flag 2 is
-`heeds_waivers`, flag 4 is `heeds_promises`, flag 8 is `has_lease_level`, and flag 16 is `has_lost_slot`.
-Flag 32 is `replicas_in_step`. Older releases write zeros for the flags and tags that they do not know, and
-ignore them.
+writer has a waiver for (1), the tag of each (2), zeros, the run time in seconds (8, if the tags leave room),
+one bit for each tag of a service in maintenance mode (56), and the seal (last 16). Flag 1 is
+`LeaseBlock.counts_from_beat`, flag 2 is `heeds_waivers`, flag 4 is `heeds_promises`, flag 8 is
+`has_lease_level`, flag 16 is `has_lost_slot`, and flag 32 is `replicas_in_step`. Older releases write zeros
+for the flags and fields that they do not know, and ignore them.
 
 The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
 verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
@@ -52,6 +52,8 @@ _MAC_BYTES = 16
 _MAC_POS = BLOCK_BYTES - _MAC_BYTES
 _BITMAP_BYTES = SERVICE_TAGS // 8
 _BITMAP_POS = _MAC_POS - _BITMAP_BYTES
+_RUN_TIME = struct.Struct("!Q")
+_RUN_TIME_POS = _BITMAP_POS - _RUN_TIME.size
 _DIGEST_BYTES = 32
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
 _PERSON = b"opensvc_hb lease"
@@ -112,8 +114,10 @@ class LeaseSeal:
         packed_tags = bytes([len(block.dead_node_tags)]) + b"".join(
             map(_TAG.pack, sorted(block.dead_node_tags))
         )
-        unsigned_block = (packed_fields + b"".join(node_names) + packed_tags).ljust(_BITMAP_POS, b"\0")
-        unsigned_block += _encode_bitmap(block.maintenance_tags)
+        unsigned_block = (packed_fields + b"".join(node_names) + packed_tags).ljust(_RUN_TIME_POS, b"\0")
+        if len(unsigned_block) == _RUN_TIME_POS:
+            unsigned_block += _RUN_TIME.pack(block.run_time_s)
+        unsigned_block = unsigned_block.ljust(_BITMAP_POS, b"\0") + _encode_bitmap(block.maintenance_tags)
         assert len(unsigned_block) == _MAC_POS, "the tags of all nodes of a cluster fit"
         return unsigned_block + self._mac(key, unsigned_block, datagram)
 
@@ -194,6 +198,7 @@ def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
         replicas_in_step=bool(flags & _FLAG_REPLICAS_IN_STEP),
         has_lost_slot=bool(flags & _FLAG_HAS_LOST_SLOT),
         maintenance_tags=_decode_bitmap(block_bytes[_BITMAP_POS:_MAC_POS]),
+        run_time_s=_RUN_TIME.unpack_from(block_bytes, _RUN_TIME_POS)[0] if tags_end <= _RUN_TIME_POS else 0,
     )
     return UnverifiedLease(key_id, cluster_tag, link_tag, block)
 

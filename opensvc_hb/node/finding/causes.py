@@ -67,6 +67,9 @@ class Causes:
     def _cause_of(self, finding: Finding) -> Optional[Finding]:
         if finding.id == "service-down":
             causes = self._found(finding.service, _DOWN_RANKS)
+            restored = self._found("", ["node-restored"])
+            if not causes and restored:
+                return restored[0]
             if not causes and finding.variant == "unseen" and self._folds_alarms:
                 absences = self._found("", ABSENCE_IDS)
                 return absences[0] if len({each.subject for each in absences}) == 1 else None
@@ -145,10 +148,8 @@ class Causes:
 
 
 def waits_for_peer(finding: Finding) -> bool:
-    return finding.variant in _WAITING_VARIANTS or (finding.id, finding.subject) == (
-        "service-rule",
-        _ASKING_RULE,
-    )
+    is_asking = (finding.id, finding.subject) == ("service-rule", _ASKING_RULE)
+    return is_asking or finding.id == "copy-is-old" or finding.variant in _WAITING_VARIANTS
 
 
 def is_of_guard(finding: Finding) -> bool:

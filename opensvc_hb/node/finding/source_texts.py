@@ -26,6 +26,7 @@ SOURCE_EFFECTS = {
     "proven-files": "an error in a service's file may prevent a takeover",
     "reports": "the nodes do not learn each other's findings",
     "reservations": "reserved and replicated disks are not watched",
+    "run-time": "a later restore of this node may not be noticed",
     "service-files": "a changed file of a service is noticed late",
     "slow-actions": "the program that delays a start or stop is unknown",
     "state-files": "OpenHA's state files are out of date",

@@ -53,6 +53,8 @@ def service_report(service: str, status: StatusRecord) -> ResourcesReported:
         checks=status.checks,
         has_lost_storage=has_lost_storage(status.probes),
         is_idle=status.is_idle,
+        copy_stamps=status.copied_at,
+        is_copy_late=bool(status.late_copies),
     )
 
 

@@ -239,6 +239,27 @@ ALARMS = {
             *_DUPLICATE_NODE,
         ),
     ),
+    "node-restored": Alarm(
+        Level([ERROR], remark="shown until `hbmgr rejoin`"),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NODE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=[""]),
+        Case(
+            "",
+            "{subject} was restored from a snapshot or a backup, and has lost at least {lost}, so it starts "
+            "nothing; to make it a spare again:",
+            "{subject} was restored from a snapshot or a backup: it has lost at least {lost}.",
+            "It starts no service with its old files and data.",
+            "To make it a spare again:",
+        ),
+        Case(
+            "no-source",
+            "{subject} was restored from a snapshot or a backup, and has lost at least {lost}, so it starts "
+            "nothing; boot a node with newer data, or let this backup count by hbmgr rejoin {subject} --keep",
+            "{subject} was restored from a snapshot or a backup: it has lost at least {lost}.",
+            "It starts no service, and hears no node with newer data.",
+            "Boot such a node. If this backup is to count, run hbmgr rejoin {subject} --keep.",
+        ),
+    ),
     "removed-node-runs": Alarm(
         Level([ERROR], remark=""),
         Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),

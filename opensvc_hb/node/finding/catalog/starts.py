@@ -110,6 +110,19 @@ ALARMS = {
             "If it hangs, end it now:",
         ),
     ),
+    "copy-is-old": Alarm(
+        Level([ERROR], remark="rule R18"),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=75, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "it is not started here, because {peer} has run it for up to {lost} after the last copy; bring "
+            "{peer} back, or give those writes up by hbmgr start {service} --force",
+            "{service} [is|are] stopped: {peer} has newer data than {node}.",
+            "A start on {node} would lose the writes of up to {lost}.",
+            "Bring {peer} back. If its data are gone, run hbmgr start {service} --force on {node}.",
+        ),
+    ),
     "service-rule": Alarm(
         Level([ERROR], remark="the rule in `subject` needs an operator"),
         Traits(Urgency.RISK, Basis.NODE, Topic.RULE, Obstacle.NONE, lasts_s=0),

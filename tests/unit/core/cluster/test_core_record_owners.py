@@ -12,7 +12,7 @@ import pytest
 from opensvc_hb import core
 from opensvc_hb.core.lifecycle import shutdown
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.peers import duplicate_node, membership, restart_promises
+from opensvc_hb.core.peers import duplicate_node, membership, restart_promises, restored_node
 from opensvc_hb.core.services import switchover
 from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 
@@ -27,6 +27,7 @@ OWNERS = {
     "name_queries": duplicate_node,
     "duplicates": duplicate_node,
     "shutdown": shutdown,
+    "run_time": restored_node,
 }
 """The owner of the record in each of these fields."""
 INSTANCE_FIELDS_MAX = 25
