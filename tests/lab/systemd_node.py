@@ -58,10 +58,13 @@ def _is_process_one(pid: int) -> bool:
 
 @contextlib.contextmanager
 def _terminal() -> Iterator[int]:
-    """Yield a terminal on which somebody presses Enter at each question, and at last Ctrl-D."""
+    """Yield a terminal on which somebody presses Enter at each question, and at last Ctrl-D.
+
+    The lab's disks cannot be reserved. The question about that risk is repeated until it gets its word.
+    """
     keyboard, terminal = os.openpty()
     try:
-        os.write(keyboard, b"\n" * 30 + b"\x04")
+        os.write(keyboard, b"\n" * 30 + b"accept\n" + b"\n" * 30 + b"\x04")
         yield terminal
     finally:
         os.close(keyboard)

@@ -1,6 +1,6 @@
 """What is to stop a paused node's writes to a service's shared disk? A reservation, if the disk can do that.
 
-Otherwise the operator chooses. Nobody accepts the risk on the operator's behalf, not even `--yes`.
+Otherwise the operator chooses. Nobody accepts the risk on the operator's behalf, not even Enter or `--yes`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _CHOICES = {
     "drbd": "give each node a disk of its own: docs/3-run/drbd.md",
     "fence": "let the hypervisor or a BMC power a silent node off: docs/2-setup/fencing.md",
     "ask": "takeover = ask: each takeover in this cluster waits for a person",
-    "accept": f"accept the risk; virtual machines then take over after {RISK_TIMEOUT_S:g} s",
+    "accept": f"accept the risk; on virtual machines, all takeovers then wait {RISK_TIMEOUT_S:g} s",
 }
 
 
@@ -85,7 +85,7 @@ def _ask_operator(session: Session) -> Protection:
     session.report("\n".join([_RISK_TEXT, *choices]))
     if not session.operator.is_interactive:
         return Protection(is_missing=True)
-    choice = session.operator.choose("Protection", list(_CHOICES), "accept")
+    choice = session.operator.choose("Protection", list(_CHOICES), None)
     if choice == "accept":
         return accepted_risk(session)
     if choice == "ask":

@@ -207,8 +207,15 @@ def test_accepted_risk_is_in_the_file_and_lengthens_the_timeout_of_virtual_machi
     )
     site.seen["n2"]["service machine"] = {"is_virtual": is_virtual}
     site.disk.knows_our_type = False
-    site.protect_on_terminal("\n\n")
+    site.protect_on_terminal("accept\n\n")
     assert (site.having("accept_late_writes = true"), asked) == (["n1", "n2"], timeouts_s)
+
+
+def test_enter_accepts_no_risk(site):
+    site.disk.knows_our_type = False
+    with pytest.raises(Refused, match="not answered"):
+        site.protect_on_terminal("\n" * 5)
+    assert (site.having("true"), site.run.changed) == ([], False)
 
 
 def test_choice_to_ask_protects_the_disk_on_all_nodes(site):
