@@ -1,7 +1,7 @@
 """Which timeout does a new cluster get? The cases of docs/4-operate/cluster.md that setup can see.
 
-A longer timeout prolongs every outage, and setup cannot see how the machines will be used. So it raises the
-timeout only if the operator agrees.
+If the lease depends on the network, a script gets the timeout that the dialogue proposes. But setup cannot
+see whether virtual machines will be paused, so it raises their timeout only if the operator agrees.
 """
 
 from __future__ import annotations
@@ -41,15 +41,12 @@ def propose_timeout(
         )
     if cluster.etcd is not None and not cluster.disk:
         proposed_s = NETWORK_TIMEOUT_S
-        condition = "If these servers are rented, or have one network"
         finding = f"Without a shared disk, {_network_loss_text(cluster.timeout_s)}"
     elif len(cluster.networks) == 1 and _is_on_iscsi(cluster.disk):
         proposed_s = NETWORK_TIMEOUT_S
-        condition = "If the disks use the only network"
         finding = f"With a heartbeat disk on iSCSI, {_network_loss_text(cluster.timeout_s)}"
     elif virtual_nodes:
         proposed_s = VIRTUAL_TIMEOUT_S
-        condition = "If these machines are paused while they run"
         finding = (
             f"A snapshot or a move pauses a virtual machine ({', '.join(virtual_nodes)}). The services "
             f"survive a pause of {_pause_s(cluster.timeout_s):.1f} s with a timeout of "
@@ -57,9 +54,12 @@ def propose_timeout(
         )
     else:
         return cluster
-    if confirm is None:
-        report(f"{finding} {condition}: --timeout {proposed_s:g}")
+    if confirm is None and proposed_s == VIRTUAL_TIMEOUT_S:
+        report(f"{finding} If these machines are paused while they run: --timeout {proposed_s:g}")
         return cluster
+    if confirm is None:
+        report(f"{finding} The cluster gets {proposed_s:g} s; --timeout chooses another time.")
+        return cluster._replace(timeout_s=proposed_s)
     delay_s = proposed_s - cluster.timeout_s
     question = f"{finding}\nUse {proposed_s:g} s, so that a takeover comes {delay_s:g} s later?"
     return cluster._replace(timeout_s=proposed_s) if confirm(question) else cluster

@@ -674,6 +674,9 @@ def test_offer_names_the_limit_of_a_watchdog_in_a_virtual_machine(is_virtual):
 def test_cluster_with_a_witness_is_proposed_a_timeout_for_rented_servers(virtual_nodes):
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", etcd=Etcd("https://n3:2379", "/web/"))
     assert propose_timeout(cluster, virtual_nodes, [], pytest.fail, bool).timeout_s == 15
+    lines = []
+    assert propose_timeout(cluster, virtual_nodes, [], lines.append, None).timeout_s == 15
+    assert "gets 15 s" in lines[0]
 
 
 def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):

@@ -78,7 +78,7 @@ def test_new_cluster_gets_a_witness_and_the_second_run_changes_nothing(pair, mac
     _, output = pair.set_up(*WITNESS)
     ((user, password),) = machine.users.items()
     assert machine.ran == ["INSTALL", "START", "ADD_USER"]
-    assert etcd_rows(pair, "n2")[0] == ("n1", "etcd", "https://198.51.100.9:2379", f"/{user}/n1", "5")
+    assert etcd_rows(pair, "n2")[0] == ("n1", "etcd", "https://198.51.100.9:2379", f"/{user}/n1", "15")
     assert pair.files("n1") == pair.files("n2")
     assert pair.files("n2")["witness.password"] == f"{password}\n"
     assert (pair.roots["n2"].hb / "witness.password").stat().st_mode & 0o777 == 0o600

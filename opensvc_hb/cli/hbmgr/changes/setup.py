@@ -185,7 +185,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         parser,
         "--timeout",
         "SECONDS",
-        "of silence before a takeover (5); 10 for virtual machines, 15 with a witness. Like --watchdog, "
+        "of silence before a takeover (5, with a witness 15); 10 for virtual machines. Like --watchdog, "
         "it also changes a cluster that runs",
         type=as_seconds,
     )
