@@ -11,6 +11,7 @@ The process ends when its standard input is closed.
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
 to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of
 `ReplicaReported`. The replicas of the services that the input lists as `held` are not reconnected.
+Only those that it lists as `yielding` may take the data of an idle peer.
 
 The kernel logs each write that a disk refuses for a reservation: that is a reason to look at once.
 
@@ -49,12 +50,16 @@ MODE_STALE = "old"
 
 
 def disk_checks(
-    loader: Loader, svcname: str, mode: str, is_held: Callable[[], bool] = bool
+    loader: Loader, svcname: str, mode: str, is_listed: Callable[[str], bool] = lambda _list: False
 ) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
         replicas = [member.resource for member in loader.service(svcname).replicas]
-        return [ReplicaCheck(replicas, mode == MODE_STALE, is_held)]
+        return [
+            ReplicaCheck(
+                replicas, mode == MODE_STALE, lambda: is_listed("held"), lambda: is_listed("yielding")
+            )
+        ]
     reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != MODE_AWAY:
         return [resource.watch(mode == "started") for resource in reservations]
@@ -203,7 +208,7 @@ def main() -> None:
 
     def checks_of(svcname: str, mode: str) -> list[DiskCheck]:
         # A hold is no mode: a new check would not know when the replicas were last connected.
-        return disk_checks(loader.renewed(), svcname, mode, lambda: svcname in request.get("held", ()))
+        return disk_checks(loader.renewed(), svcname, mode, lambda key: svcname in request.get(key, ()))
 
     watchers = WatcherSet(checks_of, write_line)
     threading.Thread(target=follow_kernel_log, args=(watchers.check_now,), daemon=True).start()

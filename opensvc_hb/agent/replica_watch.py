@@ -12,6 +12,7 @@ import json
 import math
 from typing import Any, Callable, Collection, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.replica_care import ReplicaCare
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
@@ -69,6 +70,8 @@ def condition_of(states: Sequence[Optional[DrbdStatus]]) -> ReplicaCondition:
         elif state.is_split:
             found.add(ReplicaCondition.SPLIT)
         else:
+            if state.awaits_comparison and state.is_connected:
+                found.add(ReplicaCondition.CATCHING_UP)
             for volume in state.volumes:
                 found.add(next(row.condition for row in _MEANINGS if row.matches(volume)))
     return next(condition for condition in ReplicaCondition if condition in found)
@@ -113,10 +116,18 @@ class _Connection:
 class ReplicaCheck:
     """The poll of a service's replicated disks. Its text is a JSON object for `ReplicaReported`."""
 
-    def __init__(self, disks: Sequence[Any], outdate: bool, is_held: Callable[[], bool] = bool) -> None:
+    def __init__(
+        self,
+        disks: Sequence[Any],
+        outdate: bool,
+        is_held: Callable[[], bool] = bool,
+        may_yield: Callable[[], bool] = bool,  # whether a replica in doubt may take an idle peer's data
+    ) -> None:
         self._disks = disks
         self._must_outdate = outdate
         self._is_held = is_held
+        self._may_yield = may_yield
+        self._cares = [ReplicaCare(disk.history, disk.verify_days) for disk in disks]
         self._connections = [_Connection(disk.context) for disk in disks]
 
     def __call__(self) -> tuple[bool, str]:
@@ -124,6 +135,9 @@ class ReplicaCheck:
             disk.take_up()
         polled_at = boottime()
         states = [self._state_of(disk) for disk in self._disks]
+        for index, care in enumerate(self._cares):
+            if care.follow(states[index], polled_at, self._is_held(), self._may_yield()):
+                states[index] = self._disks[index].look()
         for connection, state in zip(self._connections, states):
             connection.follow(state, polled_at, self._is_held())
         return False, json.dumps(self._report(states))

@@ -10,10 +10,13 @@ import re
 
 import pytest
 
+from tests.documented import excerpt
 from tests.vm.cluster import Cluster
+from tests.vm.image import copy_disk
 from tests.vm.replicas import TIMEOUT_S, ReplicatedService
 from tests.vm.services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
+from tests.vm.week.disk_check import block_sums
 
 RESOURCE = """\
 resource web { device /dev/drbd0; disk /dev/own-disk; meta-disk internal;
@@ -93,6 +96,53 @@ class Replicated(ReplicatedService):
         lines = node.read(LOG).split()
         assert int(lines[-1]) >= last, f"{last} was confirmed, {lines[-1]} is the last line"
         assert lines == [str(number) for number in range(1, len(lines) + 1)]
+
+    def snapshot(self, node, disk=None):
+        """Copy a node's disk, by default its data volume, as a provider does while the machine runs."""
+        path = self.bed.workdir / f"snapshot-{len(list(self.bed.workdir.glob('snapshot-*')))}"
+        node.pause()
+        copy_disk(disk or node.disks[0], path)
+        node.resume()
+        return path
+
+    def write_file(self, node, name):
+        node.run(f"dd if=/dev/urandom of={MOUNT_POINT}/{name} bs=1M count=8 conv=fsync", 120).check()
+        self.writes(node)
+
+    def turn(self, word, node):
+        """Turn the service on or off, and return the node that then runs it."""
+        node.run(f"hbmgr {word} {WEB}", STATE_LIMIT_S).check()
+        return next((each for each in self.bed.nodes if each.state(WEB) == "STARTED"), None)
+
+    def differing_blocks(self, active):
+        """Wait until both nodes are fit, and compare their disks from outside."""
+        for node in self.bed.nodes:
+            node.wait_for(
+                lambda node=node: self.drbd(node).count("disk:UpToDate") == 2, "both are up to date"
+            )
+            self.wait_fit(node)
+        size_bytes = int(active.run("blockdev --getsize64 /dev/drbd0").check().out)
+        active.run(f"fsfreeze --freeze {MOUNT_POINT}").check()
+        first, second = (block_sums(node.disks[0], size_bytes) for node in self.bed.nodes)
+        active.run(f"fsfreeze --unfreeze {MOUNT_POINT}").check()
+        return sum(one != other for one, other in zip(first, second))
+
+    def type_lines(self, lines):
+        """Type the lines of a recipe. An administrator waits where the manual says so."""
+        nodes_by_prompt = {"both": self.bed.nodes, "n1": [self.bed.deb1], "n2": [self.bed.deb2]}
+        for prompt, line in lines:
+            for node in nodes_by_prompt[prompt]:
+                if line.startswith("hbmgr on"):
+                    self.wait_fit(node)
+                if line.startswith("hbmgr rejoin n2"):
+                    node.wait_state(WEB, "STARTED")
+                line = re.sub(r"\bn([12])\b", r"deb\1.opensvc.com", line.replace("rejoin", "rejoin --yes"))
+                node.run(line, STATE_LIMIT_S).check()
+
+    def full_comparisons(self, node):
+        """Count the resyncs of the whole disk since a node's boot."""
+        sizes_kib = re.findall(r"will sync (\d+) KB", node.run("dmesg").check().out)
+        return sum(int(size) > 0.9 * 1024 * self.bed.own_disk_mib for size in sizes_kib)
 
 
 @pytest.fixture
@@ -213,3 +263,152 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     assert deb1.state(WEB) == "STARTED"
     assert "split brain" not in deb1.run("hbmgr status").out
     tell("deb2 has deb1's copy again")
+
+
+STOP_DRBD = "systemctl stop drbd@web.target drbd@web.service"
+START_DRBD = "systemctl start drbd@web.target"
+
+
+def test_restored_volume_is_compared_and_never_overwrites_the_good_replica(cluster, bed, tell):
+    """The resource has no csums-alg, like those of earlier releases."""
+    deb1, deb2 = bed.nodes
+    deb2.run(f"{STOP_DRBD}; {START_DRBD}", 120).check()
+    assert (cluster.differing_blocks(deb1), cluster.full_comparisons(deb2)) == (0, 0)
+    tell("a clean stop has cost no comparison")
+
+    snapshot = cluster.snapshot(deb2)
+    cluster.write_file(deb1, "after-running-snapshot")
+    deb2.kill()
+    cluster.writes(deb1, 20)
+    copy_disk(snapshot, deb2.disks[0])
+    deb1.run("drbdadm pause-sync web").check()
+    deb2.power_on()
+    deb2.wait_booted()
+    cluster.wait_unfit(deb2, "all blocks are compared (0 % are done", seen_by=deb1)
+    tell(deb1.run("hbmgr status").out)
+    deb2.kill()
+    deb1.run("drbdadm resume-sync web").check()
+    deb2.power_on()
+    deb2.wait_booted()
+    assert cluster.differing_blocks(deb1) == 0
+    tell("the spare's volume was restored, and a power cut has interrupted the comparison")
+
+    snapshot = cluster.snapshot(deb2)
+    cluster.write_file(deb1, "before-attachment-by-hand")
+    deb2.run("drbdadm down web").check()
+    copy_disk(snapshot, deb2.disks[0])
+    deb2.run("drbdadm up web").check()
+    assert cluster.differing_blocks(deb1) == 0
+    tell("the same with drbdadm")
+
+    snapshot = cluster.snapshot(deb1)
+    cluster.write_file(deb1, "after-snapshot-of-primary")
+    cluster.turn("off", deb1)
+    last = cluster.confirmed(deb1)
+    deb1.run(STOP_DRBD).check()
+    copy_disk(snapshot, deb1.disks[0])
+    deb1.run(START_DRBD, 120).check()
+    cluster.wait_unfit(deb1, "compared")
+    active = cluster.turn("on", deb1) or wait(lambda: cluster.turn("on", deb1), STATE_LIMIT_S, "it runs")
+    cluster.has_all(active, last)
+    active.run(f"test -e {MOUNT_POINT}/after-snapshot-of-primary").check()
+    assert cluster.differing_blocks(active) == 0
+    tell("a snapshot of the primary came back while the service was off")
+
+    cluster.turn("off", deb1)
+    comparisons = cluster.full_comparisons(deb1)
+    for node in bed.nodes:
+        node.run(STOP_DRBD).check()
+    snapshots = {node: cluster.snapshot(node) for node in bed.nodes}
+    for node in bed.nodes:
+        node.run(START_DRBD, 120).check()
+    for node in bed.nodes:
+        cluster.wait_fit(node)
+    active = cluster.turn("on", deb1)
+    [spare] = set(bed.nodes) - {active}
+    cluster.write_file(active, "after-clean-snapshot")
+    assert (cluster.differing_blocks(active), cluster.full_comparisons(deb1)) == (0, comparisons)
+    spare.run(STOP_DRBD).check()
+    copy_disk(snapshots[spare], spare.disks[0])
+    spare.run(START_DRBD, 120).check()
+    assert cluster.differing_blocks(active) == 0
+    tell("a snapshot of a cleanly stopped replica came back")
+
+    for node in bed.nodes:
+        node.kill()
+    last = cluster.confirmed(active)
+    bed.boot()
+    cluster.has_all(active, last)
+    assert cluster.differing_blocks(active) == 0
+    tell("both have lost power, and the service is back")
+
+
+def recipe(heading):
+    """Return the blocks of commands below a heading of the manual, each as pairs of prompt and line."""
+    blocks = excerpt(f"3-run/drbd.md#{heading}").split("\n\n")
+    return list(filter(None, (re.findall(r"(?m)^    (both|n1|n2)# +(.+)", block) for block in blocks)))
+
+
+def test_verification_repairs_a_block_and_the_recipes_bring_one_backup_back(cluster, bed, tell):
+    deb1, deb2 = bed.nodes
+    add_checksums, discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
+    for node in bed.nodes:
+        node.run("sed -i 's/ping-int 1;/& verify-alg crc32c;/' /etc/drbd.d/web.res").check()
+    cluster.type_lines(add_checksums)
+    with deb2.disks[0].open("r+b") as disk:
+        disk.seek(150 << 20)
+        disk.write(b"rotten")
+    assert "4 KiB differed" in deb2.run(f"hbmgr replica verify {WEB}", 300).check().out
+    assert cluster.differing_blocks(deb1) == 0
+    assert "4 KiB differed" in deb1.run("hbmgr check", 120).out
+    assert "differed" not in deb1.run(f"hbmgr replica verify {WEB}", 300).check().out
+    tell("a block was repaired, and reported")
+
+    for node in bed.nodes:
+        node.run(f"sed -i '/^res = web/a verify_days = 30' /etc/opensvc/{WEB}.env; hbmgr reload").check()
+    verified = "/var/lib/opensvc/hb/replicas/web/verified"
+    deb1.run(f"echo 1 0 >{verified}").check()
+    deb1.wait_for(lambda: "20480k" in deb1.run("drbdsetup show web").out, "a slow verification runs")
+    assert cluster.why_not(deb2) == ""
+    for node in bed.nodes:
+        node.wait_for(lambda node=node: "20480k" not in node.run("drbdsetup show web").out, "it has ended")
+    deb1.wait_for(lambda: deb1.read(verified) != "1 0\n", "its end is noted")
+    tell("the monthly verification has run")
+
+    cluster.write_file(deb1, "yesterday")
+    snapshot = cluster.snapshot(deb1)
+    cluster.write_file(deb1, "today")
+    before, after = recipe("bring-yesterdays-data-back")
+    cluster.type_lines(before)
+    copy_disk(snapshot, deb1.disks[0])
+    cluster.type_lines(after)
+    deb1.wait_state(WEB, "STARTED")
+    assert deb1.run(f"ls {MOUNT_POINT}").out.split() == ["log", "lost+found", "yesterday"]
+    assert cluster.differing_blocks(deb1) == 0
+    tell("yesterday's data are back")
+
+    cluster.type_lines(discard)
+    assert cluster.differing_blocks(deb1) == 0
+    backups = {}
+    for node in bed.nodes:
+        cluster.write_file(deb1, f"before-backup-of-{node.name}")
+        node.run("sync").check()
+        backups.update({disk: cluster.snapshot(node, disk) for disk in (node.root_disk, node.disks[0])})
+    cluster.writes(deb1, 150)  # the cluster notices a restore of a backup that is 20 s old
+    for node in bed.nodes:
+        node.kill()
+    for disk, backup in backups.items():
+        copy_disk(backup, disk)
+    for node, lines in zip((deb2, deb1), recipe("both-machines-were-restored")):
+        node.power_on()
+        node.wait_booted()
+        node.wait_for(
+            lambda node=node: "rejoin" in node.run("hbmgr status").out, "it knows that it was restored"
+        )
+        cluster.type_lines(lines)
+    deb1.wait_state(WEB, "STARTED")
+    assert deb1.run(f"ls -d {MOUNT_POINT}/before*").out.split() == [
+        f"{MOUNT_POINT}/before-backup-of-{deb1.name}"
+    ]
+    assert cluster.differing_blocks(deb1) == 0
+    tell("both machines were restored, and the older backup has won as chosen")

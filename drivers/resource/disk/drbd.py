@@ -18,12 +18,14 @@ from opensvc_hb.agent.resource import (
     Finding,
     Holding,
     HoldingKind,
+    Kind,
     Names,
     Occasion,
     PersonNeededError,
     Resource,
     Severity,
     Status,
+    integer,
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
@@ -35,24 +37,34 @@ from opensvc_hb.linux.storage.drbd import (
     has_unrecorded_growth,
     parse,
     split_brain_flag,
+    status_argv,
 )
+from opensvc_hb.linux.storage.drbd_doubt import COMMAND_TIMEOUT_S, Doubt, ReplicaHistory
+from opensvc_hb.linux.storage.drbd_verification import DAY_S, last_verified
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
 from .._installed_programs import is_installed
 from .._keywords import regex_converter, required_word
-from ._drbd_settings import config_problems, unit_problems, units_argv
+from ._drbd_settings import config_problems, parse_dump, unit_problems, units_argv
 
-COMMAND_TIMEOUT_S = 60.0
 # How long a start waits for the peer: after a boot, DRBD may count a copy as outdated until both connect.
 CONNECT_WAIT_S = 5.0
 PROMOTE_TIMEOUT_S = 30.0
+SHORT_RESYNC_S = 3.0  # after a clean stop of both nodes, a start lets a resync of this length end
 BRING_UP_RETRY_S = 30.0  # the interval between tries to bring DRBD up; at boot the disk may appear late
 DEMOTE_ATTEMPTS = 5
 EXIT_NO_GOOD_DATA = 17  # the exit status of `drbdadm primary` without an up-to-date copy; a retry is useless
 _PROVISION_KEYS = ("disk", "addr", "port", "network", "max_peers")
 parse_resource_name = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
+
+
+def parse_days(text: str) -> int:
+    days = integer(text)
+    if days < 0:
+        raise ValueError(f"'{text}' is not a number of days")
+    return days
 
 
 class DiskDrbd(Resource):
@@ -70,6 +82,13 @@ class DiskDrbd(Resource):
             "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.",
             parse_resource_name,
             names=Names.OTHER,
+        ),
+        scoped(
+            "verify_days",
+            "Days between two slow comparisons of the replicas; a difference is repaired from the running "
+            "node. By default, and with 0, there is none.",
+            convert=parse_days,
+            kind=Kind.NUMBER,
         ),
         scoped(
             "scsireserv",
@@ -96,10 +115,19 @@ class DiskDrbd(Resource):
     def label(self) -> str:
         return f"drbd {self.name}"
 
+    @property
+    def verify_days(self) -> int:
+        return int(self.options.get("verify_days") or 0)
+
+    @property
+    def history(self) -> ReplicaHistory:
+        return ReplicaHistory(self.name, self.context.var, self.context.runtime, self.context.run, self.top)
+
     def look(self) -> Optional[DrbdStatus]:
         """Return the resource's state in the kernel; raises ActionError if DRBD is missing or hangs."""
-        argv = ["drbdsetup", "events2", "--now", "--statistics", self.name]
-        drbd_status = parse(self.context.run(argv, QUERY_TIMEOUT_S).stdout)
+        drbd_status = parse(self.context.run(status_argv(self.name), QUERY_TIMEOUT_S).stdout)
+        if drbd_status is not None and drbd_status.has_disk:
+            drbd_status = drbd_status._replace(is_doubted=self.history.doubt(drbd_status) is not Doubt.NONE)
         if drbd_status is None or drbd_status.is_connected:
             return drbd_status
         return drbd_status._replace(is_split=split_brain_flag(self.context.runtime, self.name).exists())
@@ -159,6 +187,7 @@ class DiskDrbd(Resource):
             return
         for text, is_fatal in self._config_problems(result.stdout):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
+        yield from self._verification_findings(result.stdout)
         drbd_status = self.look()
         if drbd_status is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
@@ -174,6 +203,25 @@ class DiskDrbd(Resource):
                 "repair that file before the disk grows"
             )
             yield Finding(cause, "", Severity.UNKNOWN, "res")
+
+    def _verification_findings(self, config_dump: str) -> Iterator[Finding]:
+        if self.options.get("verify_days") is None:
+            cause = "nothing verifies that the replicas are equal; to do that monthly, write verify_days = 30"
+            yield Finding(cause, "", Severity.ADVICE, "res")
+        elif self.verify_days and not parse_dump(config_dump)["verify-alg"]:
+            cause = (
+                f"DRBD cannot verify the replicas: on both nodes, write net {{ verify-alg crc32c; }} into "
+                f"/etc/drbd.d/{self.name}.res, and then run drbdadm adjust {self.name}"
+            )
+            yield Finding(cause, "", Severity.WARNING, "verify_days", is_advisory=True)
+        last = last_verified(self.history)
+        if last is not None and last.repaired_kib and last.age_s < DAY_S:
+            cause = (
+                f"{last.repaired_kib} KiB differed between the replicas, and were copied from the running "
+                "node. If that happens again, a disk is faulty. To verify again"
+            )
+            fix = f"hbmgr replica verify {self.context.svcname}"
+            yield Finding(cause, fix, Severity.WARNING, "res", is_advisory=True)
 
     def _growth_warning(self) -> Finding:
         """Advise a command that is also right if the kernel has not moved the metadata yet.
@@ -214,6 +262,8 @@ class DiskDrbd(Resource):
             argv = ["drbdadm", "primary", self.name]
             result = run_logged(self.context, argv, self.context.limit_s("start"))
             if result.status == 0:
+                with contextlib.suppress(ActionError):  # a start does not fail for that
+                    self.history.end_generation(SHORT_RESYNC_S)
                 return
             if result.status == EXIT_NO_GOOD_DATA:
                 reason = self._start_obstacle() or without_quotations(result.error_text)
@@ -255,13 +305,18 @@ class DiskDrbd(Resource):
 
     def _wait_until_usable(self) -> None:
         deadline = time.monotonic() + CONNECT_WAIT_S
+        is_doubted = False
         while time.monotonic() < deadline:
             drbd_status = self.look()
             if drbd_status is None:
                 raise ActionError(self.absent)
-            if drbd_status.is_connected or all(volume.disk == UP_TO_DATE for volume in drbd_status.volumes):
+            is_up_to_date = all(volume.disk == UP_TO_DATE for volume in drbd_status.volumes)
+            is_doubted = drbd_status.is_connected and drbd_status.awaits_comparison
+            if not is_doubted and (drbd_status.is_connected or is_up_to_date):
                 return
             time.sleep(self.retry_s)
+        if is_doubted:  # DRBD would promote it
+            raise PersonNeededError(f"{self.name} does not become primary: {self._start_obstacle()}")
 
     def _start_obstacle(self) -> str:
         drbd_status = self.look()
@@ -269,4 +324,4 @@ class DiskDrbd(Resource):
 
     @property
     def absent(self) -> str:
-        return f"no replication, the kernel does not have it: drbdadm adjust {self.name}"
+        return f"no replication, the kernel does not have it: hbmgr replica attach {self.name}"

@@ -38,7 +38,9 @@ from opensvc_hb.linux.storage.drbd import (
     UP_TO_DATE,
     DrbdStatus,
     parse,
+    status_argv,
 )
+from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plans_folder
@@ -95,7 +97,7 @@ def resource_path(root: Root, resource: str) -> Path:
 
 def status_of(resource: str) -> Optional[DrbdStatus]:
     """Return None if the kernel lacks the resource; raises ActionError."""
-    return parse(run(["drbdsetup", "events2", "--now", "--statistics", resource], QUERY_TIMEOUT_S).stdout)
+    return parse(run(status_argv(resource), QUERY_TIMEOUT_S).stdout)
 
 
 def _claim_path(root: Root, service: str) -> Path:
@@ -313,6 +315,7 @@ class MakeReplica(Request[None]):
             )  # its extents may have belonged to a volume that was removed
         replace_file(path, self.claim.text.encode(), 0o600)
         run_ok("drbdadm", "create-md", resource)  # without --force, DRBD also refuses data that it knows
+        ReplicaHistory(resource, str(root.var), str(root.run), run).forget()
         run_ok("systemctl", "enable", "--now", f"drbd@{resource}.target")
         run_ok("drbdadm", "adjust", resource)
 

@@ -10,7 +10,7 @@ does not ask again until the other replica is back. So the handler polls this no
 verdict; without a proof, the expiry of this node's lease stops the service. DRBD reads the exit status, see
 `core/storage/replica`.
 
-Run by hand, `hbmgr replica split-brain` prints how to recover.
+Run by hand, `hbmgr replica split-brain` prints how to recover. `replica_commands` has `attach` and `verify`.
 
 Source: drbd.conf(5), handlers: DRBD_RESOURCE names the resource.
 """
@@ -40,6 +40,13 @@ UNKNOWN_DISK_LIMIT_S = 10.0
 
 
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
+    if options.handler in ("attach", "verify"):
+        # Writes wait while a handler starts, so this is not imported for one.
+        from opensvc_hb.cli.hbmgr import replica_commands
+
+        return replica_commands.run(options, root)
+    if options.name is not None:
+        raise WrongInvocation(f"replica {options.handler} takes no name")
     drbd_resource = os.environ.get("DRBD_RESOURCE", "")
     if not drbd_resource and options.handler == "split-brain":
         recovery_commands = query(root, {"request": "replica"})["ways_out"]
@@ -96,7 +103,9 @@ def fence_peer(
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("handler", choices=("fence-peer", "split-brain"), help="as in DRBD's configuration")
+    choices = ("verify", "attach", "fence-peer", "split-brain")
+    parser.add_argument("handler", choices=choices, help="DRBD calls the last two")
+    parser.add_argument("name", nargs="?", help="the service to verify, or the resource to attach")
 
 
 COMMANDS = {"replica": Command(run, _add_options)}

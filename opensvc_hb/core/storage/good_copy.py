@@ -6,6 +6,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.config import MonitorAction
 from opensvc_hb.core.model.instance import Instance, Move
+from opensvc_hb.core.model.messages import COPY_IS_OLD
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING
@@ -20,6 +21,28 @@ def _condition(state: NodeState, instance: Instance) -> Optional[ReplicaConditio
     if instance.replica is None or instance.service not in state.config.replicated:
         return None
     return instance.replica.report.condition
+
+
+def is_catching_up(state: NodeState, instance: Instance) -> bool:
+    return _condition(state, instance) is ReplicaCondition.CATCHING_UP
+
+
+def may_yield(state: NodeState, instance: Instance) -> bool:
+    """Tell whether a replica that may have gone back in time may take the data of an idle peer.
+
+    After a power cut of both nodes, both replicas are in doubt. The last owner then keeps its data. A
+    restored node is no source, and a node knows that it was restored once its peer has acknowledged a beat.
+    """
+    peers = mirror_peers(state, instance)
+    if not is_catching_up(state, instance) or len(peers) != 1:
+        return False
+    peer = peers[0]
+    entry = peer.table.get(instance.service)
+    if peer.liveness is not Liveness.ALIVE or not peer.table_current or entry is None:
+        return False
+    if peer.is_restored or not peer.ack.sequence:
+        return False
+    return state.run_time.is_restored or entry.file_digest != COPY_IS_OLD or entry.epoch >= instance.epoch
 
 
 def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:

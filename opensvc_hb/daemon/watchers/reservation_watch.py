@@ -23,6 +23,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import HAS_DISKS, State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.storage.good_copy import is_catching_up, may_yield
 from opensvc_hb.core.storage.reservations import lost_disks
 from opensvc_hb.daemon.workers.child import Child
 
@@ -39,11 +40,17 @@ class WatchedDisks:
     every_s: float = 0.0
     services: tuple[tuple[str, str, int, str], ...] = ()
     held: tuple[str, ...] = ()  # the svcnames whose replicas are left to a person
+    yielding: tuple[str, ...] = ()  # the svcnames whose replicas may take the data of an idle peer
 
     @property
     def line(self) -> bytes:
         services = [[svcname, epoch, watch_mode] for _, svcname, epoch, watch_mode in self.services]
-        request = {"every_s": self.every_s, "services": services, "held": self.held}
+        request = {
+            "every_s": self.every_s,
+            "services": services,
+            "held": self.held,
+            "yielding": self.yielding,
+        }
         return json.dumps(request).encode() + b"\n"
 
 
@@ -51,6 +58,7 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
     """Return the disks to watch: replicated disks, and reservations that this node holds or has lost."""
     watch_list = []
     held = []
+    yielding = []
     for name in service_names:
         instance = state.instances.get(name)
         if instance is None:
@@ -61,6 +69,8 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
             watch_list.append((name, service.svcname, service.file_at, "old" if must_outdate else "copy"))
             if instance.target is not None and instance.target.state is TargetState.HELD:
                 held.append(service.svcname)
+            if may_yield(state, instance):
+                yielding.append(service.svcname)
         if not service.reserves or not instance.verified or instance.health.force_started:
             continue
         if instance.state in HAS_DISKS or lost_disks(instance):
@@ -68,7 +78,7 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
             watch_list.append((name, service.svcname, instance.epoch, watch_mode))
     if not watch_list:
         return WatchedDisks()
-    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list), tuple(held))
+    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list), tuple(held), tuple(yielding))
 
 
 _REPLICA_MODES = ("copy", "old")
@@ -91,6 +101,7 @@ class ReservationWatch(Child):
         self._put_event = put_event
         self._last_inputs: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
         self._service_names: list[str] = []
+        self._awaits_peer = False  # whether the list also depends on the peers
         self._disks = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last request sent to the watcher process
         self._errors: Mapping[str, str] = {}
@@ -101,7 +112,7 @@ class ReservationWatch(Child):
     def follow(self, state: NodeState) -> None:
         """Update the watched disks from the services that run here now. Never blocks."""
         config, instances = self._last_inputs
-        if state.config is config and state.instances is instances:
+        if state.config is config and state.instances is instances and not self._awaits_peer:
             return
         if state.config is not config:
             services = sorted(state.config.services.items())
@@ -111,6 +122,11 @@ class ReservationWatch(Child):
                 if service.replicates or (service.reserves and len(service.nodes) > 1)
             ]
         self._last_inputs = (state.config, state.instances)
+        self._awaits_peer = any(
+            is_catching_up(state, state.instances[name])
+            for name in state.config.replicated
+            if name in state.instances
+        )
         wanted_disks = disks_to_watch(state, self._service_names) if self._service_names else WatchedDisks()
         if wanted_disks != self._disks:
             self._disks = wanted_disks

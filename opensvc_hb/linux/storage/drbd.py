@@ -21,6 +21,7 @@ STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because i
 CONNECTED = "Connected"
 _MAJOR = "147"  # of its block devices
 _SECTOR_BYTES = 512  # the unit of sizes in sysfs
+_DOUBTED = "after a power cut or a restore, all blocks are compared"
 _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
     "Consistent": "its data here may be old: the other node was not seen since the boot",
@@ -43,6 +44,7 @@ class Volume(NamedTuple):
     replication: str = ""
     unsynced: Optional[float] = None
     minor: str = ""  # the N of /dev/drbdN
+    unsynced_kib: int = 0
 
 
 class DrbdStatus(NamedTuple):
@@ -53,6 +55,8 @@ class DrbdStatus(NamedTuple):
     connection: str
     volumes: tuple[Volume, ...]
     is_split: bool = False  # whether DRBD has reported a split brain; its state does not show that
+    is_peer_primary: bool = False
+    is_doubted: bool = False  # whether the replica must still be compared: `drbd_doubt`
 
     @property
     def is_primary(self) -> bool:
@@ -66,6 +70,38 @@ class DrbdStatus(NamedTuple):
     def is_connected(self) -> bool:
         """Whether the other node receives this node's writes; False during the handshake."""
         return self.connection == CONNECTED and all(volume.replication != "Off" for volume in self.volumes)
+
+    @property
+    def is_established(self) -> bool:
+        """Whether DRBD calls both copies up to date, and neither copies nor verifies."""
+        states = {(volume.disk, volume.peer_state, volume.replication) for volume in self.volumes}
+        return states == {(UP_TO_DATE, UP_TO_DATE, "Established")}
+
+    @property
+    def is_in_step(self) -> bool:
+        """Whether the replication is established, and no block is marked as different."""
+        return self.is_established and not self.unsynced_kib
+
+    @property
+    def unsynced_kib(self) -> int:
+        return sum(volume.unsynced_kib for volume in self.volumes)
+
+    @property
+    def is_verifying(self) -> bool:
+        return any(volume.replication.startswith("Verify") for volume in self.volumes)
+
+    @property
+    def is_only_copy(self) -> bool:
+        """Whether the local copy is up to date, and the peer's is known not to be."""
+        return bool(self.volumes) and all(
+            volume.disk == UP_TO_DATE and volume.peer_state not in (UP_TO_DATE, DISK_UNKNOWN)
+            for volume in self.volumes
+        )
+
+    @property
+    def awaits_comparison(self) -> bool:
+        """Whether an idle copy is in doubt, and no other rule has made it the source."""
+        return self.is_doubted and not self.is_primary and not self.is_only_copy
 
     @property
     def is_cut(self) -> bool:
@@ -100,7 +136,8 @@ class DrbdStatus(NamedTuple):
         if not syncing:
             return ""
         is_paused = any(volume.replication.startswith("Paused") for volume in syncing)
-        note = "a copy is under way" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are copied"
+        verb = "done" if self.is_doubted else "copied"
+        note = "a copy is under way" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are {verb}"
         return f"{note}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else note
 
     def lacks(self) -> str:
@@ -108,12 +145,18 @@ class DrbdStatus(NamedTuple):
         for volume in self.volumes:
             if volume.disk != UP_TO_DATE:
                 problem_text = _DISK_PROBLEMS.get(volume.disk, f"its disk here is {volume.disk}")
+                if self.is_doubted and self.resync_text:
+                    problem_text = _DOUBTED
                 return f"{problem_text} ({self.resync_text})" if self.resync_text else problem_text
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
             return "both copies have changed (split brain)"
-        return ""
+        return _DOUBTED if self.awaits_comparison else ""
+
+
+def status_argv(resource: str) -> list[str]:
+    return ["drbdsetup", "events2", "--now", "--statistics", resource]
 
 
 def is_secondary(device_number: str, proc_path: Path) -> bool:
@@ -181,9 +224,19 @@ def parse(text: str) -> Optional[DrbdStatus]:
     for device in objects_by_type.get("device", []):
         peer_device = peer_devices.get(device.get("volume", ""), {})
         disk_states = device.get("disk", "unknown"), peer_device.get("peer-disk", DISK_UNKNOWN)
-        unsynced_fraction = _fraction(peer_device.get("out-of-sync", ""), device.get("size", ""))
+        unsynced_text = peer_device.get("out-of-sync", "")
+        unsynced_fraction = _fraction(unsynced_text, device.get("size", ""))
+        unsynced_kib = int(unsynced_text) if unsynced_text.isdecimal() else 0
         replication = peer_device.get("replication", "")
-        volumes.append(Volume(*disk_states, replication, unsynced_fraction, device.get("minor", "")))
+        volumes.append(
+            Volume(*disk_states, replication, unsynced_fraction, device.get("minor", ""), unsynced_kib)
+        )
     resource = objects_by_type["resource"][0]
-    connection = objects_by_type.get("connection", [{}])[0].get("connection", "")
-    return DrbdStatus(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))
+    connection = objects_by_type.get("connection", [{}])[0]
+    return DrbdStatus(
+        resource.get("name", ""),
+        resource.get("role", ""),
+        connection.get("connection", ""),
+        tuple(volumes),
+        is_peer_primary=connection.get("role") == "Primary",
+    )

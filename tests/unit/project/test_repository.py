@@ -197,6 +197,7 @@ WHERE_PEOPLE_READ_IT = {
     "drivers/resource/fs/ext4.py": "a file system has the date of its last check",
     "drivers/resource/sync/_snapshots.py": "files have their times by it; a jump costs a snapshot",
     "opensvc_hb/agent/sync/frequent.py": "a schedule names hours and days",
+    "opensvc_hb/linux/storage/drbd_verification.py": "a month outlasts boots; a jump costs a verification",
     "opensvc_hb/daemon/control/answers.py": "the age of a copy, for the status",
     "drivers/resource/sync/_rsync.py": "its stamps are dates, in the agents' format",
 }

@@ -13,6 +13,7 @@ def says(
     disk="UpToDate",
     peer="UpToDate",
     replication="Established",
+    peer_role="Unknown",
     **more,
 ):
     """DRBD's answer about one resource; 8.4 has addresses in place of names, and both more words."""
@@ -21,7 +22,7 @@ def says(
     return (
         0,
         f"exists resource name:web role:{role} suspended:no write-ordering:flush\n"
-        f"exists connection name:web {ends} connection:{connection} role:Unknown congested:no\n"
+        f"exists connection name:web {ends} connection:{connection} role:{peer_role} congested:no\n"
         f"exists device name:web volume:0 minor:0 disk:{disk} size:196508 read:0\n"
         f"exists peer-device name:web {ends} volume:0 replication:{replication} peer-disk:{peer}{extra}\n"
         "exists -\n",
@@ -37,7 +38,9 @@ def disk(tmp_path):
     """The resource, below a folder that has what the kernel and udev show of it."""
     kind = driver("disk.drbd")
     recorder = Recorder()
-    made = kind("disk#1", converted(kind, type="drbd", res="web"), context(tmp_path, recorder))
+    made = kind(
+        "disk#1", converted(kind, type="drbd", res="web", verify_days="30"), context(tmp_path, recorder)
+    )
     made.top, made.retry_s = f"{tmp_path}/", 0.0
     device = tmp_path / "sys/block/drbd0"
     device.mkdir(parents=True)

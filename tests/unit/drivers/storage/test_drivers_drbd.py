@@ -25,6 +25,7 @@ __all__ = ["disk"]
 LOOK = "drbdsetup events2 --now --statistics web"
 ADJUST, PRIMARY, SECONDARY = "drbdadm adjust web", "drbdadm primary web", "drbdadm secondary web"
 SHOW = ("drbdsetup show web", DONE)
+GENERATION = ("drbdadm get-gi web", DONE)
 
 
 ABSENT = (10, "", "web: No such resource\n")
@@ -52,7 +53,7 @@ ABSENT = (10, "", "web: No such resource\n")
         (says(disk="Inconsistent", replication="PausedSyncT"), Status.DOWN, "drbdadm resume-sync web"),
         (says(connection="StandAlone", peer="DUnknown"), Status.DOWN, "not connected"),
         (says("Primary", peer="Diskless"), Status.WARN, "the other node has no good copy"),
-        (ABSENT, Status.DOWN, "drbdadm adjust web"),
+        (ABSENT, Status.DOWN, "hbmgr replica attach web"),
         (ActionError("drbdsetup: not found"), Status.WARN, "not found"),
     ],
 )
@@ -136,14 +137,21 @@ def test_writable_device_of_drbd_9_is_held_only_in_the_role_primary(disk, tmp_pa
 
 def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
     look = ReplicaCheck([disk], outdate=False)
-    disk.recorder.transcript = [(LOOK, says()), SHOW, (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
+    disk.recorder.transcript = [
+        (LOOK, says()),
+        SHOW,
+        (LOOK, says()),
+        (LOOK, says(**LOST)),
+        GENERATION,
+        (LOOK, ABSENT),
+    ]
     whole, again, lost, absent = [look() for _ in range(4)]
     assert whole == again, "it is reported once"
     report = json.loads(lost[1])
     assert report.pop("connected_at") > 0
     assert report.pop("condition") == "disconnected"
     assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_ahead": False, "is_split": False}
-    assert "drbdadm adjust" in json.loads(absent[1])["lacks"]
+    assert "hbmgr replica attach web" in json.loads(absent[1])["lacks"]
 
 
 def test_replica_is_marked_outdated_only_when_disconnected(disk):
@@ -154,6 +162,7 @@ def test_replica_is_marked_outdated_only_when_disconnected(disk):
         (LOOK, says(**LOST)),
         ("drbdadm outdate web", DONE),
         (LOOK, says(disk="Outdated", **LOST)),
+        GENERATION,
     ]
     assert json.loads(look()[1]) == {
         "lacks": "its data here are old",
@@ -177,6 +186,7 @@ def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
         (LOOK, says(**forced)),
         ("drbdadm outdate web", DONE),
         (LOOK, says(disk="Outdated", **forced)),
+        GENERATION,
     ]
     assert json.loads(look()[1])["lacks"] == "its data here are old"
 
@@ -186,7 +196,7 @@ def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_p
     begin = ("systemctl start drbd@web.target", DONE)
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, ABSENT), (LOOK, ABSENT)]
     look = ReplicaCheck([disk], outdate=False)
-    assert [("drbdadm adjust web" in json.loads(look()[1])["lacks"]) for _ in range(2)] == [True, True]
+    assert [("hbmgr replica attach web" in json.loads(look()[1])["lacks"]) for _ in range(2)] == [True, True]
     disk._retry_at = 0.0
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, says()), SHOW]
     assert json.loads(look()[1])["lacks"] == ""
@@ -206,7 +216,7 @@ def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
 
     disk.context = disk.context._replace(run=run_without_systemd)
     disk.recorder.transcript = [(LOOK, ABSENT), (LOOK, ABSENT)]
-    assert "drbdadm adjust web" in json.loads(ReplicaCheck([disk], outdate=False)()[1])["lacks"]
+    assert "hbmgr replica attach web" in json.loads(ReplicaCheck([disk], outdate=False)()[1])["lacks"]
 
 
 def test_unknown_drbd_state_does_not_count_as_up_to_date():
@@ -229,6 +239,8 @@ resource web {
     }
     net {
         protocol           C;
+        verify-alg       crc32c;
+        csums-alg        sha256;
         ping-int           1;
     }
     disk {

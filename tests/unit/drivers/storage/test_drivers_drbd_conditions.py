@@ -15,12 +15,14 @@ from opensvc_hb.core.model.events import DaemonStopping, ReplicaReported, Standb
 from opensvc_hb.core.model.messages import COPY_IS_OLD
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
+from opensvc_hb.core.model.run_time import RunTime
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.services.placement import wanted_move
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.replicas import replica_alarms
+from opensvc_hb.daemon.watchers.reservation_watch import disks_to_watch
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.drbd import parse
@@ -84,7 +86,9 @@ def test_replica_is_left_alone_while_drbd_tries_itself_or_a_person_holds_it(watc
 def test_verdict_of_drbd_is_a_split_brain_until_the_replicas_connect(watched, tmp_path, monkeypatch):
     monkeypatch.setenv("DRBD_RESOURCE", "web")
     monkeypatch.setattr(drbd_handler, "query_daemon", lambda *_: {})
-    drbd_handler.run(SimpleNamespace(handler="split-brain"), SimpleNamespace(run=tmp_path / "run/opensvc"))
+    drbd_handler.run(
+        SimpleNamespace(handler="split-brain", name=None), SimpleNamespace(run=tmp_path / "run/opensvc")
+    )
     report = watched.poll(STANDALONE, 10)
     assert (report["is_split"], report["condition"], watched.connected_at) == (True, "split", [])
     assert report["lacks"]
@@ -217,3 +221,31 @@ def test_node_that_is_alone_names_the_step_only_for_a_whole_copy(disk, own_epoch
     )
     force = "drbdadm primary --force data && drbdadm secondary data"
     assert (alarm.variant, alarm.command) == (variant, "" if disk == "Inconsistent" else force)
+
+
+@pytest.mark.parametrize(
+    ("digest", "epoch", "liveness", "is_permitted"),
+    [
+        ("", 2, Liveness.ALIVE, True),
+        (COPY_IS_OLD, 4, Liveness.ALIVE, True),
+        (COPY_IS_OLD, 3, Liveness.ALIVE, True),
+        pytest.param(COPY_IS_OLD, 2, Liveness.ALIVE, False, id="both are in doubt, and it ran here last"),
+        ("", 4, Liveness.UNKNOWN, False),
+    ],
+)
+def test_replica_in_doubt_yields_to_a_live_peer_that_is_sure_or_ran_it_last(
+    digest, epoch, liveness, is_permitted
+):
+    report = ReplicaReported("svc1", "in doubt", condition=ReplicaCondition.CATCHING_UP)
+    table = {"svc1": make_entry(State.STOPPED, epoch=epoch, file_digest=digest)}
+    state = node(State.STOPPED, report, liveness=liveness, table=table)
+    assert bool(disks_to_watch(state, ["svc1"]).yielding) is is_permitted
+
+
+@pytest.mark.parametrize("is_peer_restored", [False, True])
+def test_restored_last_owner_yields_but_nobody_yields_to_a_restored_peer(is_peer_restored):
+    report = ReplicaReported("svc1", "in doubt", condition=ReplicaCondition.CATCHING_UP)
+    table = {"svc1": make_entry(State.STOPPED, epoch=2, file_digest=COPY_IS_OLD)}
+    state = node(State.STOPPED, report, table=table, is_restored=is_peer_restored)
+    state = replace(state, run_time=RunTime(10, 500))
+    assert bool(disks_to_watch(state, ["svc1"]).yielding) is not is_peer_restored

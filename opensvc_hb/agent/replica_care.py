@@ -1,0 +1,110 @@
+"""Which comparison, verification or repair is due for a replica? Begins it.
+
+Runs in: a thread of `agent/disk_watch`, at each poll of `agent/replica_watch`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from typing import Optional
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.storage.drbd import DrbdStatus
+from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
+from opensvc_hb.linux.storage.drbd_verification import (
+    DAY_S,
+    begin_verification,
+    last_verified,
+    note_verified,
+    restore_rate,
+)
+
+# Before a repair, `hbmgr replica verify` gets time to see the differences. The secondary repairs only what
+# the primary has left, as one of an older release does.
+PRIMARY_REPAIRS_AFTER_S = 3.0
+SECONDARY_REPAIRS_AFTER_S = 15.0
+VERIFY_RETRY_S = 3600.0
+
+
+class ReplicaCare:
+    """The care of one resource, from one poll to the next."""
+
+    def __init__(self, history: ReplicaHistory, verify_days: int) -> None:
+        self._history = history
+        self._verify_days = verify_days
+        self._is_parting_noted = False
+        self._is_source = False  # whether DRBD has taken this attachment's data for the newer ones
+        self._is_verifying = False
+        self._verify_at = -math.inf
+        self._differs_since = math.inf
+
+    def follow(self, state: Optional[DrbdStatus], now: float, is_held: bool, may_yield: bool) -> bool:
+        """Tell whether `state` is out of date now. `may_yield` permits to take an idle peer's data."""
+        if state is None or not state.has_disk:
+            self._is_source = self._is_parting_noted = False
+            return False
+        with contextlib.suppress(HbError, OSError):  # the next poll tries again, and the doubt lasts
+            doubt = self._history.doubt(state)
+            self._history.note(state, doubt)
+            self._follow_verification(state)
+            if doubt is not Doubt.NONE:
+                self._compare(state, doubt, may_yield)
+            elif not state.is_connected:
+                self._note_parting(state)
+            else:
+                self._is_parting_noted = False
+                return not is_held and self._keep_equal(state, now)
+        return False
+
+    def _compare(self, state: DrbdStatus, doubt: Doubt, may_yield: bool) -> None:
+        """Begin the comparison, if DRBD has connected the replicas without one."""
+        self._is_source = self._is_source or state.is_only_copy
+        if not state.is_established:
+            return
+        # An unmarked replica of a primary has been attached below the running service.
+        if state.is_primary and doubt is Doubt.MARKED:
+            self._history.compare(state, is_source=True)
+        elif state.is_primary or state.is_peer_primary or may_yield:
+            self._history.compare(state, self._is_source and not state.is_peer_primary)
+
+    def _note_parting(self, state: DrbdStatus) -> None:
+        if not state.is_primary and not self._is_parting_noted:
+            self._history.note_parting()
+        self._is_parting_noted = not state.is_primary
+
+    def _follow_verification(self, state: DrbdStatus) -> None:
+        if self._is_verifying and not state.is_verifying:
+            restore_rate(self._history)
+            if state.is_established:
+                note_verified(self._history, 0)  # a repair notes its own result
+        self._is_verifying = state.is_verifying
+
+    def _keep_equal(self, state: DrbdStatus, now: float) -> bool:
+        """Tell whether the replicas were reconnected."""
+        is_different = state.is_established and not state.is_in_step
+        self._differs_since = min(self._differs_since, now) if is_different else math.inf
+        wait_s = PRIMARY_REPAIRS_AFTER_S if state.is_primary else SECONDARY_REPAIRS_AFTER_S
+        if not (state.is_primary or state.is_peer_primary):
+            return False  # only a primary makes DRBD choose a direction
+        if now >= self._differs_since + wait_s:
+            self._differs_since = math.inf
+            note_verified(self._history, state.unsynced_kib)
+            self._history.reconnect()
+            return True
+        if state.is_in_step and self._history.end_generation():
+            return True
+        if state.is_in_step and state.is_primary:
+            self._verify_if_due(state, now)
+        return False
+
+    def _verify_if_due(self, state: DrbdStatus, now: float) -> None:
+        if not self._verify_days or now < self._verify_at:
+            return
+        last = last_verified(self._history)
+        if last is None:
+            note_verified(self._history, 0)  # the first period begins now
+        elif last.age_s >= self._verify_days * DAY_S:
+            self._verify_at = now + VERIFY_RETRY_S
+            begin_verification(self._history, state, is_slow=True)
+            self._is_verifying = True

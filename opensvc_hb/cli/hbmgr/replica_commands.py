@@ -1,0 +1,87 @@
+"""`hbmgr replica attach` and `hbmgr replica verify`. The unit drbd@.service runs the first at each boot."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from typing import Any
+
+from opensvc_hb.admin.host.resource_file import OUR_HANDLER
+from opensvc_hb.agent import run_tool
+from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.errors import ActionError, ExitCode, WrongInvocation
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.storage.drbd import DrbdStatus
+from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
+from opensvc_hb.linux.storage.drbd_verification import begin_verification, note_verified, restore_rate
+from opensvc_hb.node.paths import Root, node_name
+
+POLL_S = 0.5
+REPAIR_BEGINS_WITHIN_S = 60.0
+
+
+def run(options: argparse.Namespace, root: Root) -> ExitCode:
+    if options.name is None or options.name.startswith("-") or "/" in options.name:
+        what = "a resource of DRBD" if options.handler == "attach" else "a service"
+        raise WrongInvocation(f"replica {options.handler}: name {what}")
+    if options.handler == "attach":
+        return _attach(options, root)
+    from opensvc_hb.agent.adapters.proven_loader import ProvenLoader  # a boot does not wait for this import
+
+    disks = [member.resource for member in ProvenLoader(root, node_name()).service(options.name).replicas]
+    if not disks:
+        raise WrongInvocation(f"replica verify: {options.name} has no disk that DRBD replicates")
+    repaired_kib = sum(_verify(options, disk) for disk in disks)
+    text = f"{repaired_kib} KiB differed, and were copied from the running node. " if repaired_kib else ""
+    print_result(options, {"repaired_kib": repaired_kib}, f"{text}The replicas of {options.name} are equal\n")
+    return ExitCode.DONE
+
+
+def _attach(options: argparse.Namespace, root: Root) -> ExitCode:
+    name = options.name
+    history = ReplicaHistory(name, str(root.var), str(root.run), run_tool.run, str(root.top))
+    if name == "all" or not OUR_HANDLER.search(history.drbdadm("dump")):
+        raise WrongInvocation(
+            f"{name} is no resource of the cluster, so it is left to: drbdadm adjust {name}"
+        )
+    is_doubted = history.attach() is not Doubt.NONE
+    text = "; its data may have gone back in time, so all blocks are compared" if is_doubted else ""
+    print_result(options, {"is_compared": is_doubted}, f"{name} is attached{text}\n")
+    return ExitCode.DONE
+
+
+def _connected(disk: Any) -> DrbdStatus:
+    status: DrbdStatus = disk.look()
+    if status is None or not (status.is_established or status.is_verifying) or status.is_doubted:
+        raise ActionError(f"{disk.name} is not verified: both replicas must be up to date; see hbmgr status")
+    return status
+
+
+def _verify(options: argparse.Namespace, disk: Any) -> int:
+    """Verify at the full rate, and wait for the daemon's repair; return the KiB that differed."""
+    history = disk.history
+    status = _connected(disk)
+    if not status.is_verifying:
+        begin_verification(history, status, is_slow=False)
+    restore_rate(history)
+    if options.format == "text":
+        print(f"DRBD compares all blocks of {disk.name}. Ctrl-C ends only this wait", flush=True)
+    while (status := _connected(disk)).is_verifying:
+        time.sleep(POLL_S)  # DRBD reports no end by itself
+    differing_kib = status.unsynced_kib
+    if not differing_kib:
+        note_verified(history, 0)
+        return 0
+    while not wait_until(lambda: _is_in_step(disk), REPAIR_BEGINS_WITHIN_S, POLL_S):
+        status = disk.look()
+        if status is None or not status.resync_text:
+            raise ActionError(
+                f"{differing_kib} KiB of {disk.name} differ. The daemon repairs them while the service runs "
+                "and is not held: see hbmgr status"
+            )
+    return differing_kib
+
+
+def _is_in_step(disk: Any) -> bool:
+    status = disk.look()
+    return status is not None and bool(status.is_in_step)

@@ -1,0 +1,52 @@
+"""When were a DRBD resource's replicas last verified, and how does a verification begin?
+
+A verification compares checksums while both replicas stay usable. It only marks the blocks that differ.
+Its schedule outlasts boots, so it follows the wall clock; it permits nothing.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import NamedTuple, Optional
+
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.storage.drbd import DrbdStatus
+from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
+
+DAY_S = 86400
+LOW_RATE = "20M"  # bytes a second, of a regular verification
+_FILE = "verified"
+
+
+class Verified(NamedTuple):
+    """The result of a verification."""
+
+    at: int  # by the wall clock
+    repaired_kib: int
+
+    @property
+    def age_s(self) -> float:
+        """A time in the future counts by its distance, so that a wrong clock cannot end the schedule."""
+        return abs(time.time() - self.at)
+
+
+def last_verified(history: ReplicaHistory) -> Optional[Verified]:
+    words = text_of(history.folder / _FILE).split()
+    return Verified(*map(int, words)) if len(words) == 2 and all(map(str.isdecimal, words)) else None
+
+
+def note_verified(history: ReplicaHistory, repaired_kib: int) -> None:
+    history.keep(history.folder / _FILE, f"{time.time():.0f} {repaired_kib}")
+
+
+def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: bool) -> None:
+    """Raises ActionError. Without --start, DRBD would go on where an earlier run was interrupted."""
+    for volume in status.volumes:
+        history.run_ok(["drbdsetup", "verify", volume.minor, "--start=0"])
+        if is_slow:
+            history.run_ok(["drbdsetup", "disk-options", volume.minor, f"--c-max-rate={LOW_RATE}"])
+
+
+def restore_rate(history: ReplicaHistory) -> None:
+    """Return to the rate of the resource's file. DRBD passes a rate to the peer, so both nodes need this."""
+    history.drbdadm("disk-options")

@@ -1,0 +1,277 @@
+"""A replica that may have gone back in time is compared before it counts, and replicas are verified."""
+
+import json
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent import replica_care, replica_watch
+from opensvc_hb.agent.replica_watch import ReplicaCheck
+from opensvc_hb.agent.resource import Occasion, PersonNeededError, Severity
+from opensvc_hb.cli.hbmgr import replica_commands
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.storage.drbd_doubt import Doubt
+from opensvc_hb.linux.storage.drbd_verification import DAY_S
+from tests.unit.driver_loader import module
+from tests.unit.drivers.storage import drbd_disk as drbd
+from tests.unit.drivers.storage.drbd_disk import LOST, says
+
+DRBDMETA = "drbdmeta 0 v08 /dev/sdb internal"
+MARK = f"{DRBDMETA} set-gi ::::::0:0:1::0 --force"
+ABSENT = (10, "", "web: No such resource\n")
+ALL_MARKED = {"out_of_sync": 196508}
+RECONNECT = ["drbdadm disconnect web", "drbdadm connect web"]
+CLEAN = "1:1:0:0:0:0:0"
+QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust")
+
+
+class Node:
+    """A node's DRBD, which says what the test tells it, and is polled once a second."""
+
+    def __init__(self, disk):
+        self.disk = disk
+        self.now = 100.0
+        self.answer = ABSENT
+        self.next_answers = []
+        self.generation = 0xA0
+        self.flags = CLEAN
+        self.dump = ""
+        self.may_yield = self.is_held = False
+        self._changes = []
+        self._links = 0
+        disk.context = disk.context._replace(run=self._run)
+        self._check = ReplicaCheck([disk], False, lambda: self.is_held, lambda: self.may_yield)
+
+    def _run(self, argv, _limit_s):
+        line = " ".join(argv)
+        if not set(QUERIES) & set(argv):
+            self._changes.append(line)
+        if "events2" in argv:
+            self.answer = self.next_answers.pop(0) if self.next_answers else self.answer
+            return CommandResult(tuple(argv), *self.answer)
+        if "adjust" in argv and self.answer is ABSENT:
+            self.attach_by_hand(says(disk="Consistent", **LOST))
+        outputs = {
+            "get-gi": f"{self.generation:016X}{':0000000000000000' * 3}:{self.flags}\n",
+            "--dry-run": f"{DRBDMETA} apply-al\n",
+            "dump": self.dump,
+        }
+        return CommandResult(tuple(argv), 0, "".join(outputs.get(word, "") for word in argv), "")
+
+    def attach_by_hand(self, answer):
+        self._links += 1
+        slaves = Path(self.disk.top, "sys/block/drbd0/slaves")
+        slaves.mkdir(exist_ok=True)
+        (slaves / f"link{self._links}").touch()
+        self.answer = answer
+
+    def boot(self, flags):
+        for path in Path(self.disk.context.runtime).glob("*.examined"):
+            path.unlink()
+        self.answer = ABSENT
+        self.flags = flags
+        return self.disk.history.attach()
+
+    def poll(self, answer, seconds=1):
+        self.answer = answer
+        for _ in range(seconds):
+            self.now += 1
+            report = json.loads(self._check()[1])
+        return report
+
+    def changes(self):
+        changes, self._changes = self._changes, []
+        return changes
+
+    def findings(self):
+        return [each for each in self.disk.findings(Occasion.ROUND) if "verif" in each.text]
+
+
+disk = drbd.disk
+
+
+@pytest.fixture
+def node(disk, monkeypatch):
+    made = Node(disk)
+    monkeypatch.setattr(replica_watch, "boottime", lambda: made.now)
+    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
+    monkeypatch.setattr(module("disk.drbd"), "CONNECT_WAIT_S", 0.01)
+    monkeypatch.setattr(module("disk.drbd"), "SHORT_RESYNC_S", 0.0)
+    return made
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        pytest.param("1:1:0:1:0:0:0", id="connected secondary"),
+        pytest.param("1:1:1:1:0:0:0", id="connected primary"),
+        pytest.param("1:1:1:0:0:1:0", id="primary without its peer"),
+        pytest.param("1:1:0:0:0:0:1", id="crashed primary that has not met its peer"),
+        pytest.param("1:1:0:0:1:0:0", id="marked, and never attached"),
+    ],
+)
+def test_replica_that_was_in_use_is_marked_before_it_is_attached(node, flags):
+    assert node.boot(flags) is Doubt.MARKED
+    assert node.changes() == [MARK]
+
+
+def test_clean_reboot_costs_no_comparison(node):
+    assert node.boot(CLEAN) is Doubt.NONE
+    node.generation += 16
+    assert node.poll(says(peer_role="Primary"))["lacks"] == ""
+    assert node.changes() == []
+
+
+def test_metadata_of_unknown_form_are_not_trusted(node):
+    assert node.boot(f"{CLEAN}:0:0:0") is Doubt.UNMARKED
+    assert node.changes() == []
+
+
+def test_progress_is_shown_and_the_doubt_ends_with_the_last_block(node):
+    node.boot("1:1:0:1:0:0:0")
+    report = node.poll(says(disk="Inconsistent", replication="SyncTarget", out_of_sync=113000))
+    assert "all blocks are compared (40 % are done)" in report["lacks"]
+    assert node.poll(says())["condition"] == "replicated"
+    assert node.poll(says(replication="VerifyT", out_of_sync=4))["lacks"] == ""
+
+
+def test_idle_replica_that_drbd_calls_up_to_date_neither_starts_nor_yields_unasked(node):
+    node.boot("1:1:1:1:0:0:0")
+    node.changes()
+    report = node.poll(says(**ALL_MARKED), 30)
+    assert (bool(report["lacks"]), report["condition"]) == (True, "catching up")
+    with pytest.raises(PersonNeededError, match="all blocks are compared"):
+        node.disk.start()
+    assert node.poll(says(**LOST, **ALL_MARKED))["lacks"], "the peer may already write on that word"
+    assert node.changes() == []
+    node.may_yield = True
+    node.poll(says(**ALL_MARKED))
+    assert node.changes() == ["drbdadm invalidate web"]
+
+
+def test_replica_in_doubt_may_start_once_it_is_the_source(node):
+    node.boot("1:1:1:1:0:0:0")
+    assert node.poll(says(replication="SyncSource", peer="Inconsistent", **ALL_MARKED))["lacks"] == ""
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "command"),
+    [
+        (says(disk="Inconsistent", replication="SyncTarget"), says(peer_role="Primary"), "invalidate"),
+        (says("Primary", disk="Inconsistent", replication="SyncTarget"), says("Primary"), "invalidate"),
+        (says("Primary", **{**LOST, "peer": "Outdated"}), says("Primary"), "invalidate-remote"),
+    ],
+)
+def test_replica_that_was_attached_by_hand_is_compared_in_drbds_direction(node, first, then, command):
+    node.boot(CLEAN)
+    node.attach_by_hand(first)
+    node.poll(first)
+    node.poll(then)
+    assert node.changes() == [f"drbdadm {command} web"]
+
+
+def test_doubt_about_an_attachment_by_hand_survives_a_clean_reboot(node):
+    node.boot(CLEAN)
+    node.attach_by_hand(says())
+    assert node.poll(says())["lacks"]
+    assert node.boot(CLEAN) is Doubt.MARKED
+
+
+def test_upgrade_causes_no_comparison(node):
+    node.attach_by_hand(says())
+    assert node.poll(says(peer_role="Primary"), 2)["lacks"] == ""
+    assert node.changes() == []
+
+
+@pytest.mark.parametrize(("generation", "changes"), [(0xA1, RECONNECT), (0xB1, [])])
+def test_start_ends_the_generation_in_which_a_clean_snapshot_may_have_been_made(node, generation, changes):
+    node.boot(CLEAN)
+    node.poll(says())
+    node.generation = generation
+    node.disk.start()
+    node.poll(says("Primary"), 2)
+    assert node.changes() == ["drbdadm primary web", *changes]
+
+
+def test_generation_of_a_parting_is_ended_after_a_resync_that_a_start_has_met(node):
+    node.boot(CLEAN)
+    node.poll(says("Primary", replication="SyncSource", peer="Inconsistent", out_of_sync=8))
+    node.disk.start()
+    assert node.changes() == ["drbdadm primary web"]
+    node.poll(says("Primary"), 2)
+    assert node.changes() == RECONNECT
+
+
+def test_spare_is_not_reported_fit_until_it_has_ended_the_generation(node):
+    node.boot("1:1:0:1:0:0:0")
+    node.changes()
+    node.next_answers = [says(peer_role="Primary")] * 2 + [says(disk="Outdated", **LOST)]
+    assert node.poll(ABSENT)["lacks"] == "its data here are old"
+    assert node.changes() == RECONNECT
+
+
+def test_running_node_verifies_slowly_when_the_period_is_over(node, monkeypatch):
+    node.attach_by_hand(says("Primary"))
+    node.poll(says("Primary"), 2)
+    later = time.time() + 30 * DAY_S + 1
+    monkeypatch.setattr(time, "time", lambda: later)
+    node.poll(says(peer_role="Primary"))
+    assert node.changes() == []
+    node.poll(says("Primary"))
+    assert node.changes() == ["drbdsetup verify 0 --start=0", "drbdsetup disk-options 0 --c-max-rate=20M"]
+    assert node.poll(says("Primary", replication="VerifyS"))["condition"] == "replicated"
+    node.poll(says("Primary"))
+    node.now += replica_care.VERIFY_RETRY_S
+    node.poll(says("Primary"))
+    assert node.changes() == ["drbdadm disk-options web"]
+
+
+def test_difference_is_repaired_only_from_a_running_node_and_is_reported(node):
+    node.dump = "verify-alg crc32c;"
+    node.attach_by_hand(says())
+    node.poll(says(out_of_sync=8), 30)
+    node.is_held = True
+    node.poll(says("Primary", out_of_sync=8), 30)
+    assert (node.changes(), node.findings()) == ([], [])
+    node.is_held = False
+    node.poll(says("Primary", out_of_sync=8), 4)
+    assert node.changes() == RECONNECT
+    [finding] = node.findings()
+    assert (finding.severity, finding.cause[:14]) == (Severity.WARNING, "8 KiB differed")
+    node.poll(says("Primary", replication="VerifyS"))
+    node.poll(says("Primary"))
+    assert node.findings() == []
+
+
+@pytest.mark.parametrize(
+    ("days", "severities"), [(None, [Severity.ADVICE]), (0, []), (30, [Severity.WARNING])]
+)
+def test_service_that_is_never_verified_gets_a_note(node, days, severities):
+    node.answer = says()
+    node.disk.options = {**node.disk.options, "verify_days": days}
+    assert [finding.severity for finding in node.findings()] == severities
+
+
+def verify(node, monkeypatch, *answers):
+    monkeypatch.setattr(replica_commands, "POLL_S", 0.0)
+    monkeypatch.setattr(replica_commands, "REPAIR_BEGINS_WITHIN_S", 0.01)
+    node.next_answers = list(answers)
+    return replica_commands._verify(SimpleNamespace(format="json"), node.disk)
+
+
+def test_command_verifies_at_once_and_waits_for_the_repair(node, monkeypatch):
+    answers = (says(), says(replication="VerifyS"), says(out_of_sync=8), says())
+    assert verify(node, monkeypatch, *answers) == 8
+    assert node.changes() == ["drbdsetup verify 0 --start=0", "drbdadm disk-options web"]
+
+
+@pytest.mark.parametrize(
+    ("last_answer", "words"),
+    [(says(**LOST), "is not verified"), (says(out_of_sync=8), "8 KiB of web differ")],
+)
+def test_command_fails_if_the_verification_or_the_repair_does_not_end(node, monkeypatch, last_answer, words):
+    with pytest.raises(ActionError, match=words):
+        verify(node, monkeypatch, says(), says(replication="VerifyS"), last_answer)
