@@ -1,4 +1,4 @@
-"""Nodes of today's simulated world that decide by the core of release 0.6.0, or of 0.5.0.
+"""Nodes of today's simulated world that decide by the core of release 0.7.0, 0.6.0 or 0.5.0.
 
 Those cores have today's names, so records are translated by them. A field that the other side lacks is left
 out, as on the wire and in the files. `released_core` does the same for the first release.
@@ -26,9 +26,10 @@ class Release(NamedTuple):
     heeds_promises: bool  # whether its slot says that it obeys each restart promise
 
 
-LAST = Release("52bba97a", "last_hb", heeds_promises=True)
+LAST = Release("e3b1bd80", "last_hb", heeds_promises=True)
+RELEASE_0_6 = Release("52bba97a", "hb_0_6", heeds_promises=True)
 RELEASE_0_5 = Release("47421736", "hb_0_5", heeds_promises=False)
-RELEASES = (LAST, RELEASE_0_5)
+RELEASES = (LAST, RELEASE_0_6, RELEASE_0_5)
 # Today's records need these fields, which 0.6.0 lacks. The world only asks whether a recheck is under way.
 _NEW_FIELDS = {node_state.Recheck: {"limit_s": RECHECK_S, "peers": {}, "waived": frozenset()}}
 

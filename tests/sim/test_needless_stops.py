@@ -12,14 +12,16 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
-from tests.sim.last_core import LAST, RELEASE_0_5
+from tests.sim.last_core import LAST, RELEASE_0_5, RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners, play
 
 RELEASED_STEPS = 8_000
 SPARE_0_5 = {"released": ("deb2",), "release": RELEASE_0_5}
-SPARE_0_6 = {"released": ("deb2",), "release": LAST}
-EACH_RELEASE = pytest.mark.parametrize("release", [RELEASE_0_5, LAST], ids=["0.5.0", "0.6.0"])
+SPARE_0_6 = {"released": ("deb2",), "release": RELEASE_0_6}
+EACH_RELEASE = pytest.mark.parametrize(
+    "release", [RELEASE_0_5, RELEASE_0_6, LAST], ids=["0.5.0", "0.6.0", "0.7.0"]
+)
 
 RESTART = """
     30  daemon-stop deb1

@@ -11,6 +11,7 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from tests.conversation import parse_spec
+from tests.sim.last_core import LAST, RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import play
 
@@ -88,7 +89,7 @@ def released(request):
 def world_after(text, released=()):
     rows = (row.strip().split(maxsplit=1) for row in (BEGIN + text).splitlines() if row.strip())
     schedule = sorted((ScriptLine(float(at), line) for at, line in rows), key=lambda each: each.at)
-    world, starts = play(parse_spec(SCENE.split()), schedule, released, rest_s=15)
+    world, starts = play(parse_spec(SCENE.split()), schedule, released, 15, RELEASE_0_6)
     assert {len(nodes) for nodes in starts} == {1}
     return world
 
@@ -145,8 +146,9 @@ def test_weaker_proof_loses_the_writes_of_the_peer(function, old, new, text):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("number", range(6))
-def test_no_write_is_lost_in_random_outages_next_to_the_last_release(released_cores, number):
+@pytest.mark.parametrize("release", [RELEASE_0_6, LAST], ids=["0.6.0", "0.7.0"])
+def test_no_write_is_lost_in_random_outages_next_to_a_release(released_cores, number, release):
     spec, schedule = trial.draw_trial(Profile.COPIES, 1, number, ["network_away"])
-    world, starts = play(spec, schedule, (spec.node_names[number % 2],), 5 * spec.longest_timeout_s)
+    world, starts = play(spec, schedule, (spec.node_names[number % 2],), 5 * spec.longest_timeout_s, release)
     assert {len(nodes) for nodes in starts} == {1}
     assert world.replicas.errors == []

@@ -11,6 +11,7 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim import schedules
+from tests.sim.last_core import RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed
 
@@ -21,7 +22,7 @@ NODE_COUNTS = [2, pytest.param(3, marks=pytest.mark.nightly)]
 
 
 def owners(text, nodes=2, released=(), scene=""):
-    return schedules.owners(text, nodes, released, f"{RENTED} {scene}")
+    return schedules.owners(text, nodes, released, f"{RENTED} {scene}", RELEASE_0_6)
 
 
 def broken(rule):
@@ -167,7 +168,9 @@ def test_no_pledge_is_given_or_assumed_next_to_0_6(released_cores, released):
 def test_pledges_next_to_a_third_node_of_0_6_run_no_service_twice(released_cores):
     for number in range(3):
         spec, schedule = trial.draw_trial(Profile.CONFIRMED, 1, number, ("reboots_without_witness",), nodes=3)
-        _, starts = schedules.play(spec, schedule, (spec.node_names[number],), spec.longest_timeout_s)
+        _, starts = schedules.play(
+            spec, schedule, (spec.node_names[number],), spec.longest_timeout_s, RELEASE_0_6
+        )
         assert starts
         assert not runs_twice(starts), f"trial {number}: {spec.line()}"
 
