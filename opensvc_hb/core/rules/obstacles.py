@@ -32,6 +32,22 @@ DUPLICATE_NAME_RULES: tuple[Rule, ...] = (
     ),
 )
 
+# This node has gone back in time: its files and its data may be old.
+RESTORED_NODE_RULES: tuple[Rule, ...] = (
+    Rule(
+        "T3",
+        Verdict.WITHDRAW,
+        "this node was restored from a snapshot or a backup: withdraw",
+        Condition(own=OFFERING, restored=True),
+    ),
+    Rule(
+        "T4",
+        Verdict.HOLD,
+        "this node was restored from a snapshot or a backup: it starts nothing before hbmgr rejoin",
+        Condition(own=IDLE, restored=True),
+    ),
+)
+
 # The lease has expired and its services have not stopped yet: nothing starts until they have.
 LEASE_EXPIRED_RULES: tuple[Rule, ...] = (
     Rule(

@@ -34,6 +34,7 @@ RULES: tuple[Rule, ...] = (
     # The service is stopped here, and no start is allowed.
     *obstacles.DAEMON_STOPPING_RULES,
     *obstacles.DUPLICATE_NAME_RULES,
+    *obstacles.RESTORED_NODE_RULES,
     *obstacles.LEASE_EXPIRED_RULES,
     *obstacles.STANDBY_RULES,
     *obstacles.CANNOT_START_RULES,
