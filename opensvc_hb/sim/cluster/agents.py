@@ -5,10 +5,11 @@
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.events import ActionFinished, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus
 from opensvc_hb.sim.cluster.actions import Action
+from opensvc_hb.sim.cluster.copied_data import copy_data, copy_stamps, is_copy_late
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState
 
@@ -22,6 +23,8 @@ def action_ended(sim_state: SimState, node: str, action: Action, event: ActionFi
     running_nodes = [name for name, member in sim_state.hosts.items() if event.service in member.running]
     if len(running_nodes) > 1:
         sim_state.overlaps.append((sim_state.now, event.service))
+    if action.request.copy is not None and event.outcome is ActionResult.DONE:
+        copy_data(sim_state, host, event.service, action.request.copy.nodes)
     if host.openha is not None:
         host.openha.action_ended(event)
     elif action.run_id is None:
@@ -56,7 +59,11 @@ def _probe_service(sim_state: SimState, node: str, service: str) -> None:
             check_status = ProbeStatus.UNKNOWN
         check_rids = host.config.services[service].required_checks if service in host.config.services else ()
         check_reports = tuple(ResourceReport(rid, check_status, "simulated") for rid in check_rids)
-        sim_state.post(node, replace(make_report(host, service), checks=check_reports))
+        report = replace(make_report(host, service), checks=check_reports)
+        if sim_state.settings.copy_every_s and service in host.config.services:
+            is_late = is_copy_late(sim_state, host, service)
+            report = replace(report, copy_stamps=copy_stamps(host, service), is_copy_late=is_late)
+        sim_state.post(node, report)
 
 
 def make_report(host: Host, service: str) -> ResourcesReported:

@@ -144,6 +144,7 @@ class SlotWriter:
         self._is_writing = False
         self._last_write_failed = False
         self._slot_beat_id: Optional[tuple[int, int]] = None
+        self._slot_run_time_s = 0  # the run time that this read has found, until a beat is compared with it
         self._last_content: Optional[Content] = None
         self._slots = port.open(disk)
         self._has_written = False
@@ -201,11 +202,15 @@ class SlotWriter:
             return "another disk than before"
         beat = content.beat if content is not None else None
         self._slot_beat_id = (beat.incarnation, beat.sequence) if beat is not None else (0, 0)
+        self._slot_run_time_s = beat.run_time_s if beat is not None else 0
         return ""
 
     def _write_beat(self, beat: Beat, with_table: bool, began_at: float) -> Work:
         """Write a beat, unless the slot holds a later one."""
         assert self._slot_beat_id is not None, "looked at before"
+        if self._slot_run_time_s > beat.run_time_s:
+            self._port.put(ev.RunTimeFound(self._link.id, self._slot_run_time_s))
+        self._slot_run_time_s = 0
         if (beat.incarnation, beat.sequence) < self._slot_beat_id:
             self._port.put(ev.SlotFound(self._link.id, *self._slot_beat_id))
             return ""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Callable, Optional, Protocol
+from typing import Callable, Mapping, NamedTuple, Optional, Protocol
 
 from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
 from opensvc_hb.core.model import effects as fx
@@ -68,6 +68,28 @@ class StoreFaults:
     takes_s: float = 0.0
 
 
+class Write(NamedTuple):
+    """One write of a service with copied data."""
+
+    node: str
+    at: float  # the true time
+
+
+class ServiceData(NamedTuple):
+    """What a node's disk has of a service with copied data."""
+
+    writes: frozenset[Write]
+    stamps: Mapping[str, float]  # by spare, the true time of the last copy from this node
+
+
+class Backup(NamedTuple):
+    """The content of a machine's own disks."""
+
+    stored: Stored
+    run_time_s: Optional[int]
+    data: Mapping[str, ServiceData]
+
+
 @dataclass
 class Host:
     """One node as the world sees it."""
@@ -81,6 +103,8 @@ class Host:
     core: Optional[NodeState] = None
     permit: StartPermit = field(default_factory=StartPermit)  # the permission for the node's queued starts
     stored: Stored = field(default_factory=Stored)
+    run_time_s: Optional[int] = None  # the number in the file of the run time; None without that file
+    data: dict[str, ServiceData] = field(default_factory=dict)  # the copied data, by service
     timer: Optional[float] = None
     run_id: int = 0  # counts the daemon's starts and exits; events for an earlier run are dropped
     paused: bool = False  # the daemon is paused
@@ -152,6 +176,17 @@ class Host:
     def is_busy(self) -> bool:
         """Tell whether the daemon's event loop is paused or blocked."""
         return self.paused or self.busy
+
+    def data_of(self, service: str) -> ServiceData:
+        return self.data.get(service, ServiceData(frozenset(), {}))
+
+    def back_up(self) -> Backup:
+        return Backup(self.stored, self.run_time_s, dict(self.data))
+
+    def restore(self, backup: Backup) -> None:
+        self.stored = backup.stored
+        self.run_time_s = backup.run_time_s
+        self.data = dict(backup.data)
 
     def local_time(self, now: float) -> float:
         """Return the reading of the machine's monotonic clock at the true time `now`."""

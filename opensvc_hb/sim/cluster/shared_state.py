@@ -16,7 +16,7 @@ from opensvc_hb.core.model.events import Event
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.sim.cluster.actions import ActionFaults
 from opensvc_hb.sim.cluster.disks import Disk
-from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.hosts import Host, Write
 from opensvc_hb.sim.cluster.network import USUAL_DELAYS
 from opensvc_hb.sim.cluster.seeded_random import SeededRandom
 from opensvc_hb.sim.cluster.timeline import Timeline
@@ -51,6 +51,8 @@ class SimSettings:
     watch_s: float = 0.0  # the poll interval of reserved disks; 0: no disks are reserved
     # the interval at which replicated disks are polled and written; 0: there are none
     copies_s: float = 0.0
+    copy_every_s: float = 0.0  # the interval at which the data of a [sync#N] are copied; 0: there are no data
+    has_run_time: bool = False  # whether the daemons write their run time, so that a restore is noticed
     watchdog_s: float = 0.0  # a machine with running services is reset after a pause this long; 0: never
     # whether clones may boot, so that every booting machine first checks for a duplicate of its name
     has_twins: bool = False
@@ -101,6 +103,10 @@ class SimState(ABC):
         self.on_notice: Callable[[str, Beat], None] = _no_callback
         # called with (node, service) when a service comes up, or begins to start
         self.on_occupied: Callable[[str, str], None] = _no_callback
+        # called with (service, write) when a service with copied data writes
+        self.on_written: Callable[[str, Write], None] = _no_callback
+        # called with a restored node for which an operator has typed `rejoin`
+        self.on_rejoin: Callable[[str], None] = _no_callback
         # called with (node, service) when a guardian acts on the service
         self.on_guardian: Callable[[str, str], None] = _no_callback
         # called with a node that its guardian is about to reset

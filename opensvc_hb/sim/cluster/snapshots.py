@@ -12,8 +12,7 @@ from typing import Optional
 from opensvc_hb.core.model.guardian_schedule import GuardianMemory
 from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.start_permit import StartPermit
-from opensvc_hb.core.model.stored_state import Stored
-from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.hosts import Backup, Host
 
 
 @dataclass(frozen=True)
@@ -21,7 +20,7 @@ class Snapshot:
     """A machine at one moment, while no action runs there and nothing is on its way to its store."""
 
     core: NodeState
-    stored: Stored
+    disks: Backup
     timer: Optional[float]
     # by link, the (incarnation, sequence) of the newest heartbeat that the daemon had read
     newest_beats: dict[str, tuple[int, int]]
@@ -47,7 +46,7 @@ def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
     clock_s = host.clock.reading_at(now)
     stops = frozenset(host.force_stopped)
     newest_beats = dict(host.newest_beat_ids)
-    return Snapshot(core, host.stored, host.timer, newest_beats, sets, memory, clock_s, stops, host.permit)
+    return Snapshot(core, host.back_up(), host.timer, newest_beats, sets, memory, clock_s, stops, host.permit)
 
 
 def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
@@ -55,7 +54,7 @@ def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
     runner = host.runner
     host.core = snapshot.core
     host.permit = snapshot.permit
-    host.stored = snapshot.stored
+    host.restore(snapshot.disks)
     host.timer = snapshot.timer
     host.config = snapshot.core.config  # the node's configuration files are reverted too
     host.newest_beat_ids.update(snapshot.newest_beats)

@@ -16,6 +16,7 @@ from typing import Optional
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.node_state import new_node
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import Avail, State, Verb
 from opensvc_hb.sim.cluster import crash_notices
@@ -23,13 +24,16 @@ from opensvc_hb.sim.cluster.agents import make_report
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
 from opensvc_hb.sim.cluster.confirmations import is_kept_off
+from opensvc_hb.sim.cluster.copied_data import CopiedData
 from opensvc_hb.sim.cluster.disk_threads import start_disk_threads
+from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.inboxes import Inboxes
 from opensvc_hb.sim.cluster.machines import new_clock, new_guardian, new_host
 from opensvc_hb.sim.cluster.openha_node import OpenHaNode
 from opensvc_hb.sim.cluster.reloads import config_seen_by_daemon
 from opensvc_hb.sim.cluster.replicas import Replicas
 from opensvc_hb.sim.cluster.reservations import DiskReservations
+from opensvc_hb.sim.cluster.run_times import RunTimeKeeper
 from opensvc_hb.sim.cluster.shared_state import SimSettings, SimState
 from opensvc_hb.sim.cluster.snapshots import Snapshot, restore_snapshot
 
@@ -41,7 +45,9 @@ class World(SimState):
         super().__init__(settings or SimSettings())
         self.reservations = DiskReservations(self)
         self.replicas = Replicas(self)
+        self.copied_data = CopiedData(self)
         self.inboxes = Inboxes(self)
+        self._keepers: dict[str, RunTimeKeeper] = {}  # by machine, that of its last daemon
         for config in configs:
             self.hosts[config.node] = new_host(self, self.reservations, config, config.node)
 
@@ -78,12 +84,13 @@ class World(SimState):
         config = config_seen_by_daemon(host)
         host.core = new_node(config)
         host.permit = StartPermit()
-        start_disk_threads(self, host)
+        self._start_threads(host)
         self.log_line(node, "boots" if booted else "daemon starts")
         is_first_run = not host.has_sent_beat
         old_lease = host.guardian.lease()
         is_boot = is_first_run or not host.has_stored
         started = ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run)
+        started = replace(started, run_time_s=host.run_time_s)
         self.inboxes.give(node, started, *host.guardian.greet_daemon())
         if host.is_deaf:
             self.block_ports(node)
@@ -92,12 +99,25 @@ class World(SimState):
         for slot_reader in list(host.readers.values()):
             slot_reader.begin()
 
+    def _start_threads(self, host: Host) -> None:
+        start_disk_threads(self, host)
+        if self.settings.has_run_time:
+            self._keepers[host.name] = RunTimeKeeper(self, host)
+            self._keepers[host.name].begin()
+
+    def rejoin(self, node: str) -> None:
+        """Have an operator type `rejoin` for a node that knows that it was restored."""
+        state = self.hosts[node].core
+        assert state is not None, "its daemon takes the order"
+        self.on_rejoin(node)
+        self._keepers[node].rejoin(state.run_time.remembered_s)
+
     def boot_clone(self, node: str) -> None:
         """Power on a clone of a node, with a copy of the node's current store."""
         name = node + CLONE_SUFFIX
         if name not in self.hosts:
             self.hosts[name] = new_host(self, self.reservations, self.hosts[node].config, name)
-        self.hosts[name].stored = self.hosts[node].stored
+        self.hosts[name].restore(self.hosts[node].back_up())
         self.boot(name)
 
     def kill(self, node: str) -> None:
@@ -177,7 +197,7 @@ class World(SimState):
         restore_snapshot(host, snapshot)
         host.runner.sleep()
         host.guardian.sleep()
-        start_disk_threads(self, host)
+        self._start_threads(host)
         for slot_reader in list(host.readers.values()):
             slot_reader.begin()
         self.log_line(node, "is put back to its snapshot")

@@ -68,6 +68,8 @@ class Spec:
     watch_s: float = 0.0
     copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
     copy_limit_s: float = 0.0  # the time limit of a [sync#N], which all services then have; 0 for none
+    copy_every_s: float = 0.0  # the interval of its copies; 0 if the data are not simulated
+    has_run_time: bool = False  # whether the daemons write their run time, so that a restore is noticed
     fence_delay_s: float = 0.0  # `fence_delay` of hb.conf
     # the nodes with `fence_fallback = lease`, such as `deb1+deb2`
     fallback: str = ""

@@ -50,7 +50,8 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
                                  its first monitored resource, where it runs
     cable out|in on NODE         the cable of the first monitored resources; heartbeats take other paths
     lose-store NODE
-    backup NODE / restore NODE   its store is copied, and later put back as it was then, while it is off
+    backup NODE / restore NODE   its store, run time and copied data are saved, and put back while it is off
+    rejoin NODE                  an operator lets a restored node count again
     configure NODE services=svc1,svc2@NODE
                                  a service with a node is that node's alone; svc1@deb2+deb1 lists
                                  the nodes in this order
@@ -84,7 +85,7 @@ from opensvc_hb.sim.cluster import disk_threads, reloads, transport
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
 from opensvc_hb.sim.cluster.confirmations import is_kept_off
 from opensvc_hb.sim.cluster.disks import Disk
-from opensvc_hb.sim.cluster.hosts import Crash, CrashKind, Host
+from opensvc_hb.sim.cluster.hosts import Backup, Crash, CrashKind, Host
 from opensvc_hb.sim.cluster.network import NO_FAULTS, NetFaults, Network
 from opensvc_hb.sim.cluster.snapshots import Snapshot, take_snapshot
 from opensvc_hb.sim.cluster.world import World
@@ -119,6 +120,7 @@ _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str]
     "resume": (lambda host: host.asleep, World.resume),
     "daemon-pause": (_has_daemon, World.pause_daemon),
     "daemon-resume": (_has_daemon, World.resume_daemon),
+    "rejoin": (lambda host: host.core is not None and host.core.run_time.is_restored, World.rejoin),
 }
 
 
@@ -161,7 +163,7 @@ class ScriptRunner:
         self.network = network
         self.is_honest = is_honest
         self._services = services or {}
-        self.store_backups: dict[str, Stored] = {}
+        self.store_backups: dict[str, Backup] = {}
         self.snapshots: dict[str, Snapshot] = {}
         self._service_lists: dict[str, str] = {}
         self._timeout_by_node: dict[str, float] = {}
@@ -222,15 +224,15 @@ class ScriptRunner:
     def _do_lose_store(self, node: str) -> None:
         _require(self._may_replace_store(node))
         assert self._host(node).core is None, f"the daemon of {node} runs"
-        self._host(node).stored = Stored()
+        self._host(node).restore(Backup(Stored(), None, {}))
         self.world.log_line(node, "loses its store")
 
     def _do_backup(self, node: str) -> None:
-        self.store_backups[node] = self._host(node).stored
+        self.store_backups[node] = self._host(node).back_up()
 
     def _do_restore(self, node: str) -> None:
         _require(node in self.store_backups and self._may_replace_store(node))
-        self._host(node).stored = self.store_backups[node]
+        self._host(node).restore(self.store_backups[node])
         self.world.log_line(node, "gets its store of an earlier day")
 
     def _may_replace_store(self, node: str) -> bool:
