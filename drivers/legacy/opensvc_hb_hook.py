@@ -1,12 +1,13 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
-The agent has no heartbeat resource, so seven of its modules are patched in memory as it loads them; none of
+The agent has no heartbeat resource, so eight of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
 imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
 not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
 `orchestrate` must be `no` for such a service: otherwise the agent's own daemon also starts it.
 """
 
+import contextlib
 import copy
 import os
 import sys
@@ -178,6 +179,15 @@ def with_checks(module):
     module.Node.create_service = create_service
 
 
+def with_turns(module):
+    """Patch `utilities.subsystems.docker`: in our daemon's starts, one docker engine starts at a time."""
+    if os.environ.get(CALLER) == "1":
+        import opensvc_hb_engines
+
+        with contextlib.suppress(AttributeError):  # [hb#N] works without this patch
+            opensvc_hb_engines.patch(module.DockerLib)
+
+
 def with_table(module):
     """Patch `commands.svcmon`: show the heartbeat in `om mon`, unless that command is not the known one."""
     original_svcmon = getattr(module, "svcmon", None)
@@ -317,6 +327,7 @@ COMPLETED = {
     "core.objects.builder": with_resources,
     "core.objects.svc": with_orders,
     "core.resource": with_permission,
+    "utilities.subsystems.docker": with_turns,
 }
 
 

@@ -70,13 +70,13 @@ def thread_name(link):
     return "%s.%s" % (THREAD, device if len(device) <= DEVICE_CHARS_MAX else "disk")
 
 
-def link_threads(links, nodes):
-    """Return the links in the form of the agent's own heartbeats; `nodes` are those that have a column."""
+def link_threads(links):
+    """Return the links in the form of the agent's own heartbeats."""
     threads = {}
     for link in links:
         thread = threads.setdefault(thread_name(link), {"state": "running", "peers": {}})
         is_up = link["status"] == "UP"
-        if link["role"] == "listener" and link["node"] in nodes:
+        if link["role"] == "listener":
             peer = thread["peers"].setdefault(link["node"], {"beating": True})
             peer["beating"] = peer["beating"] and is_up
         elif not is_up:  # no cell can show it
@@ -102,16 +102,16 @@ class Table(object):
         self.status, self.daemon_state = ask_daemon()
         self.services = {path_of(each["service"]): each for each in self.status.get("services", {}).values()}
         self.rids = heartbeat_rids(data)
+        self.threads = link_threads(self.status.get("links", ()))
+        if not self.status and self.rids:
+            self.threads[THREAD] = {"state": self.daemon_state, "peers": {}}
 
     def drawn(self, format_cluster, args, kwargs):
         """Return the agent's table with our rows."""
-        threads = link_threads(self.status.get("links", ()), self.nodes)
-        if not self.status and self.rids:
-            threads[THREAD] = {"state": self.daemon_state}
         print_section = self.renderer.print_section
         self.renderer.print_section = lambda rows: print_section(self.with_service_rows(rows))
         try:
-            return format_cluster(*args, **dict(kwargs, data=dict(self.data, **threads)))
+            return format_cluster(*args, **dict(kwargs, data=dict(self.data, **self.threads)))
         finally:
             self.renderer.print_section = print_section
 
@@ -120,12 +120,12 @@ class Table(object):
         first = max([index + 1 for index, row in enumerate(rows) if not row] + [0]) + 1
         namespace = os.environ.get("OSVC_NAMESPACE")
         paths = {self.renderer.strip_path(path, namespace): path for path in self.data["monitor"]["services"]}
-        result = list(rows[:first])
+        result = [self.with_other_peers(row) for row in rows[:first]]
         for row in rows[first:]:
             if len(row) != LEADING_CELLS + max(len(self.nodes), 1) or row[LEADING_CELLS - 1] not in ("|", ""):
                 raise UnknownLayout()
             result.append(row)
-            title = self.renderer.ANSI_ESCAPE.sub("", row[0])
+            title = self.title_of(row)
             path = paths.get(title.strip())
             if path in self.rids or path in self.services:
                 indent = " " * (len(title) - len(title.lstrip()) + 1)
@@ -142,9 +142,22 @@ class Table(object):
             states = {node: instance["state"] for node, instance in service["instances"].items()}
         row = [indent + self.rids.get(path, "hb"), self.renderer.colorize_status(word, lpad=0), "openha"]
         row += [""] * (LEADING_CELLS - 1 - len(row)) + [bar]
-        row += [states.get(node, "") for node in self.nodes]
-        # The compact format has no columns for nodes, and agents that have not joined have none for each other.
-        others = [node for node in sorted(states) if not self.nodes or node not in self.agent_nodes]
-        if others:
-            row.append(", ".join("%s %s" % (node, states[node]) for node in others))
-        return row
+        return row + [states.get(node, "") for node in self.nodes] + self.without_column(states)
+
+    def with_other_peers(self, row):
+        thread = self.threads.get(self.title_of(row).strip()) if row else None
+        if thread is None:
+            return row
+        marks = {node: "O" if peer["beating"] else "X" for node, peer in thread["peers"].items()}
+        return list(row) + self.without_column(marks)
+
+    def without_column(self, texts):
+        """Return a last cell with the texts of the nodes that have no column, if there are any.
+
+        The compact format has no columns for nodes, and agents that have not joined have none for each other.
+        """
+        others = [node for node in sorted(texts) if not self.nodes or node not in self.agent_nodes]
+        return [", ".join("%s %s" % (node, texts[node]) for node in others)] if others else []
+
+    def title_of(self, row):
+        return self.renderer.ANSI_ESCAPE.sub("", row[0])

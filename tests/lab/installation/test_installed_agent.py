@@ -311,12 +311,12 @@ def test_svcmon_of_the_agent_shows_a_healthy_cluster_a_dead_peer_and_a_dead_daem
 
     wait_for_lines(
         [r".* overall \| hb", r"web .* \| up"],
-        [r"hb#openha\.eth1 running \| /.*", r"hb#0 up openha \| STARTED (n2 )?STOPPED"],
+        [r"hb#openha\.eth1 running \| / (n2 )?O", r"hb#0 up openha \| STARTED (n2 )?STOPPED"],
     )
     n2.kill()
     wait_for_lines(
         [r"web .* \| up", "hb of web: n2 is silent"],
-        [r"hb#openha\.eth1 running(! \| /| \| / X)", r"hb#0 warn openha \| STARTED (n2 )?UNKNOWN"],
+        [r"hb#openha\.eth1 running \| / (n2 )?X", r"hb#0 warn openha \| STARTED (n2 )?UNKNOWN"],
     )
     n1.daemon.signal(signal.SIGKILL)
     wait_for_lines(

@@ -687,3 +687,49 @@ def test_allupservices_of_agent_1_8_chooses_by_avail(tmp_path, python):
     svcmgr.chmod(0o755)
     argv = [python, "-B", DRIVER.with_name("opensvc_hb_up_services.py"), svcmgr, "syncnodes", "--force"]
     assert subprocess.check_output(argv, text=True) == "-s web syncnodes --force\n"
+
+
+ENGINES = """
+import fcntl, opensvc_hb_engines as engines
+engines.PAUSE_S = 0.0
+engines.TURN_S = 0.01
+def is_locked():
+    with open(engines.LOCK, "a") as file:
+        return not engines.try_lock(file)
+class Engine(object):
+    docker_daemon_private = True
+    def __init__(self, *answers):
+        self.answers, self.is_running = list(answers), False
+    def docker_start(self):
+        print("starts locked" if is_locked() else "starts")
+        self.is_running = True
+    def docker_running(self):
+        return self.is_running
+    def _docker_working(self):
+        print(self.answers[0])
+        self.is_running = self.answers[0] != "exits"
+        return self.answers.pop(0) == "ready"
+    def clear_daemon_caches(self):
+        pass
+engines.patch(Engine)
+slow = Engine("silent", "ready")
+slow.docker_start()
+slow.docker_start()
+Engine("exits").docker_start()
+with open(engines.LOCK, "a") as hung:
+    fcntl.flock(hung, fcntl.LOCK_EX)
+    Engine("ready").docker_start()
+"""
+
+
+def test_engine_starts_in_its_turn_and_is_awaited_while_it_runs_and_a_hung_one_stops_no_other(tmp_path):
+    environment = {"OPENSVC_HB_SOCKET": str(tmp_path / "hb.sock")}
+    argv = [sys.executable, "-Bc", ENGINES]
+    output = subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True, timeout=LIMIT_S)
+    slow, running, exiting, after_hung = (
+        "starts locked silent ready",
+        "starts",
+        "starts locked exits",
+        "starts locked ready",
+    )
+    assert output.split() == f"{slow} {running} {exiting} {after_hung}".split()

@@ -163,9 +163,9 @@ def test_row_is_up_only_for_a_service_that_runs_and_is_protected(agent, shown, r
 
 
 def test_namespace_of_the_shell_and_the_compact_format_have_the_states_too(agent):
-    agent.serve(service("web@test"), service("web", n1="STOPPED", n2="STARTED"))
+    agent.serve(service("web@test"), service("web", n1="STOPPED", n2="STARTED"), links=[link("eth0")])
     rows = agent.ours({"test/svc/web": ["hb#0"]}, {"OSVC_NAMESPACE": "test"}, format="compact")
-    assert rows == ["hb#0 up openha n1 STARTED, n2 STOPPED"]
+    assert rows == ["hb#openha.eth0 running n2 O", "hb#0 up openha n1 STARTED, n2 STOPPED"]
 
 
 @pytest.mark.parametrize("state", ["stopped", "no-answer", "starting"])
