@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.lab.agents.trees import REAL
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease.resets import expect_reset
@@ -30,6 +31,8 @@ pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 4.0
 """Long enough that a stop action fits between 0.65 T and 0.9 T on a loaded machine."""
+# A node with a real agent has no OSVC_ROOT, and cannot be reset. The decision alone fails its test.
+RESET = "" if REAL else "reset = process1\n"
 LONG_TIMEOUT_S = 8.0
 """Here 0.1 T is long enough that a reset is seen before the other node starts, on a loaded machine, too."""
 SHORT_TIMEOUT_S = 2.0
@@ -80,7 +83,7 @@ def test_guardian_process_stops_services_when_daemon_stays_dead(lab, number, lea
 @pytest.mark.any_agent
 def test_hung_daemon_costs_a_move_and_no_reset_although_the_services_stop_is_too_slow(lab):
     web = replace(busy_file_system(lab), address="10.99.99.1", stubborn=True)
-    ready(lab, DEFAULT_TIMEOUT_S, web, more="reset = process1\n")
+    ready(lab, DEFAULT_TIMEOUT_S, web, more=RESET)
     n1 = lab.node("n1")
     hung_at = now()
     n1.daemon.signal(signal.SIGSTOP)
@@ -100,7 +103,7 @@ def test_hung_daemon_costs_a_move_and_no_reset_although_the_services_stop_is_too
 def test_stopped_daemon_costs_a_clean_stop_and_a_move(lab):
     """The stop takes longer than the whole timeout."""
     web = replace(busy_file_system(lab), address="10.99.99.1", stop_takes_s=1.5 * SHORT_TIMEOUT_S)
-    ready(lab, SHORT_TIMEOUT_S, web, more="reset = process1\n")
+    ready(lab, SHORT_TIMEOUT_S, web, more=RESET)
     n1 = lab.node("n1")
     assert n1.stop_daemon(signal.SIGTERM) == 0
     wait_for_takeover(lab, SHORT_TIMEOUT_S)
