@@ -6,15 +6,19 @@ import os
 import shutil
 from pathlib import Path
 
+from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.daemon.alarms.copies import copy_alarms
 from tests.unit.agent.rsync_pair import FS, SSH
 from tests.unit.agent_site import Site
 
 NODES = ("deb1", "deb2")
-POLICY = "merge = true\noptions = --acls --xattrs --no-x\nschedule = @1\n"
+POLICY = "set_aside = true\noptions = --acls --xattrs --no-x\nschedule = @1\n"
+MERGE = POLICY.replace("set_aside", "merge")
 
 
 def other(node: str) -> str:
@@ -24,6 +28,13 @@ def other(node: str) -> str:
 def contents(folder: Path) -> dict[str, str]:
     files = (path for path in folder.rglob("*") if path.is_file())
     return {str(path.relative_to(folder)): path.read_text(errors="replace") for path in files}
+
+
+def findings(pair: CopiedPair, node: str, **fields) -> list[tuple[str, str]]:
+    document = {"resources": {}, **copy_fields(pair.loader(node).service("svc")), **fields}
+    found = list(copy_alarms("svc", "svc", read_status(document)))
+    assert all(finding.cause for finding in found)
+    return [(finding.id, finding.variant) for finding in found]
 
 
 class CopiedPair:
@@ -89,6 +100,10 @@ class CopiedPair:
     def copy(self, node: str) -> None:
         assert self.copy_from(node).send_first(), self.sites[node].log
 
+    def listed(self, node: str) -> dict[str, str]:
+        """Return the action for each change that the running node can bring back."""
+        files = [file for resource in self.copy_from(node).resources() for file in resource.files_set_aside()]
+        return {str(Path(file.path).relative_to(self.data(node))): file.action.value for file in files}
+
     def notes(self, node: str) -> dict[str, dict[str, str]]:
-        (resource,) = self.copy_from(node).resources()
-        return dict(resource.notes())
+        return {key: facts for each in self.copy_from(node).resources() for key, facts in each.notes()}

@@ -89,6 +89,7 @@ from opensvc_hb.admin.sync.requests import (
     SendContents,
     SendLater,
 )
+from opensvc_hb.admin.sync.set_aside import EndNote, ListSetAside
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.links.cluster_files import read_nodes
@@ -122,7 +123,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (WriteResource, ReadProgress, ReleaseResource, RetimeResource),
     # sync
     (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
-    (Remember, Recheck, SendLater, SettleData, FetchLibrary),
+    (Remember, Recheck, SendLater, SettleData, ListSetAside, EndNote, FetchLibrary),
 )
 REQUESTS = {request.verb: request for request in chain.from_iterable(_TABLE)}
 

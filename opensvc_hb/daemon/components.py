@@ -131,6 +131,7 @@ class Components:
         self._create_holding_watchers(loaded.config.node, action_env)
         self._create_actors(loaded, action_env)
         self._create_reloader(loaded)
+        self._frequent_copies = FrequentCopies(self.board, partial(start_sender, action_env))
         self._version_workers = self._create_version_workers(action_env)
         self._create_control(loaded.config.node, access_rights)
         self._workers = self._list_workers()
@@ -320,7 +321,7 @@ class Components:
         return [
             ProvenFileKeeper(self._root, self.board, partial(self.configuration.reload, only_services=True)),
             FileCatchUp(self._root, self.board, partial(run_transfer, action_env)),
-            FrequentCopies(self.board, partial(start_sender, action_env)),
+            self._frequent_copies,
         ]
 
     def _create_control(self, node: str, access_rights: AccessRights) -> None:
@@ -607,6 +608,7 @@ class Components:
             guardian=self._guardian_problem(),
             state_files=self._state_files.problem,
             openha=self._openha_detector.check(),
+            compared_copies=self._frequent_copies.compared,
             pid=os.getpid(),
             awaited_programs=self._awaited_programs.find(self.board.state, boottime()),
             takeovers=self._notifier.takeovers,

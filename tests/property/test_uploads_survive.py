@@ -1,4 +1,4 @@
-"""Once both nodes are up, each upload is at its path or is a named conflict, and no person has acted.
+"""Each upload is at its path, or is set aside and named. No copy changes the running service.
 
 The simulator's nodes decide where the service runs and which stop makes a copy; real rsync copies real files.
 The times of the files are random, as after a restore or with a wrong clock.
@@ -73,9 +73,16 @@ class History:
 
     def copy_and_judge(self):
         node = self.active
+        served = self.pair.files(node)
         assert self._copy_from(node).send_first(), self.pair.sites[node].log
+        assert self.pair.files(node) == served
         new_conflicts = self.uploads & self.pair.aside(other(node)) - self.conflicts
         assert not new_conflicts or "copy-conflict" in self.pair.notes(node)
+        assert {name for name, _ in new_conflicts} <= self.pair.listed(node).keys()
+        # A file that only the old node has deleted or replaced stays in the running service.
+        self.uploads |= {
+            item for item in self.withdrawn & served.items() if item[0] in self.pair.listed(node)
+        }
         self.conflicts |= new_conflicts
         assert self.pair.files(node) == self.pair.files(other(node))
         self.require_all_uploads()
@@ -135,7 +142,7 @@ class History:
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 10))]
 )
-def test_each_upload_is_at_its_path_or_a_named_conflict(tmp_path, monkeypatch, seed):
+def test_each_upload_is_at_its_path_or_set_aside_and_named(tmp_path, monkeypatch, seed):
     history = History(tmp_path, monkeypatch, seed)
     events = 2 * [
         history.take_over,

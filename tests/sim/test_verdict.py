@@ -19,8 +19,8 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
-from opensvc_hb.daemon.verdict.cluster import judge_cluster
-from opensvc_hb.daemon.verdict.records import Evidence, decode_report
+from opensvc_hb.daemon.verdict.cluster import judge_cluster, make_report
+from opensvc_hb.daemon.verdict.records import Evidence, decode_report, encode_report
 from opensvc_hb.node.comparison_records import undeclared_use
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
@@ -367,3 +367,19 @@ def test_service_whose_failed_stop_has_left_a_part_runs_at_most_in_part():
         assert status["verdict"]["text"].startswith("app runs at most in part")
         assert "app is stuck in a failed stop" in status_page(status, {}, {}, 0.0)
         assert "nowhere" not in status_text(status)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("runs_ago", "protection"), [(0, "protected"), (1, "unknown"), (None, "unknown")])
+def test_spare_is_ready_only_if_the_running_node_has_copied_to_its_present_daemon(runs_ago, protection):
+    cluster = Cluster(services="app,db", copy_limit_s=600)
+    active, spare = cluster.inputs("deb1"), cluster.inputs("deb2")
+    compared = {} if runs_ago is None else {"deb2": spare.state.incarnation - runs_ago}
+    problems = DaemonProblems(compared_copies={active.state.config.services["app"].svcname: compared})
+    active = AlarmInput(active.state, active.now, problems)
+    report = decode_report("deb1", encode_report(make_report(active, Evidence())))
+    verdicts = (
+        judge_cluster(active, evidence_of(cluster.world, "deb1")),
+        judge_cluster(spare, replace(evidence_of(cluster.world, "deb2"), reports={"deb1": report})),
+    )
+    assert [verdict.services["app"].protection.value for verdict in verdicts] == [protection] * 2

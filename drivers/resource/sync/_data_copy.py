@@ -1,4 +1,4 @@
-"""One copy of a [sync#N] to one node: examine that node, merge its changes, send, and record what was sent.
+"""One copy of a [sync#N] to one node: examine it, set its changes aside, send, and record what has arrived.
 
 Each step can be repeated after an interruption. Runs in: a child process of a sync action.
 """
@@ -7,23 +7,34 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import time
 from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
-from typing import Collection, Iterator, Mapping, Optional, Sequence
+from typing import Callable, Collection, Iterable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CopyNote, Peer, Settlement, remote, synchronize
+from opensvc_hb.agent.resource import (
+    ActionError,
+    AsideAction,
+    AsideFile,
+    CopyNote,
+    Peer,
+    Settlement,
+    remote,
+    synchronize,
+)
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.storage.databases import Database
+from opensvc_hb.linux.storage.databases import Database, main_file, with_side_files
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.started_flag import uptime_s
 
 from ._examination import Examination, OwnFiles
 from ._listing import NO_FILES, NO_HEAD, Head, Listing, Version, decode_head, decode_listing, next_counts
 from ._live_files import WORK_PREFIX, LiveFiles
-from ._merge import Merge, main_file, plan_merge, with_side_files
 from ._peer_backup import FIRST_COPY_SUFFIX, back_up
 from ._peer_files import PeerFiles, listing_name
 from ._peer_writes import PeerWrites, replace_record
@@ -36,12 +47,17 @@ from ._rsync import (
     run_with_files,
     transfer_summary,
 )
+from ._set_aside import AsideRecord, Change, read_records
 from ._snapshots import Snapshots
+from ._stores import Stores
 from ._survey import Sources, Survey, has_option
 
 KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
-LOGGED_FILES_MAX = 50
-FETCH_BYTES = 256 << 20  # so much passes through /var at a time
+PASSES_MAX = 5
+REPEAT_S = 15.0  # a third or later pass begins only within this time
+FETCH_FILES = 200  # so many pass through /var at a time
+_SIZE_LINE = re.compile(rb"^size (\d+)$", re.MULTILINE)
+_FETCHING_ACTIONS = (AsideAction.ADD, AsideAction.RESTORE, AsideAction.REPLACE)
 _CROSSES_MOUNTS = ("--no-x", "--no-one-file-system")
 # The section's options that also apply to a list of files.
 _GENERAL_OPTIONS = ("--numeric-ids", "--rsync-path=", "--bwlimit=", "--compress", "-z")
@@ -63,6 +79,7 @@ class DataCopy:
         self._name = f"{context.svcname}.{resource.rid.replace('#', '.')}"
         self._moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(resource.wall_clock()))
         self._peer_backups = f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{self._name}"
+        self._sets_aside = bool(resource.options["set_aside"] or resource.options["merge"])
         self._writes = PeerWrites(context, resource.rid, peer.node)
         self._work = self._writes.path("work")
         self._listing_path = Path(context.var, listing_name(context.svcname, resource.rid))
@@ -71,9 +88,10 @@ class DataCopy:
         self._files = PeerFiles(context, resource.rid, peer, dst, resource.transfer_limit_s)
         self._records = self._files.records()
         self._survey = self._make_survey()
+        self._unsent: set[bytes] = set()  # the files that have changed during the last pass
         self._mounts = {context.node: self._own_mounts(), peer.node: self._records.mounts}
 
-    def send(self) -> Optional[str]:
+    def send(self, other_copies: Callable[[], Iterable[DataCopy]]) -> Optional[str]:
         """Return the numbers of files and bytes; None if nothing had to be sent."""
         if self._writes.is_active:
             raise ActionError("the service is still active there")
@@ -81,15 +99,49 @@ class DataCopy:
         shutil.rmtree(self._work, ignore_errors=True)
         self._work.mkdir(0o700, parents=True)
         try:
-            return self._send()
+            return self._send(other_copies)
         finally:
             shutil.rmtree(self._work, ignore_errors=True)
 
-    def _send(self) -> Optional[str]:
+    def _send(self, other_copies: Callable[[], Iterable[DataCopy]]) -> Optional[str]:
         resource = self._resource
-        copied_at = resource.last_sync_s(self._context.node)
-        is_source = Path(self._context.var, synchronize.source_mark_name(self._context.svcname)).exists()
-        examination = Examination(
+        examination = self._examine()
+        not_older = partial(resource.files_not_older, self._flags, self._sources.paths, self._destination)
+        own_files = examination.own_files(self._is_source_lost(examination), not_older)
+        kept, record_path = self._settle(examination, own_files)
+        self._writes.note_examined(kept, kept & own_files.doubted, examination.is_due)
+        if record_path is not None and resource.settlement is Settlement.THEIRS:
+            self._bring_back(lambda file: file.action is not AsideAction.DELETE, record_path)
+        elif record_path is not None and self._adds_new_files(examination, other_copies):
+            self._bring_back(lambda file: file.action is AsideAction.ADD, record_path)
+        if resource.is_wanted_back is not None:
+            self._bring_back(resource.is_wanted_back)
+        # The snapshots are made first and sent last, so a database names no upload that the copy lacks.
+        snapshots = Snapshots(self._work / "snapshots", self._sources, self._survey)
+        snapshots.make(own_files.theirs, kept, resource.is_last_copy)
+        in_snapshots = with_side_files([*snapshots.made, *snapshots.unchanged])
+        snapshot_versions = {name: self._survey.versions.get(name) for name in in_snapshots}
+        if examination.is_peer_blank and not own_files.theirs:
+            self._files.store(NO_FILES)  # what an interrupted first copy leaves is not that node's own
+        summary = self._transfer(snapshots, kept) if len(kept) <= KEPT_FILES_MAX else None
+        self._writes.store_notes("gaps", list(self._gaps(snapshots)))
+        if kept:
+            advice = f"see hbmgr sync {self._context.svcname}"
+            raise ActionError(f"{self._peer.node} keeps {files_text(kept)}, which may be newer: {advice}")
+        if self._peer.has_stamps:
+            self._renew_listing(self._arrived_versions(snapshot_versions))
+        self._writes.forget_lists()
+        return summary
+
+    def _examine(self) -> Examination:
+        context = self._context
+        copied_at = self._resource.last_sync_s(context.node)
+        # While this node was off, its directory may have been restored. Only a later copy rules that out.
+        stamp_name = synchronize.stamp_name(context.svcname, self._resource.rid)
+        stamp = Path(context.var, "sync", context.node, stamp_name)
+        has_booted = stamp.exists() and self._resource.wall_clock() - stamp.stat().st_mtime > uptime_s()
+        is_empty = self._sets_aside and self._listing is not None and self._sources.is_empty()
+        return Examination(
             self._peer,
             self._files,
             self._records,
@@ -97,28 +149,19 @@ class DataCopy:
             self._survey,
             self._listing,
             copied_at,
-            is_source,
+            is_first_source=Path(context.var, synchronize.source_mark_name(context.svcname)).exists(),
+            has_started_empty=is_empty and self._resource.is_first_since_start(self._peer.node),
+            may_have_lost_files=is_empty or (self._sets_aside and has_booted),
         )
-        not_older = partial(resource.files_not_older, self._flags, self._sources.paths, self._destination)
-        own_files = examination.own_files(self._sources.is_empty(), not_older)
-        kept = self._settle(own_files)
-        snapshots = self._make_snapshots(own_files.trees.theirs, kept)
-        left_out = set(with_side_files(snapshots.failures))
-        # A listing waits for the disk. A last copy has little time, so its files go first.
-        listing = None if kept or resource.is_last_copy else self._renew_listing(left_out)
-        self._writes.note_examined(kept, kept & own_files.doubted)
-        if examination.is_peer_blank and not own_files.trees.theirs:
-            self._files.store(NO_FILES)  # what an interrupted first copy leaves is not that node's own
-        summary = self._transfer(snapshots, kept) if len(kept) <= KEPT_FILES_MAX else None
-        if kept:
-            advice = f"see hbmgr sync {self._context.svcname}"
-            raise ActionError(f"{self._peer.node} keeps {files_text(kept)}, which may be newer: {advice}")
-        if resource.is_last_copy:
-            listing = self._renew_listing(left_out)
-        if listing is not None:
-            self._files.store(listing)
-        self._writes.forget_lists()
-        return summary
+
+    def _is_source_lost(self, examination: Examination) -> bool:
+        """A queue may become empty. That is no loss if the other node can keep the files that it had."""
+        if not self._sources.is_empty():
+            return False
+        if not self._sets_aside or self._listing is None:
+            return True
+        size_bytes = sum(version.size_bytes + 4096 for version in self._listing.versions.values())
+        return not examination.is_due and size_bytes > self._resource.options["keep_replaced"] << 20
 
     def _make_survey(self) -> Survey:
         itemized = self._resource.dry_run(
@@ -138,7 +181,7 @@ class DataCopy:
 
     def _require_mounts(self) -> None:
         """Without its volume, a node would seem to have deleted the files, or would fill another disk."""
-        if not self._resource.options["merge"] or self._resource.settlement is Settlement.OURS:
+        if not self._sets_aside or self._resource.settlement is Settlement.OURS:
             return
         for node, head in ((self._context.node, self._own_head()), (self._peer.node, self._records.head)):
             missing = set((head or NO_HEAD).mounts.get(node, ())).difference(self._mounts[node])
@@ -152,92 +195,111 @@ class DataCopy:
 
     # -- the other node's own files -------------------------------------------------------------
 
-    def _settle(self, own_files: OwnFiles) -> set[bytes]:
-        """Return the files that must stay on the other node."""
+    def _settle(self, examination: Examination, own_files: OwnFiles) -> tuple[set[bytes], Optional[Path]]:
+        """Return the files that must stay on the other node, and the record of those that were set aside."""
         settlement = self._resource.settlement
-        names = own_files.written | own_files.doubted
-        if own_files.foreign:
-            folder = self._set_aside(own_files.foreign)
-            self._context.info(
-                f"{self._peer.node} is new, and keeps {files_text(own_files.foreign)} in {folder}"
-            )
-            return set()
-        if settlement is Settlement.OURS:
-            if own_files.written:  # no other node has had these versions
-                self._merge(Merge([], [], list(own_files.written)), own_files.trees.theirs)
-            return set()
+        written, doubted = own_files.written, own_files.doubted
+        may_set_aside = self._sets_aside or settlement is not None
         if settlement is Settlement.THEIRS:
-            self._refuse_databases(names)
-            self._merge(Merge(list(names), [], []), own_files.trees.theirs)
-            return set()
-        if settlement is Settlement.MERGE or self._resource.options["merge"]:
-            self._merge(plan_merge(own_files.trees, own_files.written), own_files.trees.theirs)
-            return own_files.doubted
-        return names
+            written = written | doubted
+        elif (doubted and settlement is not Settlement.OURS) or (written and not may_set_aside):
+            return written | doubted, None
+        unwanted = (doubted | own_files.foreign) - written
+        if unwanted:
+            folder = self._set_aside(unwanted)
+            self._context.info(f"{self._peer.node} keeps its own {files_text(unwanted)} in {folder}")
+        if not written and not (own_files.deleted and may_set_aside):
+            return set(), None
+        path = self._writes.path(f"aside-{self._resource.wall_clock():.6f}")
+        self._store_record(path, self._record_of(written, own_files, examination.new_files(own_files)))
+        return set(), path
 
-    def _refuse_databases(self, names: Collection[bytes]) -> None:
-        has_database = any(main_file(name, self._survey.databases) for name in names)
-        if has_database or (names and self._survey.names_of(Database.OTHER)):
-            switch = f"hbmgr switch {self._context.svcname} --force --to {self._peer.node}"
-            raise ActionError(f"a database cannot be replaced while it runs; to use the other one: {switch}")
-
-    def _merge(self, merge: Merge, theirs: Mapping[bytes, Version]) -> None:
+    def _record_of(self, written: set[bytes], own_files: OwnFiles, new_files: set[bytes]) -> AsideRecord:
+        """Set the written files aside."""
         node = self._peer.node
-        backup = Path(self._context.var, "replaced", self._name, f"{self._moment}-merge")
+        theirs = {name: own_files.theirs[name] for name in written}
+        stores = Stores(self._survey, self._files.databases(theirs))
+        changes = {name: Change.CREATED if name in new_files else Change.CHANGED for name in written}
+        changes.update((name, Change.WRITTEN_IN_STORE) for name in written if stores.binds(name, theirs))
+        if self._resource.settlement is Settlement.THEIRS and Change.WRITTEN_IN_STORE in changes.values():
+            switch = f"hbmgr switch {self._context.svcname} --force --to {node}"
+            raise ActionError(f"a database cannot be replaced while it runs; to use the other one: {switch}")
+        for name in own_files.deleted:
+            changes[name] = Change.DELETED_IN_STORE if stores.binds(name, theirs) else Change.DELETED
+        whole_databases = with_side_files([main_file(name, stores.databases) or b"" for name in written])
+        folder = self._set_aside(written | (own_files.theirs.keys() & whole_databases)) if written else ""
+        if written:
+            self._context.warning(f"{node} has set {files_text(written)} aside in {folder}")
+        times = sorted(file.changed_at for file in theirs.values())
+        database = min(filter(None, map(stores.owner_of, written)), default=b"")
+        return AsideRecord(node, folder, times[:1] + times[-1:], database.decode(errors="replace"), changes)
+
+    def _store_record(self, path: Path, record: AsideRecord) -> None:
+        """This node may die before a person has read the note, so the other node gets the record too."""
+        self._files.share_record(path.name, record.encode())
+        replace_record(path, record.encode())
+
+    def _adds_new_files(self, examination: Examination, others: Callable[[], Iterable[DataCopy]]) -> bool:
+        resource = self._resource
+        if resource.options["merge"]:
+            is_asked_for = examination.has_exact_base(self._context.node)
+        else:  # for a file without either line, `hbmgr sync` has always added them
+            is_asked_for = not self._sets_aside
+        if not is_asked_for or resource.is_last_copy or resource.settlement is Settlement.OURS:
+            return False
+        records = read_records(self._context.var, self._context.svcname).values()
+        if any(record.database for record in records) or self._has_store():
+            return False
+        return not any(other._has_store() for other in others())
+
+    def _has_store(self) -> bool:
+        """Tell whether either node has a database, a git repository or a Maildir."""
+        stores = Stores(self._survey, self._files.databases(self._files.describe(self._survey.doomed)))
+        return bool(stores.databases or stores.folders)
+
+    def _bring_back(self, is_wanted: Callable[[AsideFile], bool], only: Optional[Path] = None) -> None:
+        """If several records have a file, the newest one counts."""
+        backup = Path(self._context.var, "replaced", f"{self._name}.own", f"{self._moment}-replaced")
         live = LiveFiles(self._work / "arrivals", backup)
-        fetched = set() if self._sources.is_one_file else set(self._fetch(live, merge.fetched, theirs))
-        if fetched:
-            self._context.info(f"brought back from {node}: {files_text(fetched)}")
-        removed = [
-            name for name in merge.removed if live.remove(*self._place_of(name), self._survey.versions[name])
-        ]
-        if removed:
-            self._context.info(f"deleted as on {node}, and kept in {backup}: {files_text(removed)}")
-        self._name_conflicts(
-            {*merge.conflicts, *merge.fetched} - fetched, {*merge.undeleted, *merge.removed} - set(removed)
-        )
-        if fetched or removed:
+        done: set[bytes] = set()
+        for path, record in read_records(
+            self._context.var, self._context.svcname, self._resource.rid
+        ).items():
+            if only not in (None, path) or path.parent != self._work.parent:
+                continue
+            files = record.files(self._sources.path_of)
+            wanted = [name for name in files.keys() - done if is_wanted(files[name])]
+            names = [name for name in wanted if files[name].action in _FETCHING_ACTIONS]
+            done.update(() if self._sources.is_one_file else self._fetch(live, record, names, files))
+            for name in wanted:
+                version = self._survey.versions.get(name)
+                if files[name].action is AsideAction.DELETE and version is not None:
+                    done.update([name] if live.remove(*self._place_of(name), version) else ())
+            if not wanted:
+                continue
             self._flush()
+            left = {name: record.changes[name] for name in files.keys() - done.intersection(wanted)}
+            self._store_record(path, record._replace(changes=left))
+        if done:
+            kept = f"; the versions that were here are in {backup}" if backup.exists() else ""
+            self._context.info(f"brought back: {files_text(done)}{kept}")
             self._survey = self._make_survey()
 
-    def _name_conflicts(self, written: set[bytes], deleted: set[bytes]) -> None:
-        """The other node has written or deleted these files, but the running versions stay."""
-        node = self._peer.node
-        if deleted:
-            names = ", ".join(files_text([name]) for name in sorted(deleted)[:LOGGED_FILES_MAX])
-            rest = ", ..." if len(deleted) > LOGGED_FILES_MAX else ""
-            self._context.warning(f"deleted on {node}, but the running service keeps: {names}{rest}")
-        facts = {"peer": node, "deleted": files_text(deleted) if deleted else ""}
-        if written:
-            files = files_text(written)
-            folder = self._set_aside(written)
-            self._context.warning(
-                f"the running version of {files} stays; the other one is in {node}:{folder}"
-            )
-            facts.update(files=files, folder=folder)
-        if written or deleted:
-            key = "copy-conflict" if written else "copy-conflict/deleted"
-            self._writes.store_notes("conflicts", [CopyNote(key, facts)])
-            # This node may die before a person has read that.
-            self._files.share_record(self._writes.path("conflicts"))
-
     def _fetch(
-        self, live: LiveFiles, names: Sequence[bytes], theirs: Mapping[bytes, Version]
+        self, live: LiveFiles, record: AsideRecord, names: Sequence[bytes], files: Mapping[bytes, AsideFile]
     ) -> Iterator[bytes]:
         """Yield each file that has reached its place."""
-        # Side files come before their database, so that no program opens the database without them.
-        waiting = sorted(name for name in names if self._sources.root_of(name) is not None)
-        while waiting:
-            batch = []
-            size_bytes = 0
-            while waiting and size_bytes < FETCH_BYTES:
-                batch.append(waiting.pop())
-                size_bytes += theirs[batch[-1]].size_bytes
-            if shutil.disk_usage(self._work).free < 2 * size_bytes:
+        source = record.folder if record.node == self._context.node else f"{record.node}:{record.folder}"
+        for start in range(0, len(names), FETCH_FILES):
+            batch = names[start : start + FETCH_FILES]
+            route = (batch, f"{source}/", f"{self._work}/arrivals/")
+            sizes = self._copy_listed(*route, "--dry-run", "--out-format=size %l")
+            if shutil.disk_usage(self._work).free < 2 * sum(map(int, _SIZE_LINE.findall(sizes))):
                 raise ActionError(f"{self._context.var} has no room for {files_text(batch)}")
-            self._copy_listed(batch, f"{self._destination}/", f"{self._work}/arrivals/")
+            self._copy_listed(*route)
             for name in batch:
-                if live.put(*self._place_of(name), self._survey.versions.get(name)):
+                is_replaced = files[name].action is AsideAction.REPLACE
+                if live.put(*self._place_of(name), self._survey.versions.get(name) if is_replaced else None):
                     yield name
 
     def _place_of(self, name: bytes) -> tuple[Path, Path]:
@@ -254,24 +316,32 @@ class DataCopy:
     def _own_head(self) -> Head:
         return decode_head(bytes_of(self._listing_path).partition(b"\n")[0]) or NO_HEAD
 
-    def _renew_listing(self, left_out: set[bytes]) -> Optional[Listing]:
-        """Store the listing of this copy here, and return it; None if both nodes have it."""
-        if not self._peer.has_stamps:
-            return None
-        versions = {name: version for name, version in self._survey.versions.items() if name not in left_out}
+    def _arrived_versions(self, in_snapshots: Mapping[bytes, Optional[Version]]) -> dict[bytes, Version]:
+        """Ask the other node for each file that may differ. A snapshot stands for the files that it has."""
+        survey = self._survey
+        earlier = (self._listing or NO_FILES).versions
+        unsure = {name for name, version in survey.versions.items() if earlier.get(name) != version}
+        unsure.update(survey.doomed, survey.absent)
+        versions = {name: version for name, version in survey.versions.items() if name not in unsure}
+        found = self._files.describe(sorted(unsure - in_snapshots.keys()))
+        versions.update((name, file.version) for name, file in found.items())
+        versions.update((name, version) for name, version in in_snapshots.items() if version is not None)
+        return versions
+
+    def _renew_listing(self, versions: Mapping[bytes, Version]) -> None:
         listing = Listing(NO_HEAD, versions, self._survey.databases)
         digest = listing.digest()
         ours = (self._listing or NO_FILES).head
         theirs = self._records.head or NO_HEAD
         if ours.digest == theirs.digest == digest and theirs.mounts == self._mounts and ours.follows(theirs):
-            return None
+            return
         self._flush()
         route = (self._context.node, self._peer.node)
         with self._listing_path.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # the copies to the other nodes run at the same time
             head = Head(next_counts([self._own_head(), theirs], *route), self._mounts, digest)
             replace_record(self._listing_path, listing._replace(head=head).encode())
-        return listing._replace(head=head._replace(counts=next_counts([ours, theirs], *route)))
+        self._files.store(listing._replace(head=head._replace(counts=next_counts([ours, theirs], *route))))
 
     def _flush(self) -> None:
         """A listed file that a power cut takes would count as deleted by the service."""
@@ -283,35 +353,36 @@ class DataCopy:
 
     # -- the transfer ---------------------------------------------------------------------------
 
-    def _make_snapshots(self, theirs: Mapping[bytes, Version], kept: set[bytes]) -> Snapshots:
-        """The snapshots are made first and sent last, so a database names no upload that the copy lacks."""
-        snapshots = Snapshots(self._work / "snapshots", self._sources, self._survey)
-        snapshots.make(theirs, kept)
-        if self._resource.is_last_copy:  # the programs have ended, so rsync can copy these files
-            snapshots.failures.clear()
-        self._writes.store_notes("gaps", list(self._gaps(snapshots)))
-        return snapshots
-
     def _transfer(self, snapshots: Snapshots, kept: set[bytes]) -> Optional[str]:
-        if not self._survey.has_changes and not snapshots.made:
-            return None
+        """A pass is no snapshot, so it is repeated if files have changed meanwhile."""
         untouched = {*kept, *with_side_files([*snapshots.unchanged, *snapshots.failures])}
-        backup_note = self._back_up(sorted(set(self._survey.doomed) - untouched))
+        if not self._survey.changed - untouched and not snapshots.made:
+            return None
+        replace_record(self._writes.path("sending"), b"yes\n")
         # An old side file would damage the new database. So these are deleted there, and never sent.
-        result = self._resource.rsync_without(
-            [*untouched, *snapshots.made],
-            self._flags,
-            self._sources.paths,
-            self._destination,
-            hidden=with_side_files(snapshots.made),
-        )
-        summary = transfer_summary(result)
-        if result.status == EXIT_VANISHED:
-            summary += " (some went away meanwhile)"
+        hidden = with_side_files(snapshots.made)
+        backed_up = set(untouched)
+        summaries = []
+        repeat_until = boottime() + REPEAT_S
+        for number in range(PASSES_MAX):
+            backup_note = self._back_up(sorted(set(self._survey.doomed) - backed_up))
+            backed_up.update(self._survey.doomed)
+            result = self._resource.rsync_without(
+                [*untouched, *snapshots.made], self._flags, self._sources.paths, self._destination, hidden
+            )
+            vanished = " (some went away meanwhile)" if result.status == EXIT_VANISHED else ""
+            summaries.append(transfer_summary(result) + vanished + backup_note)
+            if kept or self._resource.is_last_copy:
+                break
+            self._survey = self._make_survey()
+            self._unsent = {*self._survey.doomed, *self._survey.absent}.difference(untouched, hidden)
+            if not self._unsent or (number > 0 and boottime() > repeat_until):
+                break
+        summary = "; then ".join(summaries)
         if snapshots.made:
             self._send_snapshots(snapshots)
-            summary += f", and a snapshot of {files_text(snapshots.made)}"
-        return summary + backup_note
+            summary += f"; a snapshot of {files_text(snapshots.made)}"
+        return summary + (f"; changed again since: {files_text(self._unsent)}" if self._unsent else "")
 
     def _send_snapshots(self, snapshots: Snapshots) -> None:
         # If `src` names a database itself, rsync has deleted nothing next to it.
@@ -324,13 +395,15 @@ class DataCopy:
         else:
             self._copy_listed(snapshots.made, f"{snapshots.folder}/", f"{self._destination}/")
 
-    def _copy_listed(self, names: Sequence[bytes], source: str, destination: str) -> None:
-        options = ["-lptgoSI", "--protect-args", "--timeout=3600", "--from0", "--files-from=-"]
+    def _copy_listed(self, names: Sequence[bytes], source: str, destination: str, *more: str) -> bytes:
+        options = [*more, "-lptgoSI", "--protect-args", "--timeout=3600", "--from0", "--files-from=-"]
         options += [option for option in ("--acls", "--xattrs") if has_option(self._flags, option)]
         options += [flag for flag in self._flags if flag.startswith(_GENERAL_OPTIONS)]
         argv = remote.rsync_argv(options, [source], destination)
         given = b"".join(b"/" + name + b"\0" for name in names)  # a leading # or ; would begin a comment
-        require_success(run_with_files(self._context, argv, given, self._resource.transfer_limit_s)[0])
+        result, output = run_with_files(self._context, argv, given, self._resource.transfer_limit_s)
+        require_success(result)
+        return output
 
     def _back_up(self, names: Sequence[bytes]) -> str:
         resource = self._resource
@@ -338,7 +411,12 @@ class DataCopy:
         if not limit_kib:
             return ""
         folder = self._moment + (FIRST_COPY_SUFFIX if resource.is_first_since_start(self._peer.node) else "")
-        arguments = (resource.options["dst"], self._peer_backups, folder, str(limit_kib))
+        survey = self._survey
+        size_kib = (
+            sum(survey.versions[name].size_bytes for name in survey.changed & survey.versions.keys()) >> 10
+        )
+        arguments = [resource.options["dst"], self._peer_backups, folder, str(limit_kib), str(size_kib)]
+        arguments += map(os.fsdecode, with_side_files(survey.databases.keys() & names))
         return back_up(self._context, self._peer.node, names, arguments, resource.transfer_limit_s)
 
     def _gaps(self, snapshots: Snapshots) -> Iterator[CopyNote]:
@@ -346,6 +424,10 @@ class DataCopy:
         if snapshots.failures:
             name, reason = min(snapshots.failures.items())
             yield CopyNote("copy-incomplete/sqlite", {"path": self._sources.path_of(name), "reason": reason})
+        stores = Stores(self._survey, {}).folders if self._unsent else ()
+        torn = [store for store in stores if any(name.startswith(store) for name in self._unsent)]
+        if torn:
+            yield CopyNote("copy-incomplete/changing", {"path": self._sources.path_of(min(torn))})
         accepted = self._resource.options["accept_databases"]
         for path in sorted(map(self._sources.path_of, self._survey.names_of(Database.OTHER)), key=len):
             if not any(fnmatch(path, pattern) for pattern in accepted):

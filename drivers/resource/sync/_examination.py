@@ -7,13 +7,13 @@ copy. A node that has neither run the service nor had a copy is never a source.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Callable, Collection, Mapping, Optional
 
 from opensvc_hb.agent.resource import ActionError, Peer, synchronize
-from opensvc_hb.linux.storage.databases import Database
+from opensvc_hb.linux.storage.databases import Database, has_data, main_file, with_side_files
 
 from ._listing import Listing, Version, common_versions
-from ._merge import Trees, has_data, with_side_files
 from ._peer_files import PeerFile, PeerFiles, PeerRecords
 from ._peer_writes import PeerWrites
 from ._survey import Survey
@@ -21,10 +21,11 @@ from ._survey import Survey
 
 @dataclass(frozen=True)
 class OwnFiles:
-    """The files that only the other node has."""
+    """The changes that only the other node has."""
 
-    trees: Trees
+    theirs: Mapping[bytes, PeerFile]  # the files that differ from ours, and all files of the SQLite databases
     written: set[bytes] = field(default_factory=set)  # the service has written them there
+    deleted: set[bytes] = field(default_factory=set)  # the service has deleted them there
     doubted: set[bytes] = field(default_factory=set)  # nothing shows that the files of this node count
     foreign: set[bytes] = field(default_factory=set)  # a new node has brought them along
 
@@ -41,11 +42,19 @@ class Examination:
     listing: Optional[Listing]  # of this node
     copied_at: Optional[float]  # the stamp of the last copy that this node has sent or received
     is_first_source: bool  # whether `hbmgr add` has taken the data of this node
+    has_started_empty: bool  # whether this run has made no copy yet, and has no file
+    may_have_lost_files: bool  # whether this node's files may have gone back since its listing
 
     @property
     def is_peer_blank(self) -> bool:
         """Whether the other node has never sent or received a copy."""
         return self.peer.has_stamps and not self.records.stamp and self.records.head is None
+
+    @cached_property
+    def is_due(self) -> bool:
+        """Whether the other node may have changes that this node has not looked at."""
+        has_reason = self._may_have_written or self._has_missed_copy or self.has_started_empty
+        return has_reason and self.writes.kept() is None
 
     @property
     def _has_missed_copy(self) -> bool:
@@ -61,33 +70,67 @@ class Examination:
             return writes.is_watched or self.records.was_sender
         return writes.has_unexamined_run() and self.records.last_copy_epoch != str(writes.epoch)
 
-    def own_files(self, is_source_empty: bool, files_not_older: Callable[[], Collection[bytes]]) -> OwnFiles:
+    def own_files(self, is_source_lost: bool, files_not_older: Callable[[], Collection[bytes]]) -> OwnFiles:
         survey = self.survey
         kept = self.writes.kept()
-        is_due = kept is None and (self._may_have_written or self._has_missed_copy)
-        is_thorough = is_due or bool(kept) or is_source_empty or self.is_peer_blank
+        is_thorough = self.is_due or bool(kept) or is_source_lost or self.is_peer_blank
         names = [*survey.doomed, *survey.absent] if is_thorough else []
-        found = self.files.describe([*names, *with_side_files(survey.names_of(Database.SQLITE))])
-        theirs = {name: file.version for name, file in found.items()}
-        differing = {name for name in theirs.keys() & names if has_data(name, theirs[name], survey.databases)}
-        common = self._common_versions() if is_due or kept else None
-        absent = set(survey.absent) - theirs.keys() if is_due else set()
-        trees = Trees(common or {}, survey.versions, survey.databases, theirs, absent)
-        if differing and not is_source_empty and self._is_peer_new():
-            return OwnFiles(trees, foreign=differing)
+        theirs = self.files.describe([*names, *with_side_files(survey.names_of(Database.SQLITE))])
+        differing = {
+            name
+            for name in theirs.keys() & names
+            if has_data(name, theirs[name].version.size_bytes, survey.databases)
+        }
+        if differing and not is_source_lost and self._is_peer_new():
+            return OwnFiles(theirs, foreign=differing)
+        written: set[bytes] = set()
+        deleted: set[bytes] = set()
         if kept is not None:
             doubted = differing.intersection(kept, self.writes.doubted())
             written = differing.intersection(kept)
-        elif is_due:
-            written = {name for name in differing if self._is_written(name, found[name], common)}
-            doubted = written & survey.versions.keys() if self._is_this_node_new() else set()
+        elif self.is_due:
+            written = {name for name in differing if self._is_written(name, theirs[name])}
+            written -= self._equal_files(written, theirs)
+            doubted = set(written) if self._is_this_node_new() else set()
+            gone = (self._common or {}).keys() & survey.absent - theirs.keys()
+            # SQLite's side files come and go by themselves, and no snapshot has them.
+            deleted = {name for name in gone if main_file(name, survey.databases) in (None, name)}
         else:
-            written = set()
             is_first_copy = bool(differing) and self.is_peer_blank
             doubted = differing.intersection(files_not_older()) if is_first_copy else set()
-        if is_source_empty and kept != []:  # an empty list is a consent
+        if is_source_lost and kept != []:  # an empty list is a consent
             doubted |= differing - written
-        return OwnFiles(trees, written - doubted, doubted)
+        return OwnFiles(theirs, written - doubted, deleted, doubted)
+
+    def new_files(self, own_files: OwnFiles) -> set[bytes]:
+        """A file that was renamed, or restored from a backup, has a time from before the last copy."""
+        known = {**(self._common or {}), **(self.listing.versions if self.listing else {})}
+        versions = set(known.values())
+        return {
+            name
+            for name in own_files.written - known.keys()
+            if own_files.theirs[name].version not in versions
+            and own_files.theirs[name].version.mtime_ns >= self.records.equal_at * 10**9
+        }
+
+    def has_exact_base(self, own_node: str) -> bool:
+        """Tell whether both nodes have the listing of the same copy, and no later copy was interrupted."""
+        if self.listing is None or self.records.head is None or self.records.was_sending:
+            return False
+        routes = (f"{self.peer.node} {own_node}", f"{own_node} {self.peer.node}")
+        counts = (self.listing.head.counts, self.records.head.counts)
+        return all(counts[0].get(route) == counts[1].get(route) for route in routes)
+
+    def _equal_files(self, names: set[bytes], theirs: Mapping[bytes, PeerFile]) -> set[bytes]:
+        """Return the files that differ only in their times."""
+        ours = self.survey.versions
+        candidates = [
+            name
+            for name in names & ours.keys()
+            if ours[name].size_bytes == theirs[name].version.size_bytes and not theirs[name].is_link
+        ]
+        digests = self.files.digests(candidates)
+        return {name for name in digests if digests[name] == self.survey.digest_of(name)}
 
     def _is_peer_new(self) -> bool:
         has_right_data = self.is_first_source or self.copied_at is not None
@@ -102,15 +145,18 @@ class Examination:
         is_blank = self.listing is None and self.copied_at is None
         return is_blank and self.peer.has_stamps and not self.is_peer_blank
 
-    def _common_versions(self) -> Optional[Mapping[bytes, Version]]:
+    @cached_property
+    def _common(self) -> Optional[Mapping[bytes, Version]]:
         if self.listing is None or self.records.head is None:
             return None
         theirs = self.files.listing()
         return None if theirs is None else common_versions(self.listing, theirs)
 
-    def _is_written(self, name: bytes, file: PeerFile, common: Optional[Mapping[bytes, Version]]) -> bool:
-        if common is not None:
-            return common.get(name) != file.version
+    def _is_written(self, name: bytes, file: PeerFile) -> bool:
+        if self.may_have_lost_files:
+            return True
+        if self._common is not None:
+            return self._common.get(name) != file.version
         # The last copy was one of an older release, which has left only its stamps.
         since = self.records.equal_at
         return file.changed_at > (min(since, self.copied_at or 0.0) if self._has_missed_copy else since)

@@ -1,4 +1,4 @@
-"""Which files did the last copy have? Its sender and its receiver each keep that listing.
+"""Which files has the last copy left on its receiver? Its sender and its receiver each keep that listing.
 
 So after a takeover each node's changes are known without a clock: a file's size and time are only compared
 for equality. The file has one line of JSON, and then the compressed entries.
@@ -45,7 +45,7 @@ class Listing(NamedTuple):
 
     def entries(self) -> bytes:
         entries = bytearray()
-        for name, version in self.versions.items():
+        for name, version in sorted(self.versions.items()):
             kind = self.databases[name].value.encode() if name in self.databases else b""
             entries += b"%d %d %b %b\0" % (version.size_bytes, version.mtime_ns, kind, name)
         return bytes(entries)

@@ -30,7 +30,7 @@ def copy_attributes(model: Path, path: Path, follow_symlinks: bool = True) -> No
 
 
 class LiveFiles:
-    """The changes of one merge. The methods raise OSError, as for a full disk."""
+    """The changes that are brought back at one time. The methods raise OSError, as for a full disk."""
 
     def __init__(self, arrivals: Path, backup: Path) -> None:
         self._arrivals = arrivals  # has the other node's files, with their directories

@@ -16,24 +16,35 @@ FIRST_COPY_SUFFIX = "-after-start"  # marks the first backup since a start; prun
 LISTED_NEWLINE = rb"\#012"  # stands for a newline in a list with one name on each line
 _ITEM_LINE = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MULTILINE)  # rsync's `%i %n`
 _OCTAL_ESC = re.compile(rb"\\#([0-3][0-7]{2})")
-# The script that runs on the peer. It reads file names, backs the files up within the size limit (counting 4
-# KiB extra for each), and prints how many of the existing files it has kept.
-_BACKUP_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
+# The script that runs on the peer. It reads file names, and chooses the newest files that fit into the limit
+# (counting 4 KiB extra for each). It prunes before it copies, and leaves half of the disk's room free.
+_BACKUP_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$3 limit=$4 incoming=$5; shift 5
 test -e "$dst" || exit 0
-(umask 077; mkdir -p "$new"); list=$(mktemp); trap 'rm -f "$list"' EXIT
-if test -d "$dst"; then cd "$dst"; cat; else cd "$(dirname "$dst")"; basename "$dst"; fi >"$list"
-found=$(xargs -r -d '\n' stat -c '%Y %s %A %n' -- <"$list" 2>/dev/null | awk '$3 !~ /^d/' | sort -rn)
-printf '%s\n' "$found" | awk -v left="$limit" 'NF && $2 / 1024 + 4 <= left {{
-    left -= $2 / 1024 + 4; sub(/^[^ ]+ [^ ]+ [^ ]+ /, ""); print }}' >"$list"
-xargs -r -d '\n' cp --archive --reflink=auto --parents -t "$new" -- <"$list"
-cd "$home"; find . -mindepth 1 -maxdepth 1 \( -mtime +{BACKUP_DAYS - 1} -o -empty \) -exec rm -rf {{}} +
-find . -mindepth 2 ! -type d -printf '%s %P\0' | tr '\n\0' '?\n' | awk '{{ size = $1; sub(/^[^ ]+ /, "")
-    sub(/\/.*/, ""); kib[$0] += size / 1024 + 4 }}
+(umask 077; mkdir -p "$home")
+if test -d "$dst"; then top=$dst names=$(cat); else top=$(dirname "$dst") names=$(basename "$dst"); fi
+cd "$top"; found=$(printf %s "$names" | xargs -r -d '\n' stat -c '%Y %s %A %n' -- 2>/dev/null |
+    awk '$3 !~ /^d/' | sort -rn)
+cd "$home"; find . -mindepth 1 -maxdepth 1 -mtime +{BACKUP_DAYS - 1} -exec rm -rf {{}} +
+for database; do case $new in *Z) rm -f ./*Z/"$database" ;; *) rm -f ./*/"$database" ;; esac; done
+find . -mindepth 1 -type d -empty -delete
+test "$(stat -c %d .)" = "$(stat -Lc %d "$top")" || incoming=0
+room=$((($(df -k --output=avail . | tail -n 1) + $(du -sk . | cut -f 1) - incoming) / 2))
+test "$room" -ge "$limit" || limit=$room
+chosen=$(printf '%s\n' "$found" | awk -v left="$limit" 'NF && $2 / 1024 + 4 <= left {{
+    left -= $2 / 1024 + 4; print }}')
+staying=$({{ find . -mindepth 2 ! -type d -printf '%s %P\0' | tr '\n\0' '?\n'
+    printf '%s\n' "$chosen" | awk -v new="$new" 'NF {{ print $2, new }}'; }} |
+    awk '{{ size = $1; sub(/^[^ ]+ /, ""); sub(/\/.*/, ""); kib[$0] += size / 1024 + 4 }}
     END {{ for (each in kib) printf "%d %s %d\n", each ~ /{FIRST_COPY_SUFFIX}/, each, kib[each] }}' |
     sort -r | while read -r _ each size; do
-    if test "$size" -le "$limit"; then limit=$((limit - size)); else rm -rf "./$each"; fi
-done
-echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf %s "$found" | grep -c .)"
+    if test "$size" -le "$limit"; then limit=$((limit - size)); echo "$each"; else rm -rf "./$each"; fi
+done)
+if printf %s "$staying" | grep -qxF "$new"; then
+    (umask 077; mkdir -p "$new"); cd "$top"
+    printf %s "$chosen" | cut -d ' ' -f 4- |
+        xargs -r -d '\n' cp --archive --reflink=auto --parents -t "$home/$new" --
+else chosen=; fi
+echo kept "$(printf %s "$chosen" | grep -c .)" of "$(printf %s "$found" | grep -c .)"
 """
 
 
@@ -51,7 +62,8 @@ def back_up(
 ) -> str:
     """Keep the files that a dry run has listed, and return a message; raises ActionError.
 
-    `argv` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
+    `argv` are the copy's directory, the directory of all that is kept, a name in it, the limit and the size
+    of the copy in KiB, and the files of databases. Of each of those, the earlier versions are removed.
     """
     if not file_names:
         return ""

@@ -5,12 +5,14 @@ Runs in: a child process of a sync action.
 
 from __future__ import annotations
 
+import io
 import os
 import re
 from pathlib import Path
-from typing import Iterable, NamedTuple, Optional, Sequence
+from typing import Iterable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Peer, ResourceContext, remote, synchronize
+from opensvc_hb.linux.storage.databases import HEAD_BYTES, Database, database_by_head
 
 from ._listing import Head, Listing, Version, decode_head, decode_listing
 from ._rsync import run_with_files
@@ -31,6 +33,8 @@ describe='find "$@" -maxdepth 0 -printf "%y %C@ %s %T@ %p\0"'
 if test -d "$dst"; then cd "$dst"; xargs -r -0 sh -c "$describe" sh 2>/dev/null || test $? = 123
 elif test -e "$dst"; then find "$dst" -printf '%y %C@ %s %T@ '; head -z -n 1; fi
 """
+# Reads file names, and gives them to a program.
+_EACH_FILE_SCRIPT = r"""set -e; printf '\0'; test -d "$1" || exit 0; cd "$1"; shift; xargs -r -0 "$@" --"""
 # The files reach the disk first. Otherwise, what a power cut takes would count as deleted by the service.
 _STORE_SCRIPT = r"""set -e; file=$1; shift; mkdir -p "${file%/*}"; umask 077; cat >"$file.new"
 for path; do test ! -e "$path" || sync -f "$path"; done
@@ -66,6 +70,7 @@ class PeerRecords(NamedTuple):
     was_sender: bool  # whether it has sent that copy
     last_copy_epoch: str  # the run that has ended with a copy of all its data; "" if there is none
     head: Optional[Head]  # of its listing
+    was_sending: bool  # whether it has begun a copy to this node that no listing describes
     mounts: list[str]  # the mount points of `dst` and below it
 
 
@@ -74,6 +79,7 @@ class PeerFile(NamedTuple):
 
     version: Version
     changed_at: float  # by that node's clock
+    is_link: bool
 
 
 def listing_name(svcname: str, rid: str) -> str:
@@ -100,19 +106,21 @@ class PeerFiles:
             synchronize.last_sent_name(svcname, self._rid),
             synchronize.last_copy_name(self._node, svcname),
             listing_name(svcname, self._rid),
+            f"sync/{self._context.node}/{svcname}.{self._rid.replace('#', '.')}.sending",
         )
         paths = [str(self._var / name) for name in names]
         answer = self._run(_RECORDS_SCRIPT, [self._dst, *paths], b"", self._unknown)
         lines = list(_RECORD_LINE.finditer(answer))
         if len(lines) != len(names):
             raise ActionError(f"{self._unknown}: its answer is incomplete")
-        stamp, last_sent, last_copy_epoch, head = ((line[2] or b"") for line in lines)
+        stamp, last_sent, last_copy_epoch, head, sending = ((line[2] or b"") for line in lines)
         return PeerRecords(
             equal_at=float(lines[0][1] or 0.0),
             stamp=stamp.decode("ascii", "replace"),
             was_sender=bool(stamp) and stamp == last_sent,
             last_copy_epoch=last_copy_epoch.decode("ascii", "replace"),
             head=decode_head(head),
+            was_sending=bool(sending),
             mounts=_mounts_in(answer),
         )
 
@@ -127,8 +135,28 @@ class PeerFiles:
             seconds, _, fraction = mtime.partition(b".")
             version = Version(int(size), int(seconds) * 10**9 + int(fraction[:9].ljust(9, b"0")))
             if kind in (b"f", b"l"):
-                files[name.removeprefix(_NAME_PREFIX)] = PeerFile(version, float(changed_at))
+                files[name.removeprefix(_NAME_PREFIX)] = PeerFile(version, float(changed_at), kind == b"l")
         return files
+
+    def digests(self, names: Sequence[bytes]) -> dict[bytes, bytes]:
+        lines = self._run_on_files(("sha256sum", "-z"), names).split(b"\0")
+        return {name: line.partition(b" ")[0] for name, line in zip(names, lines)}
+
+    def databases(self, files: Mapping[bytes, PeerFile]) -> dict[bytes, Database]:
+        """Return those of the files that belong to a database."""
+        names = [
+            name for name, file in files.items() if file.version.size_bytes >= HEAD_BYTES and not file.is_link
+        ]
+        answer = io.BytesIO(self._run_on_files(("head", "-qc", str(HEAD_BYTES)), names))
+        heads = {name: answer.read(HEAD_BYTES) for name in names}
+        kinds = {name: database_by_head(name, heads.get(name, b"")) for name in files}
+        return {name: kind for name, kind in kinds.items() if kind is not None}
+
+    def _run_on_files(self, argv: Sequence[str], names: Sequence[bytes]) -> bytes:
+        if not names:
+            return b""
+        answer = self._run(_EACH_FILE_SCRIPT, [self._dst, *argv], name_list(names), self._unknown)
+        return answer.partition(b"\0")[2]
 
     def own_file_versions(self, names: Sequence[str]) -> tuple[bytes, dict[str, str]]:
         """Return that node's record of what was last equal, and the digests of names in its etc/opensvc."""
@@ -144,10 +172,10 @@ class PeerFiles:
         paths = [self._listing_path, self._dst, *listing.head.mounts.get(self._node, ())]
         self._run(_STORE_SCRIPT, paths, listing.encode(), "the list of the copied files cannot be stored")
 
-    def share_record(self, record: Path) -> None:
+    def share_record(self, name: str, content: bytes) -> None:
         """Give that node one of our records about it, as its record about this node."""
-        path = self._var / "sync" / self._context.node / record.name
-        self._run(_STORE_SCRIPT, [str(path)], record.read_bytes(), f"{path} cannot be written")
+        path = self._var / "sync" / self._context.node / name
+        self._run(_STORE_SCRIPT, [str(path)], content, f"{path} cannot be written")
 
     def set_aside(self, names: Iterable[bytes], folder: str) -> str:
         """Copy all of these files into a new directory whose path begins with `folder`; return that path."""

@@ -1,8 +1,8 @@
 """What does this node know of another node's writes?
 
 After a takeover the running node has the older data. The daemon's epochs tell whether the other node has run
-the service since this node last examined its files. Files that only that node has, and that no rule brings
-back, stay in their place there, and are listed here.
+the service since this node last examined its files. Files that only that node has, and that it does not
+set aside, stay in their place there, and are listed here.
 
 Runs in: a child process of a sync action; a status.
 """
@@ -81,9 +81,9 @@ class PeerWrites:
         """Tell whether the node may have files of a run that this node lacks."""
         return bool(self.kept()) or (self.has_unexamined_run() and not self.has_sent_last_copy())
 
-    def note_examined(self, kept: Collection[bytes], doubted: Collection[bytes]) -> None:
+    def note_examined(self, kept: Collection[bytes], doubted: Collection[bytes], was_due: bool) -> None:
         """What the following copy brings must not count as the node's own, even if it is interrupted."""
-        if kept or self.kept():
+        if kept or self.kept() or was_due:
             for kind, names in (("doubted", doubted), ("kept", kept)):
                 lines = [name.replace(b"\n", LISTED_NEWLINE) + b"\n" for name in sorted(names)]
                 replace_record(self._list_path(kind), b"".join(lines))
@@ -92,8 +92,8 @@ class PeerWrites:
 
     def forget_lists(self) -> None:
         """After a complete copy."""
-        for kind in ("kept", "doubted"):
-            for path in self._folder.glob(f"{self._prefix}.{kind}-*"):
+        for kind in ("kept-*", "doubted-*", "sending"):
+            for path in self._folder.glob(f"{self._prefix}.{kind}"):
                 path.unlink(missing_ok=True)
 
     def notes(self, kind: str) -> list[CopyNote]:

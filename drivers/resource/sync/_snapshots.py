@@ -1,6 +1,7 @@
 """Which SQLite files does a copy send as snapshots? Rsync would mix the pages of different commits.
 
-A snapshot has the time of the database's last change, so an idle database is not read again.
+An idle file is copied byte for byte, because it may be an upload. A snapshot has other bytes. Its time is
+just before the database's last change, so the database is not read again, and a last copy replaces it.
 """
 
 from __future__ import annotations
@@ -12,12 +13,11 @@ import time
 from pathlib import Path
 from typing import Mapping, Optional
 
-from opensvc_hb.linux.safe_paths import pinned
-from opensvc_hb.linux.storage.databases import Backup, Database, back_up_sqlite
+from opensvc_hb.linux.safe_paths import open_regular, pinned
+from opensvc_hb.linux.storage.databases import Backup, Database, back_up_sqlite, with_side_files
 
-from ._listing import Version
 from ._live_files import copy_attributes
-from ._merge import with_side_files
+from ._peer_files import PeerFile
 from ._survey import Sources, Survey
 
 COMMIT_NS = 30 * 10**9  # how long after its last write a commit may still be invisible
@@ -35,11 +35,14 @@ class Snapshots:
         self._sources = sources
         self._survey = survey
 
-    def make(self, theirs: Mapping[bytes, Version], kept: set[bytes]) -> None:
+    def make(self, theirs: Mapping[bytes, PeerFile], kept: set[bytes], is_last_copy: bool) -> None:
         for name in self._survey.names_of(Database.SQLITE):
             files = with_side_files([name])
-            changed_ns = self._changed_ns(name)
-            is_there = theirs.keys() & files == {name} and theirs[name].mtime_ns == changed_ns
+            if is_last_copy and self._are_all_copied(files, theirs):
+                continue  # the programs have ended, so rsync can copy the files as they are
+            changed_ns = max(self._times_ns(name), default=0)
+            is_alone = theirs.keys() & files == {name}
+            is_there = is_alone and theirs[name].version.mtime_ns in (changed_ns, changed_ns - 1)
             if is_there or kept.intersection(files):
                 self.unchanged.append(name)
                 continue
@@ -47,17 +50,23 @@ class Snapshots:
                 failure = self._make_one(name, changed_ns)
             except OSError as error:
                 failure = str(error.strerror)
-            if failure is not None and os.path.lexists(self._sources.path_of(name)):
+            if failure is not None and not is_last_copy and os.path.lexists(self._sources.path_of(name)):
                 self.failures[name] = failure
 
-    def _changed_ns(self, database: bytes) -> int:
+    def _are_all_copied(self, files: list[bytes], theirs: Mapping[bytes, PeerFile]) -> bool:
+        """Tell whether `src` and `exclude` leave out no side file of either node."""
+        root = self._sources.root_of(files[0]) or b""
+        existing = [name for name in files if name in theirs or os.path.lexists(root + name)]
+        return all(name in self._survey.versions or name in self._survey.changed for name in existing)
+
+    def _times_ns(self, database: bytes) -> list[int]:
         """Also the side files count that `src` or `exclude` leaves out."""
-        times = [self._survey.versions[database].mtime_ns]
-        for suffix in ("-wal", "-journal"):
+        times = []
+        for suffix in ("", "-wal", "-journal"):
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                 status = os.lstat(self._sources.path_of(database) + suffix)
                 times += [status.st_mtime_ns] if status.st_size else []
-        return max(times)
+        return times
 
     def _make_one(self, name: bytes, changed_ns: int) -> Optional[str]:
         relative = Path(os.fsdecode(name))
@@ -66,15 +75,25 @@ class Snapshots:
         target.parent.mkdir(parents=True, exist_ok=True)
         if shutil.disk_usage(self.folder).free < 2 * self._survey.versions[name].size_bytes:
             return f"{self.folder.parent} has no room for its snapshot"
-        if abs(time.time_ns() - changed_ns) < COMMIT_NS:
-            changed_ns -= 1  # so the next copy makes a snapshot again
-        result = back_up_sqlite(root / relative, target)
-        if result is not Backup.DONE:
-            target.unlink(missing_ok=True)
-            return _REASONS.get(result)
+        is_recent = abs(time.time_ns() - changed_ns) < COMMIT_NS
+        if is_recent or not self._copy_if_idle(name, root / relative, target, changed_ns):
+            changed_ns -= 2 if is_recent else 1  # with 2, the next copy reads the database again
+            result = back_up_sqlite(root / relative, target)
+            if result is not Backup.DONE:
+                target.unlink(missing_ok=True)
+                return _REASONS.get(result)
         for part in (relative, *list(relative.parents)[:-1]):
             with pinned(root / part) as model:
                 copy_attributes(model, self.folder / part)
         os.utime(target, ns=(changed_ns, changed_ns))
         self.made.append(name)
         return None
+
+    def _copy_if_idle(self, name: bytes, source: Path, target: Path, changed_ns: int) -> bool:
+        if self._times_ns(name) == [changed_ns]:
+            with open_regular(source) as file, target.open("wb") as copy:
+                shutil.copyfileobj(file, copy)
+            if self._times_ns(name) == [changed_ns]:
+                return True
+            target.unlink()
+        return False

@@ -6,6 +6,7 @@ A dry run of rsync names the files, so the section's `exclude` and `options` cou
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import re
 import stat
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.storage.databases import Database, database_of
 
 from ._listing import Listing, Version
@@ -56,7 +58,9 @@ class Sources:
         return next((root for root in self._roots if os.path.lexists(root + name)), None)
 
     def path_of(self, name: bytes) -> str:
-        return os.fsdecode((self.root_of(name) or b"") + name)
+        """Return "" if it is unknown to which source a name belongs."""
+        root = self.root_of(name)
+        return "" if root is None else os.fsdecode(root + name)
 
     def is_empty(self) -> bool:
         return all(Path(path).is_dir() and set(names_in(path)) <= {"lost+found"} for path in self.paths)
@@ -68,10 +72,11 @@ class Survey:
     def __init__(self, sources: Sources, flags: Sequence[str], itemized: bytes, earlier: Listing) -> None:
         self.doomed: list[bytes] = []  # the names that the copy would delete or replace
         self.absent: list[bytes] = []  # the names that the other node lacks, or has with another type
-        self.has_changes = False
+        self.changed: set[bytes] = set()  # all names that the copy would touch
         self.versions: dict[bytes, Version] = {}
         self.databases: dict[bytes, Database] = {}
         self.lacking: dict[str, str] = {}  # for each option that the copy lacks, a path that needs it
+        self._sources = sources
         self._earlier = earlier
         self._unset_options = {option for option in ("--acls", "--xattrs") if not has_option(flags, option)}
         self.folders: list[bytes] = []
@@ -87,7 +92,7 @@ class Survey:
     def _note_change(self, change: bytes, name: bytes) -> None:
         if change[2:].isspace() and change.startswith((b".", b"h")):
             return
-        self.has_changes = True
+        self.changed.add(name)
         if b"+" in change:
             self.absent.append(name)
         elif not change.startswith(b"."):
@@ -115,6 +120,16 @@ class Survey:
                 option = "--acls" if attribute.startswith("system.") else "--xattrs"
                 if attribute != _NODE_LABEL and option in self._unset_options:
                     self.lacking.setdefault(option, os.path.normpath(os.fsdecode(path)))
+
+    def digest_of(self, name: bytes) -> Optional[bytes]:
+        digest = hashlib.sha256()
+        try:
+            with open_regular(self._sources.path_of(name)) as file:
+                while block := file.read(1 << 20):
+                    digest.update(block)
+        except OSError:
+            return None
+        return digest.hexdigest().encode()
 
     def names_of(self, kind: Database) -> list[bytes]:
         return [name for name, database in self.databases.items() if database is kind]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 # The keywords of the rsync driver that make no sense for images.
 _FILE_KEYWORDS = frozenset(
-    {"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit", "merge", "accept_databases"}
+    {"src", "dst", "options", "exclude", "dstfs", "snap", "bwlimit", "set_aside", "merge", "accept_databases"}
 )
 
 

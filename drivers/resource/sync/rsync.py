@@ -2,7 +2,7 @@
 
 Only the node on which the service is up sends, to the nodes of `target`, one copy of `src` into `dst`; what
 is no longer in `src` is deleted there, after `_peer_backup` has kept it. Files that only the other node has
-written come back (`_merge`). Without `merge` they stay there, and the copy then counts as failed.
+written are set aside there. Without `set_aside` or `merge` they stay, and the copy then counts as failed.
 `snap`, a copy of a snapshot, is refused.
 """
 
@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import glob
 from pathlib import Path
-from typing import Iterator
+from typing import TYPE_CHECKING, Iterator, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    AsideFile,
     CopyNote,
+    HoldingKind,
     Keyword,
     Kind,
     Names,
@@ -34,9 +36,13 @@ from opensvc_hb.linux.tracking.started_flag import started_at
 from .._keywords import argument_list, word_list
 from ._peer_writes import PeerWrites
 from ._rsync import TARGET_KINDS, RsyncCopy, files_text
+from ._set_aside import note_of, read_records
+
+if TYPE_CHECKING:
+    from ._data_copy import DataCopy
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
-CONFLICT_SHOWN_S = 600.0  # long enough for one notification; the log keeps it
+_CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
 
 
 def parse_targets(text: str) -> tuple[str, ...]:
@@ -151,8 +157,17 @@ class Rsync(RsyncCopy):
             kind=Kind.NUMBER,
         ),
         scoped(
+            "set_aside",
+            "After a takeover, the old node sets aside what it has changed since its last copy, and is a "
+            "spare at once.",
+            convert=boolean,
+            default=False,
+            names=Names.NOTHING,
+        ),
+        scoped(
             "merge",
-            "After a takeover, bring back by itself what the old node has written since its last copy.",
+            "Like set_aside, but new files are added to the running service, unless it has a database, a git "
+            "repository or a Maildir.",
             convert=boolean,
             default=False,
             names=Names.NOTHING,
@@ -247,9 +262,16 @@ class Rsync(RsyncCopy):
             elif self._may_be_newer(node, writes) and not self._has_failed(node):
                 yield CopyNote("data-not-copied/back", {"peer": node, "age": self._age_at_start()})
             yield from writes.notes("gaps")
-            for note in writes.notes("conflicts"):
-                if abs(self.wall_clock() - writes.path("conflicts").stat().st_mtime) < CONFLICT_SHOWN_S:
-                    yield note
+        records = read_records(self.context.var, self.context.svcname)
+        if records:
+            yield note_of(list(records.values()))
+
+    def files_set_aside(self) -> Sequence[AsideFile]:
+        from ._survey import Sources  # imported late for speed
+
+        records = read_records(self.context.var, self.context.svcname, self.rid).values()
+        sources = Sources(self._source_paths(), self.options["options"]) if records else None
+        return [file for record in records if sources for file in record.files(sources.path_of).values()]
 
     def is_unsettled(self, node: str) -> bool:
         return PeerWrites(self.context, self.rid, node).is_unsettled()
@@ -266,24 +288,41 @@ class Rsync(RsyncCopy):
 
     def send(self, peer: Peer) -> str:
         """Copy the sources to a peer; return a summary with the numbers of files and bytes."""
-        from ._data_copy import DataCopy  # imported late for speed: a status does not need it
-
         options = self.options
-        flags: list[str] = [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
-        if options["bwlimit"] is not None:
-            flags.append(f"--bwlimit={options['bwlimit']}")
-        flags += options["options"]
-        source_paths = self._source_paths()
-        if options["dstfs"]:
-            self._require_mounted(peer, options["dstfs"])
         try:
-            summary = DataCopy(self, peer, source_paths, flags).send()
+            summary = self._data_copy(peer).send(lambda: self._other_copies(peer))
         except OSError as error:
             raise ActionError(f"{error.filename or options['dst']}: {error.strerror}") from None
         if summary is None and not self.context.force:
             return ""
         summary = summary or "0 files, 0 bytes"
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}"
+
+    def _data_copy(self, peer: Peer) -> DataCopy:
+        from ._data_copy import DataCopy  # imported late for speed: a status does not need it
+
+        options = self.options
+        flags: list[str] = [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
+        if options["bwlimit"] is not None:
+            flags.append(f"--bwlimit={options['bwlimit']}")
+        if self._has_only_containers():  # their users have no names on the node
+            flags.append("--numeric-ids")
+        source_paths = self._source_paths()
+        if options["dstfs"]:
+            self._require_mounted(peer, options["dstfs"])
+        return DataCopy(self, peer, source_paths, [*flags, *options["options"]])
+
+    def _has_only_containers(self) -> bool:
+        resources = self.context.service_resources()
+        apps = [each.belongings for each in resources if each.group == "app"]
+        if not apps:
+            return any(each.group == "container" for each in resources)
+        return all(app and any(held.kind in _CONTAINER_KINDS for held in app.holdings) for app in apps)
+
+    def _other_copies(self, peer: Peer) -> Iterator[DataCopy]:
+        for other in self.context.service_resources():
+            if type(other) is Rsync and other.rid != self.rid and peer.node in other.targets("nodes"):
+                yield other._data_copy(peer)
 
     def _source_paths(self) -> list[str]:
         expanded_paths: list[str] = []

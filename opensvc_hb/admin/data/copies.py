@@ -30,9 +30,9 @@ def judge_copies(session: Session, change: ServiceChange) -> DataChoice:
     sqlite_file = database_file(change.synced, Database.SQLITE)
     if sqlite_file is not None:
         session.report(
-            f"{sqlite_file} is copied as a SQLite snapshot. The rows that a takeover misses are kept aside, "
-            "but not merged."
+            f"{sqlite_file} is copied as a SQLite snapshot. The rows that a takeover misses are set aside."
         )
+    session.report("A copy is no snapshot: a busy git repository or Maildir belongs on a replicated disk.")
     as_moved = replace(change, directories=change.synced, device="a service without a disk")
     contents = measure_on_nodes(session, as_moved)
     no_disk = DiskSurvey(dict.fromkeys(change.synced, DirStats()), _UNLIMITED_BYTES)

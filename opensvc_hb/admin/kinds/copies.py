@@ -23,9 +23,9 @@ from opensvc_hb.node.paths import Root
 
 TIMER = "opensvc-hb-sync.timer"
 LOSS_TEXT = "A power cut loses the changes of about a minute; more if a copy takes over 15 s."
+_OPTIONS = "--acls --xattrs --no-x"
 _POLICY = {
-    "options": "--acls --xattrs --no-x",
-    "merge": "true",
+    "set_aside": "true",
     "schedule": "@1",
     "sync_max_delay": "35",  # the copy of a very large tree is followed by a pause of ten minutes
 }
@@ -37,13 +37,13 @@ def is_copyable(folder: str) -> bool:
     return re.search(r"""[^\S ]|  | $|[\\*?\[\]#;,"'{}]""", folder) is None
 
 
-def copy_sections(folders: Sequence[str]) -> list[str]:
+def copy_sections(folders: Sequence[str], has_containers: bool = True) -> list[str]:
+    """A container's users have no names on the node. Any other user may have another number on each node."""
+    options = f"{_OPTIONS} --numeric-ids" if has_containers else _OPTIONS
     sections = []
     for number, folder in enumerate(folders, 1):
-        source = folder.replace(" ", "\\ ") + "/"
-        sections.append(
-            section_text(f"sync#{number}", {"src": source, "dst": folder, "target": "nodes", **_POLICY})
-        )
+        route = {"src": folder.replace(" ", "\\ ") + "/", "dst": folder, "target": "nodes"}
+        sections.append(section_text(f"sync#{number}", {**route, "options": options, **_POLICY}))
     return sections
 
 

@@ -53,7 +53,7 @@ def file_text(spec: ServiceSpec) -> str:
     for number, name in enumerate(spec.programs, 1):
         keywords = spec.kind.section(name, Position(number, len(spec.programs), spec.dialect), spec.keywords)
         blocks.append(section_text(f"{spec.kind.family}#{number}", keywords))
-    return "\n\n".join([*blocks, *copy_sections(spec.synced)]) + "\n"
+    return "\n\n".join([*blocks, *copy_sections(spec.synced, spec.kind.family == "container")]) + "\n"
 
 
 def _disk_sections(disk: WantedDisk, directories: Sequence[str], dialect: str) -> list[str]:

@@ -11,8 +11,9 @@ from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
 from opensvc_hb.admin.sync.messages import Change, Placement
 from opensvc_hb.admin.sync.requests import ListPlacements, Recheck, SendLater
+from opensvc_hb.admin.sync.set_aside import EndNote, Review
 from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
-from opensvc_hb.agent.resource import Settlement
+from opensvc_hb.agent.resource import AsideFile, Settlement
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 
@@ -33,6 +34,8 @@ class WantedSync(NamedTuple):
     source: Optional[str] = None  # the node with the right files of a service that is off
     fetch_from: Optional[str] = None
     data_from: Optional[str] = None  # the node whose copied data count, where nothing else shows that
+    bring_back: Sequence[str] = ()  # the paths at which the changes that were set aside are wanted back
+    dismiss: bool = False  # whether the note about those changes ends
 
     @property
     def command(self) -> list[str]:
@@ -63,6 +66,7 @@ class SyncCommand:
         self._with_node_data: set[str] = set()  # the svcnames
         self._unreachable: dict[str, str] = {}  # the reason, by node
         self._declined: list[str] = []
+        self._running_nodes: dict[str, str] = {}  # by the svcname of each service with copied data
         self._equal_data: set[tuple[str, str]] = set()  # the svcname and the node of each finished copy
 
     def execute(self) -> None:
@@ -77,7 +81,15 @@ class SyncCommand:
             raise WrongInvocation("sync: write --from for a service that is off, or else --fetch-from")
         if self._wanted.data_from and (self._wanted.all or self._wanted.source or self._wanted.fetch_from):
             raise WrongInvocation("sync --data-from: name a service that runs, and no other source")
+        if self._wanted.all and (self._wanted.bring_back or self._wanted.dismiss):
+            raise WrongInvocation("sync: --bring-back and --dismiss need the name of a service")
+        for path in self._wanted.bring_back:
+            if not path.startswith("/"):
+                raise WrongInvocation(f"sync --bring-back {path}: write a whole path, as hbmgr sync lists it")
         self._ask_for_services()
+        if self._wanted.dismiss and not (self._wanted.bring_back or self._session.has_consent):
+            self._end_notes(self._wanted.services)
+            return
         self._plan()
         self._run.settle_shared_files()
         self._run.show_plan()
@@ -89,12 +101,45 @@ class SyncCommand:
             for delivery in self._run.deliveries:
                 with self._run.noting_failure():
                     self._settle_data(delivery)
+        self._review_files_set_aside()
         self._report_result()
+
+    def _review_files_set_aside(self) -> None:
+        rows: list[dict[str, str]] = []
+        self._session.operator.result["set_aside"] = rows
+        for service in self._running_nodes:
+            with self._run.noting_failure():
+                rows += [
+                    {"service": service, **file._asdict(), "action": file.action.value}
+                    for file in self._review(service)
+                ]
+
+    def _review(self, service: str) -> Sequence[AsideFile]:
+        """Return the changes that the running service still lacks."""
+        spare_nodes = [each.node for each in self._run.deliveries if each.service == service]
+        review = Review(self._session, service, self._running_nodes[service], spare_nodes)
+        found = review.find()
+        review.show(found.files)
+        if self._session.is_dry_run or self._wanted.all:
+            return found.files
+        files = review.bring_back(found.files, self._wanted.bring_back)
+        if found.has_note and (self._wanted.dismiss or not files or review.may_end_note()):
+            self._end_notes([service])
+        return files
+
+    def _end_notes(self, names: Sequence[str]) -> None:
+        for service in () if self._session.is_dry_run else map(self._svcname_of, names):
+            for node in self._views[service]:
+                self._session.nodes.send(node, EndNote(service))
+            self._session.report(
+                f"{service}: the note has ended. What was set aside stays until you delete it"
+            )
+            for node in self._unreachable:
+                self._session.report(f"warning: {node} does not answer; when it is back, repeat --dismiss")
 
     def _settle_data(self, delivery: Delivery) -> None:
         service = delivery.service
-        is_running = delivery.source in self._views[service][delivery.source].running
-        if service not in self._with_node_data or not is_running:
+        if self._running_nodes.get(service) != delivery.source:
             return
         settlements = {delivery.source: Settlement.OURS, delivery.node: Settlement.THEIRS}
         request = SettleData(service, delivery.node, settlements.get(self._wanted.data_from or ""))
@@ -161,6 +206,8 @@ class SyncCommand:
         view = self._views[svcname][source]
         if view.file_error:
             raise Refused(f"{svcname} is not sent, because of its file on {source}: {view.file_error}")
+        if svcname in self._with_node_data and source in view.running:
+            self._running_nodes[svcname] = source
         nodes = [node for node in self._nodes if node in view.nodes and node != source]
         self._run.left += [self._unreachable[node] for node in nodes if node in self._unreachable]
         for node in nodes:

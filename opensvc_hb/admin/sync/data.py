@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Optional
+from typing import Optional, Sequence
 
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.agent.adapters.node import select_agent
-from opensvc_hb.agent.resource import Settlement
+from opensvc_hb.agent.resource import AsideAction, AsideFile, Settlement
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
 from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.paths import Root
@@ -34,19 +36,23 @@ class SettleData(Request[Settled]):
     node: str
     settlement: Optional[Settlement] = None
     wait_s: float = 0.0  # for that node's daemon, which tells whether it has run the service
+    adds_new_files: bool = False  # of those that were set aside
+    bring_back: tuple[str, ...] = ()  # the files and directories in which each change is wanted back
 
     def answer(self, root: Root, node: str) -> Settled:
-        order = DataCopy((self.node,), COMMAND_LIMIT_S, is_required=True, begins_early=True)
-        loader = Loader(root, node)
-        copy = select_agent(root, node, loader).move_copy(self.service, order)
+        copy = copy_to(root, node, self.service, [self.node])
         resources = copy.resources()
-        if not any(self.settlement or resource.is_unsettled(self.node) for resource in resources):
+        is_ordered = self.settlement or self.adds_new_files or self.bring_back
+        if not any(is_ordered or resource.is_unsettled(self.node) for resource in resources):
             return Settled()
+        loader = Loader(root, node)
         wait_until(lambda: _is_heard(loader, self.service, self.node), self.wait_s)
-        is_equal = copy.settle(self.settlement or Settlement.MERGE)
+        is_equal = copy.settle(self.settlement or Settlement.MERGE, self._is_wanted_back)
         lines = []
         for resource in resources:
             for note in resource.notes():
+                if note.key.startswith("copy-conflict"):  # the command lists those files
+                    continue
                 finding = Finding.of(
                     note.key, WARNING, None, self.service, resource.rid, svcname=self.service, **note.facts
                 )
@@ -55,6 +61,16 @@ class SettleData(Request[Settled]):
             log_file = root.log / f"{self.service}.log"
             lines.append(f"{self.service}: the copy to {self.node} has failed: see {log_file} on {node}")
         return Settled(is_equal, tuple(lines))
+
+    def _is_wanted_back(self, file: AsideFile) -> bool:
+        return (self.adds_new_files and file.action is AsideAction.ADD) or is_below(
+            file.path, self.bring_back
+        )
+
+
+def copy_to(root: Root, node: str, svcname: str, receivers: Sequence[str]) -> MoveCopy:
+    order = DataCopy(tuple(receivers), COMMAND_LIMIT_S, is_required=True, begins_early=True)
+    return select_agent(root, node, Loader(root, node)).move_copy(svcname, order)
 
 
 def _is_heard(loader: Loader, svcname: str, node: str) -> bool:

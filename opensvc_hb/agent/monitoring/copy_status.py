@@ -16,9 +16,11 @@ def copy_fields(service: Service) -> DaemonKeys:
     copies = [resource for resource in resources if isinstance(resource, SyncResource)]
     if not copies:
         return {}
-    reports = []
+    reports: list[CopyReport] = []
     for copy in copies:
-        reports += [CopyReport(copy.rid, note.key, note.facts) for note in copy.notes()]
+        # Each section gives the one note about the files that were set aside.
+        known = [(report.kind, report.facts) for report in reports if report.kind.startswith("copy-conflict")]
+        reports += [CopyReport(copy.rid, *note) for note in copy.notes() if note not in known]
     copied_at: dict[str, Optional[float]] = {}
     # A node that may have newer files has more than an old copy.
     ahead = {report.facts.get("peer") for report in reports if report.kind.startswith("data-not-copied/")}

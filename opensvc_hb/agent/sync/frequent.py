@@ -35,11 +35,15 @@ def frequent_copies(service: Service) -> list[ServiceResource]:
     """Return the copies with a short interval, and those that a node's return makes due."""
     sections = data_sections(service.config)
     members = [
-        member for member in service.enabled if member.rid in sections and "merge" in member.resource.options
+        member
+        for member in service.enabled
+        if member.rid in sections and "set_aside" in member.resource.options
     ]
-    return [
-        member for member in members if member.resource.options["merge"] or interval_s([member]) < TIMER_S
-    ]
+    return [member for member in members if _follows_returns(member) or interval_s([member]) < TIMER_S]
+
+
+def _follows_returns(member: ServiceResource) -> bool:
+    return bool(member.resource.options["set_aside"] or member.resource.options["merge"])
 
 
 def interval_s(members: Sequence[ServiceResource]) -> float:

@@ -10,13 +10,13 @@ import contextlib
 import signal
 from pathlib import Path
 from types import FrameType
-from typing import Iterator, Optional, Sequence
+from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.executor import os_error_text
 from opensvc_hb.agent.actions.sequences import STOP, Options
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.sync_schedule import last_copy_name
-from opensvc_hb.agent.resource import Peer, Settlement, SyncResource
+from opensvc_hb.agent.resource import AsideFile, Peer, Settlement, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support import remote
@@ -49,16 +49,23 @@ class MoveCopy:
         self._log = loader.log(svcname)
         self._has_failed = False  # the last copy
         self._settlement: Optional[Settlement] = None
+        self._is_wanted_back: Optional[Callable[[AsideFile], bool]] = None
 
     def resources(self) -> list[SyncResource]:
         return _resources_of(self._declared_copies(self._service()))
 
-    def settle(self, settlement: Settlement) -> bool:
+    def settle(
+        self, settlement: Settlement, is_wanted_back: Optional[Callable[[AsideFile], bool]] = None
+    ) -> bool:
         """Send the data without a move, for `hbmgr sync`; tell whether all nodes have them."""
         self._settlement = settlement
+        self._is_wanted_back = is_wanted_back
         is_sent = self.send_first()
-        self._loader.ask_daemon({"request": "changed", "service": self._svcname})
+        self.renew_status()
         return is_sent
+
+    def renew_status(self) -> None:
+        self._loader.ask_daemon({"request": "changed", "service": self._svcname})
 
     def send_before_stop(self) -> bool:
         """Make the first copy of a move, and tell the history that the service has served until now."""
@@ -122,6 +129,7 @@ class MoveCopy:
             members = [member._replace(triggers={}) for member in members]
         for resource in _resources_of(members):
             resource.settlement = self._settlement
+            resource.is_wanted_back = self._is_wanted_back
             resource.is_last_copy = is_last
         sync_run = self._sync_run(service, lock_fd)
         with working_routes(self._loader, self._copy.nodes):

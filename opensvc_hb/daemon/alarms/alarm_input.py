@@ -69,6 +69,8 @@ class DaemonProblems:
     fences: Mapping[str, FenceStatus] = field(default_factory=dict)  # the devices' last answer, by node
     # the program that a slow start or stop waits for, by service name
     awaited_programs: Mapping[str, str] = field(default_factory=dict)
+    # by svcname, the incarnation of each peer whose copied data are known to be current
+    compared_copies: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     takeovers: int = 0  # takeovers begun here since the daemon started
     # statistics of the `notify` command; None if there is none
     notify: Optional[NotifyStatus] = None

@@ -90,7 +90,10 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
         target = instance.target.state if instance.target is not None else None
         is_accepted = not evidence.accepted.isdisjoint((name, service.svcname))
         unfreeze = command(*unfreeze_words(state, name)).line if instance.state is State.FROZEN_START else ""
-        services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted, unfreeze)
+        compared = inputs.problems.compared_copies.get(service.svcname)
+        services[name] = ServiceReport(
+            service.svcname, service.nodes, target, answer, is_accepted, unfreeze, compared
+        )
     findings = [alarm._replace(node=node) for alarm in alarms(inputs)]
     if state.phase is not Phase.RUNNING:
         facts = {"phase": state.phase.value}

@@ -123,7 +123,19 @@ class ServiceJudge:
             fix = self._unfreeze_fix(name, active_node)
             verdict = _concluded(Protection.CHOSEN, "frozen", fix, active=active_node)
             return replace(verdict, answers=dict.fromkeys(answers, chosen(cause)))
+        for node, answer in answers.items():
+            if answer.readiness is Readiness.READY and not self._has_compared(name, active_node, node):
+                answers[node] = unknown(f"{active_node} has not compared the data on {node} with its own yet")
         return _verdict_of_answers(answers)
+
+    def _has_compared(self, name: str, active_node: str, node: str) -> bool:
+        """Only the running node can tell that a copy is current, and only for the spare's present daemon."""
+        reported = self.reports[active_node].services.get(name) if active_node in self.reports else None
+        if reported is None:
+            return not (name in self.state.instances and self.state.config.services[name].copy_limit_s)
+        is_here = node == self.state.config.node
+        incarnation = self.state.incarnation if is_here else self.state.peers[node].incarnation
+        return reported.compared is None or reported.compared.get(node) == incarnation
 
     def _unfreeze_fix(self, name: str, node: str) -> Optional[Fix]:
         """Only the node itself knows whether its agent has the service frozen."""

@@ -23,6 +23,8 @@ class ServiceReport:
     answer: Answer  # whether the rules would start the service on that node
     is_accepted: bool = False  # whether `accept_unprotected` names the service
     unfreeze: str = ""  # the command that ends a FROZEN_START on that node; an older release sends none
+    # The incarnation of each node whose copied data are known to be current; None without such data.
+    compared: Optional[Mapping[str, int]] = None
 
 
 @dataclass(frozen=True)
@@ -109,4 +111,5 @@ def _decode_service(fields: Any) -> ServiceReport:
         ),
         is_accepted=bool(fields["is_accepted"]),
         unfreeze=str(fields.get("unfreeze", "")),
+        compared=None if fields.get("compared") is None else dict(fields["compared"]),
     )

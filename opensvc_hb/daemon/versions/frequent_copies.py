@@ -68,6 +68,21 @@ def _occasions(state: NodeState) -> dict[str, _Occasion]:
     return occasions
 
 
+def _still_compared(state: NodeState, earlier: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
+    """While a node was away, its directory may have been restored, whatever its own records say."""
+    compared = {}
+    for name, service in state.config.services.items():
+        if service.copy_limit_s:
+            known = earlier.get(service.svcname, {})
+            compared[service.svcname] = {
+                peer.node: peer.incarnation
+                for peer in listed_peers(state, name)
+                if peer.liveness is Liveness.ALIVE
+                and (peer.state_of(name) in UP or known.get(peer.node) == peer.incarnation)
+            }
+    return compared
+
+
 class FrequentCopies(ServiceFollower):
     """Starts the senders, and notes their ends."""
 
@@ -84,6 +99,9 @@ class FrequentCopies(ServiceFollower):
         self._start = start
         self._clock = clock
         self._jobs: dict[str, _Job] = {}
+        # By svcname, the incarnation of each peer that has run the service or has had a complete copy, and
+        # has not been away since. Other threads read it, so it is only replaced.
+        self.compared: Mapping[str, Mapping[str, int]] = {}
 
     def follow(self, state: NodeState) -> None:
         if state.config.has_copies:
@@ -93,9 +111,11 @@ class FrequentCopies(ServiceFollower):
         state = self._published.state
         occasions = {} if state is None else _occasions(state)
         for svcname, job in list(self._jobs.items()):
-            self._note_end(job)
+            self._note_end(svcname, job)
             if job.process is None and svcname not in occasions:
                 del self._jobs[svcname]
+        if state is not None:
+            self.compared = _still_compared(state, self.compared)
         for svcname in occasions:
             self._jobs.setdefault(svcname, _Job())
         for svcname in sorted(occasions, key=lambda name: self._jobs[name].began_at):
@@ -122,7 +142,7 @@ class FrequentCopies(ServiceFollower):
             job.occasion = occasion
             job.began_at = self._clock()
 
-    def _note_end(self, job: _Job) -> None:
+    def _note_end(self, svcname: str, job: _Job) -> None:
         process = job.process
         if process is None or process.poll() is None:
             return
@@ -132,6 +152,9 @@ class FrequentCopies(ServiceFollower):
             interval_s = float(process.communicate()[0].partition(b"\n")[0])
         except ValueError:  # the timer sends all copies of this service, or its file cannot be read
             interval_s = math.inf
+        if job.occasion is not None and (process.returncode == 0 or interval_s == math.inf):
+            compared = {**self.compared.get(svcname, {}), **job.occasion.incarnations}
+            self.compared = {**self.compared, svcname: compared}
         if process.returncode == 0:
             job.retry_s = None
         else:

@@ -9,13 +9,13 @@ import os
 import re
 import stat
 from pathlib import Path
-from typing import Optional, Union
+from typing import Collection, Optional, Union
 
 from opensvc_hb.linux.safe_paths import pinned
 
 SIDE_SUFFIXES = (b"-wal", b"-journal", b"-shm")  # of the files that SQLite keeps next to a database
 LOCK_WAIT_S = 5.0
-_HEAD_BYTES = 32
+HEAD_BYTES = 32
 _SQLITE_HEAD = b"SQLite format 3\0"
 # The offset and the bytes by which a file of another database begins.
 _OTHER_HEADS = (
@@ -37,6 +37,9 @@ _OTHER_NAMES = (
     *("appendonly.aof*", "schema.DAT", "MANIFEST-0*"),
 )
 _OTHER_NAME = re.compile("|".join(map(fnmatch.translate, _OTHER_NAMES)))
+_STORE_ENTRIES = ((b"objects", b"refs", b"HEAD"), (b"cur", b"new", b"tmp"))  # a git repository, a Maildir
+# In these folders of such a store, a further file changes the meaning of no other file.
+OPEN_FOLDERS = (b"objects/", b"cur/", b"new/")
 
 
 class Database(enum.Enum):
@@ -57,16 +60,44 @@ class Backup(enum.IntEnum):
 
 def database_of(path: Union[str, bytes]) -> Optional[Database]:
     """Judge a regular file; None also if it has gone, or if a link has taken its place."""
-    if _OTHER_NAME.match(os.fsdecode(path).rpartition("/")[2]):
-        return Database.OTHER
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", 0) as file:
-            head = file.read(_HEAD_BYTES) or b""
+            return database_by_head(path, file.read(HEAD_BYTES) or b"")
     except OSError:
         return None
+
+
+def database_by_head(path: Union[str, bytes], head: bytes) -> Optional[Database]:
     if head.startswith(_SQLITE_HEAD):
         return Database.SQLITE
-    return Database.OTHER if any(head.startswith(mark, offset) for offset, mark in _OTHER_HEADS) else None
+    has_name = _OTHER_NAME.match(os.fsdecode(path).rpartition("/")[2])
+    has_mark = any(head.startswith(mark, offset) for offset, mark in _OTHER_HEADS)
+    return Database.OTHER if has_name or has_mark else None
+
+
+def stores_among(names: Collection[bytes]) -> set[bytes]:
+    """Return the git repositories and Maildirs in a set of paths, each as the prefix of its files."""
+    stores: set[bytes] = set()
+    for entry, *others in _STORE_ENTRIES:
+        prefixes = (name[: -len(entry)] for name in names if (b"/" + name).endswith(b"/" + entry))
+        stores.update(prefix for prefix in prefixes if all(prefix + other in names for other in others))
+    return stores
+
+
+def with_side_files(names: Collection[bytes]) -> list[bytes]:
+    return [name + suffix for suffix in (b"", *SIDE_SUFFIXES) for name in names]
+
+
+def main_file(name: bytes, databases: Collection[bytes]) -> Optional[bytes]:
+    """Return the database to which a file belongs."""
+    candidates = (name, *map(name.removesuffix, SIDE_SUFFIXES))
+    return next((candidate for candidate in candidates if candidate in databases), None)
+
+
+def has_data(name: bytes, size_bytes: int, databases: Collection[bytes]) -> bool:
+    """A program that only reads a SQLite file also writes its index, and makes empty side files."""
+    is_side_file = main_file(name, databases) not in (None, name)
+    return not is_side_file or (size_bytes > 0 and not name.endswith(b"-shm"))
 
 
 def back_up_sqlite(source: Path, target: Path) -> Backup:

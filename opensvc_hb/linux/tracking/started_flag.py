@@ -18,6 +18,7 @@ import os
 from pathlib import Path
 
 from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
 
@@ -33,6 +34,11 @@ def boot_identity(boot_id_path: Path = BOOT_ID, stat_path: Path = FIRST_PROCESS)
     # Source: random(4); proc(5), field 22 of stat. The program's name in parentheses may hold any character.
     init_ticks = int(stat_path.read_bytes().rpartition(b")")[2].split()[19])
     return f"{boot_id_path.read_text(encoding='ascii').strip()} {init_ticks}"
+
+
+def uptime_s() -> float:
+    """Return the age of process 1, which may be a container's."""
+    return boottime() - int(boot_identity().split()[1]) / os.sysconf("SC_CLK_TCK")
 
 
 def flag_path(root: Root, svcname: str) -> Path:

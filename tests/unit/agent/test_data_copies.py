@@ -1,4 +1,4 @@
-"""A copy is equal, or says what it lacks; and after a takeover the old node's changes come back."""
+"""A copy is equal, or says what it lacks."""
 
 from __future__ import annotations
 
@@ -12,17 +12,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.admin.nodes.transport import Nodes
-from opensvc_hb.admin.requests import local_client
-from opensvc_hb.admin.sync.data import Settled, SettleData
+from opensvc_hb.admin.kinds.copies import copy_sections
 from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.sync.frequent import send_due
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.copies import copy_alarms
-from opensvc_hb.drivers.resource.sync import _data_copy, _snapshots
+from opensvc_hb.drivers.resource.sync import _data_copy, _rsync, _snapshots
 from opensvc_hb.linux.storage import databases
-from tests.copied_pair import POLICY, CopiedPair
+from tests.copied_pair import MERGE, POLICY, CopiedPair, findings, other
 
 pytestmark = [
     pytest.mark.slow,
@@ -31,6 +29,7 @@ pytestmark = [
 
 ACL_ENTRIES = ((1, 6, -1), (2, 6, os.getuid()), (4, 4, -1), (16, 6, -1), (32, 4, -1))
 ACL = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in ACL_ENTRIES)
+CONTAINER = "[container#1]\ntype = docker\nrun_image = shop\n"
 WRITER = """
 import sqlite3, sys, time
 database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=60)
@@ -48,54 +47,6 @@ def pair(tmp_path, monkeypatch):
     return CopiedPair(tmp_path, monkeypatch)
 
 
-def findings(pair, node, **fields):
-    document = {"resources": {}, **copy_fields(pair.loader(node).service("svc")), **fields}
-    found = list(copy_alarms("svc", "svc", read_status(document)))
-    assert all(finding.cause for finding in found)
-    return [(finding.id, finding.variant) for finding in found]
-
-
-def test_changes_of_the_old_node_come_back_and_the_running_version_wins(pair):
-    pair.write("deb1", dict.fromkeys(("same", "edited", "both", "emptied", "gone 1", "gone 2", "a/b"), "0"))
-    pair.copy("deb1")
-    created = dict.fromkeys(("new/deep/file", "#x", "-y *[\\\xe4", "line\nbreak"), "1")
-    pair.write("deb1", {**created, "edited": "1", "both": "on 1", "twin": "on 1", "emptied": ""})
-    (pair.data("deb1") / "new").chmod(0o751)
-    (pair.data("deb1") / "gone 1").unlink()
-    (pair.data("deb1") / "a").rename(pair.data("deb1") / "renamed")
-    pair.run_on("deb2")
-    pair.write("deb2", {"both": "2", "twin": "2", "later": "2"})
-    (pair.data("deb2") / "gone 2").unlink()
-    expected = {**created, "edited": "1", "both": "2", "twin": "2", "later": "2"}
-    expected |= dict.fromkeys(("same", "emptied", "renamed/b"), "0")
-    for _ in range(2):
-        pair.copy("deb2")
-        assert pair.files("deb2") == pair.files("deb1") == expected
-    assert (pair.data("deb2") / "new").stat().st_mode & 0o777 == 0o751
-    assert pair.aside("deb1") == {("both", "on 1"), ("twin", "on 1"), ("emptied", "")}
-    assert len(list(pair.sites["deb1"].root.var.glob("replaced/*.own/*"))) == 1
-    assert findings(pair, "deb2") == findings(pair, "deb1") == [("copy-conflict", "")]
-    assert findings(pair, "deb2", lacks="") == [("copy-conflict", "")], "also after a move"
-
-
-def test_sync_merges_for_a_file_without_the_line_and_can_be_repeated(tmp_path, monkeypatch):
-    pair = CopiedPair(tmp_path, monkeypatch, policy="")
-    pair.write("deb1", {"both": "0"})
-    pair.copy("deb1")
-    pair.write("deb1", {"both": "1", "new": "1"})
-    pair.run_on("deb2")
-    pair.write("deb2", {"both": "22"})
-    assert not pair.copy_from("deb2").send_first()
-    assert findings(pair, "deb2") == [("data-not-copied", "kept")]
-    monkeypatch.setattr("opensvc_hb.admin.sync.data.Loader", lambda _root, node: pair.loader(node))
-    nodes = Nodes({"deb2": local_client(pair.sites["deb2"].root, "deb2")})
-    settled = nodes.send("deb2", SettleData("svc", "deb1"))
-    assert (settled.is_equal, len(settled.lines)) == (True, 1)
-    assert pair.files("deb1") == pair.files("deb2") == {"both": "22", "new": "1"}
-    assert nodes.send("deb2", SettleData("svc", "deb1")) == Settled()
-    assert nodes.send("deb2", SettleData("svc", "deb1", Settlement.OURS)).is_equal
-
-
 def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
     pair.write("deb1", {"a": "0"})
     pair.copy("deb1")
@@ -111,41 +62,6 @@ def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
         assert findings(pair, "deb2") == expected
     site.answers["instance"] = {"epochs": {"deb1": 2, "deb2": 3}, "nodes": {"deb1": "STOPPED"}}
     assert findings(pair, "deb2", resources={"sync#1": {"status": "warn"}}) == [("data-not-copied", "back")]
-
-
-def test_merge_follows_no_link_and_spares_a_file_that_is_open_for_writing(pair):
-    pair.write("deb1", {"log": "0"})
-    pair.copy("deb1")
-    pair.write("deb1", {"folder/new": "1", "log": "01"})
-    pair.run_on("deb2")
-    (pair.top / "elsewhere").mkdir()
-    (pair.data("deb2") / "folder").symlink_to(pair.top / "elsewhere")
-    with (pair.data("deb2") / "log").open("a"):
-        pair.copy("deb2")
-    assert os.listdir(pair.top / "elsewhere") == []
-    assert pair.aside("deb1") == {("folder/new", "1"), ("log", "01")}
-
-
-def test_old_node_that_has_lost_most_files_deletes_none(pair):
-    pair.write("deb1", dict.fromkeys("abc", "0"))
-    pair.copy("deb1")
-    for name in "ab":
-        (pair.data("deb1") / name).unlink()
-    pair.run_on("deb2")
-    pair.copy("deb2")
-    assert pair.files("deb1") == dict.fromkeys("abc", "0")
-    assert findings(pair, "deb2") == [("copy-conflict", "deleted")]
-
-
-def test_deleted_file_that_stays_for_a_database_is_named(pair):
-    pair.write("deb1", dict.fromkeys("abcd", "0"))
-    with writing(pair.data("deb1") / "lists", "pragma journal_mode = wal"):
-        pair.copy("deb1")
-    (pair.data("deb1") / "a").unlink()
-    pair.run_on("deb2")
-    pair.copy("deb2")
-    assert "a" in pair.files("deb2")
-    assert [facts["deleted"] for facts in pair.notes("deb2").values()] == ["'a'"]
 
 
 @pytest.mark.parametrize("policy", [POLICY, ""])
@@ -174,7 +90,9 @@ def test_node_that_took_over_without_a_copy_replaces_nothing_until_a_person_deci
     assert pair.files("deb1") == {"index": "our page", "photo": "1"}
     assert findings(pair, "deb2") == [("data-not-copied", "doubted")]
     assert pair.copy_from("deb2").settle(settlement)
-    assert pair.files("deb1") == pair.files("deb2") == {"index": page, "photo": "1"}
+    photo = {"photo": "1"} if settlement is Settlement.THEIRS else {}
+    assert pair.files("deb1") == pair.files("deb2") == {"index": page, **photo}
+    assert pair.aside("deb1") == {("index", "our page"), ("photo", "1")}
     assert findings(pair, "deb2") == []
 
 
@@ -188,7 +106,9 @@ def test_reinstalled_node_is_no_source_while_the_daemon_has_the_epoch_of_the_for
     assert pair.files("deb1") == pair.files("deb2") == {"index": "our page"}
 
 
-def test_volume_that_is_no_longer_mounted_stops_the_copies(pair, monkeypatch):
+@pytest.mark.parametrize("policy", [POLICY, MERGE])
+def test_volume_that_is_no_longer_mounted_stops_the_copies(tmp_path, monkeypatch, policy):
+    pair = CopiedPair(tmp_path, monkeypatch, policy)
     mounts = [SimpleNamespace(mount_point=str(pair.data("deb1") / "photos"))]
     monkeypatch.setattr(_data_copy, "read_mounts", lambda: mounts)
     pair.write("deb1", {"photos/1": "1", "index": "1"})
@@ -252,7 +172,9 @@ def test_sqlite_file_that_appears_later_is_copied_whole_and_never_merged(pair, m
     pair.copy("deb2")
     assert set(pair.files("deb1")) == {name, "db/other"}
     assert row_count(pair.data("deb1") / name) == row_count(pair.data("deb2") / name) == count
-    assert row_count(f"{pair.notes('deb2')['copy-conflict']['folder']}/{name}") >= count + 100
+    note = pair.notes("deb2")["copy-conflict"]
+    assert row_count(f"{note['folder']}/{name}") >= count + 100
+    assert (note["database"], set(pair.listed("deb2").values())) == (name, {"manual"})
 
 
 def test_idle_sqlite_file_keeps_its_owner_and_is_sent_once(pair):
@@ -288,7 +210,98 @@ def test_sqlite_file_without_a_snapshot_does_not_count_as_deleted_after_a_takeov
     pair.copy("deb1")
     pair.run_on("deb2")
     pair.copy("deb2")
-    assert pair.files("deb1") == pair.files("deb2") == files
+    assert pair.files("deb2") == {"upload": "1"}
+    assert (pair.aside("deb1"), list(pair.listed("deb2"))) == ({("lists", files["lists"])}, ["lists"])
+
+
+def make_database(path, size_bytes=0):
+    with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as database:
+        for number in range(3):
+            database.execute(f"create table if not exists t{number} (name)")
+        database.execute("insert into t0 values (randomblob(?))", (size_bytes,))
+
+
+def test_uploaded_sqlite_file_keeps_its_bytes_in_a_move_and_once_it_is_idle(pair):
+    for name in ("fresh", "idle"):
+        make_database(pair.data("deb1") / name)
+    os.utime(pair.data("deb1") / "idle", (1, 1))
+    uploads = {name: (pair.data("deb1") / name).read_bytes() for name in ("fresh", "idle")}
+    pair.copy("deb1")
+    assert (pair.data("deb2") / "idle").read_bytes() == uploads["idle"]
+    for node in ("deb1", "deb2"):
+        pair.run_on(node)
+        pair.copy(node)
+        assert pair.copy_from(node).send_last()
+        assert {name: (pair.data(other(node)) / name).read_bytes() for name in uploads} == uploads
+
+
+def test_last_copy_has_the_commits_of_a_journal_that_the_section_leaves_out(tmp_path, monkeypatch):
+    pair = CopiedPair(tmp_path, monkeypatch, POLICY + "exclude = *-wal *-shm\n")
+    with writing(pair.data("deb1") / "lists", "pragma journal_mode = wal"):
+        pass
+    assert pair.copy_from("deb1").send_last()
+    assert row_count(pair.data("deb2") / "lists") >= 100
+
+
+def test_other_node_keeps_one_old_version_of_a_database(pair):
+    for _ in range(3):
+        make_database(pair.data("deb1") / "lists")
+        for folder in pair.sites["deb2"].root.var.glob("replaced/svc.sync.1/*"):
+            folder.rename(folder.with_name(f"0{folder.name}"))  # as if a minute had passed
+        pair.copy("deb1")
+    assert len(list(pair.sites["deb2"].root.var.glob("replaced/svc.sync.1/*/lists"))) == 1
+
+
+def test_old_versions_leave_half_of_the_free_room_and_stop_no_copy(pair):
+    (pair.top / "bin/df").write_text("#!/bin/sh\necho Avail; echo 100\n")
+    (pair.top / "bin/df").chmod(0o755)
+    old = pair.sites["deb2"].root.var / "replaced/svc.sync.1/1Z"
+    old.mkdir(parents=True)
+    (old / "file").write_bytes(bytes(300_000))
+    for text in ("1", "2"):
+        pair.write("deb1", {"large": text * 200_000, "small": text})
+        pair.copy("deb1")
+    assert pair.files("deb2") == pair.files("deb1")
+    assert [path.name for path in old.parent.glob("*/*")] == ["small"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_emptied"), [(POLICY, True), (MERGE, True), (POLICY + "keep_replaced = 0\n", False)]
+)
+def test_last_file_may_expire_if_the_other_node_can_keep_it(tmp_path, monkeypatch, policy, is_emptied):
+    pair = CopiedPair(tmp_path, monkeypatch, policy)
+    pair.write("deb1", {"session": "1"})
+    pair.copy("deb1")
+    (pair.data("deb1") / "session").unlink()
+    assert pair.copy_from("deb1").send_first() is is_emptied
+    assert (pair.files("deb2") == {}, findings(pair, "deb1") == []) == (is_emptied, is_emptied)
+
+
+@pytest.mark.parametrize(("pushes", "expected"), [(2, []), (99, [("copy-incomplete", "changing")])])
+def test_pass_during_which_files_change_is_repeated_or_the_copy_warns(pair, monkeypatch, pushes, expected):
+    pair.write("deb1", {"git/HEAD": "", "git/refs/main": "0", "git/objects/0": "0"})
+    rsync = _rsync.RsyncCopy.rsync
+
+    def push_during_pass(resource, *arguments):
+        result = rsync(resource, *arguments)
+        count = len(os.listdir(pair.data("deb1") / "git/objects"))
+        if count <= pushes:
+            pair.write("deb1", {f"git/objects/{count}": "1", "git/refs/main": str(count)})
+        return result
+
+    monkeypatch.setattr(_rsync.RsyncCopy, "rsync", push_during_pass)
+    pair.copy("deb1")
+    assert (findings(pair, "deb1"), pair.files("deb1") == pair.files("deb2")) == (expected, not expected)
+
+
+@pytest.mark.parametrize(("section", "is_numeric"), [("", False), (CONTAINER, True)])
+def test_owners_of_a_container_keep_their_numbers(tmp_path, monkeypatch, section, is_numeric):
+    pair = CopiedPair(tmp_path, monkeypatch, MERGE + section)
+    (tmp_path / "bin/rsync").write_text(f'#!/bin/sh\necho "$*" >>{tmp_path}/rsync.log; exit 1\n')
+    (tmp_path / "bin/rsync").chmod(0o755)
+    assert not pair.copy_from("deb1").send_first()
+    assert ("--numeric-ids" in (tmp_path / "rsync.log").read_text()) is is_numeric
+    assert ("--numeric-ids" in copy_sections(["/srv"], has_containers=is_numeric)[0]) is is_numeric
 
 
 @pytest.mark.parametrize("line", ["", "exclude = store\n", "accept_databases = */store\n"])

@@ -165,7 +165,7 @@ def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_f
     assert [note.key for note in resource.notes()] == ["data-not-copied/kept"]
     assert mover.agent.move_copy("svc", REQUIRED).settle(Settlement.MERGE)
     (aside,) = mover.n2.root.var.glob("replaced/svc.sync.1.own/*")
-    assert contents(aside) == {"both": "written on n2"}
+    assert contents(aside) == own
     assert mover.send() is None
     assert contents(mover.there) == contents(mover.here) == {**own, **contents(mover.here), "both": "on n1"}
 

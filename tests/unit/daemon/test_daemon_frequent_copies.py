@@ -58,6 +58,18 @@ def test_node_that_returns_gets_a_copy_at_once():
     assert scene.calls == [["svc1", "now", "deb2"]] * 2
 
 
+def test_copy_counts_as_current_only_from_a_complete_pass_until_its_node_is_away():
+    scene = Scene(node())
+    scene.copy(1, status=1)
+    assert scene.worker.compared == {"svc1": {}}
+    scene.copy(1)
+    assert scene.worker.compared == {"svc1": {"deb2": scene.state.peers["deb2"].incarnation}}
+    for liveness in (Liveness.UNKNOWN, Liveness.ALIVE):
+        scene.state = node(liveness=liveness)
+        scene.worker.step()
+        assert scene.worker.compared == {"svc1": {}}
+
+
 @pytest.mark.parametrize(("state", "limit_s"), [(State.STOPPED, 1.0), (State.STARTED, 0.0)])
 def test_only_a_running_service_with_data_is_copied(state, limit_s):
     scene = Scene(node(make_instance(state), limit_s))

@@ -51,9 +51,9 @@ def _protect(session: Session, options: argparse.Namespace) -> None:
 
 
 def _sync(session: Session, options: argparse.Namespace) -> None:
+    sources = (options.source, options.fetch_from, options.data_from)
     sync_services(
-        session,
-        WantedSync(options.services, options.all, options.source, options.fetch_from, options.data_from),
+        session, WantedSync(options.services, options.all, *sources, options.bring_back, options.dismiss)
     )
 
 
@@ -86,7 +86,9 @@ def _add_sync_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
     add_value(parser, "--fetch-from", "NODE", "give the running node what is newer on this spare node")
     add_value(parser, "--data-from", "NODE", "whose copied data count, if hbmgr status asks that")
-    add_plan_options(parser, "also replace what is newer there, or used by others")
+    add_repeated(parser, "--bring-back", "PATH", "bring back each change that was set aside there")
+    add_flag(parser, "--dismiss", "end the note about the files that were set aside")
+    add_plan_options(parser, "also replace settings that are newer there, or shared; add new files")
 
 
 COMMANDS = {

@@ -66,23 +66,24 @@ ALARMS = {
         ),
     ),
     "copy-conflict": Alarm(
-        Level([WARNING], remark="shown for ten minutes"),
+        Level([WARNING], remark="lasts until `hbmgr sync` ends it"),
         Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "{subject}: the nodes had different versions of {files}. The running one stays; the other one "
-            "is kept on {peer} in {folder}<. That node had also deleted {deleted}, which the service keeps>",
-            "The nodes had different versions of files of {service}: {files}.",
-            "The running version stays.",
-            "Compare it with {folder} on {peer}.",
+            "{peer} has set aside {files} in {folder}. Changes: {count}, from {minutes}<. A database is "
+            "among them: {database}><. It had also deleted {deleted}>. The running service lacks these "
+            "changes; to list them:",
+            "{peer} has set aside its changes of {service} from {minutes}.",
+            "Files that the service lacks: {count}<, with the database {database}>.",
+            "To list them, bring them back, or end this note:",
         ),
         Case(
             "deleted",
-            "{subject}: {peer} had deleted {deleted}, which the service keeps; {svcname}.log has the names",
+            "{peer} had deleted {deleted}, which the service keeps; to list them:",
             "{peer} had deleted files of {service} before the takeover: {deleted}.",
             "The running service still has them.",
-            "If they must go, delete them again.",
+            "To list them, delete them, or end this note:",
         ),
     ),
     "copy-incomplete": Alarm(
@@ -96,6 +97,14 @@ ALARMS = {
             "The copy of {service} lacks {part} {path}.",
             "That would be missing after a takeover.",
             "Add {options} to the options of {subject}:",
+        ),
+        Case(
+            "changing",
+            "{subject}: {path} has changed during each pass, so its copy may be unusable. Give it a "
+            "replicated disk: see docs/3-run/copies.md",
+            "Data of {service} change faster than they are copied: {path}.",
+            "Their copy may be unusable after a takeover.",
+            "Give them a replicated disk: docs/3-run/copies.md",
         ),
         Case(
             "sqlite",

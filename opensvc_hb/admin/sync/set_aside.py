@@ -1,0 +1,124 @@
+"""How does a person bring back the files that a node has set aside after a takeover, and end their note?"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Sequence
+
+from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.session import Session
+from opensvc_hb.admin.sync.data import SettleData, copy_to
+from opensvc_hb.agent.resource import AsideAction, AsideFile
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.atomic_file import remove_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import printable
+
+LISTED_MAX = 50
+LINE_CHARS_MAX = 1000
+QUESTIONS_MAX = 10
+
+
+@dataclass(frozen=True)
+class SetAsideFiles:
+    """The reply to `ListSetAside`."""
+
+    files: tuple[AsideFile, ...] = ()
+    has_note: bool = False
+
+
+@dataclass(frozen=True)
+class ListSetAside(Request[SetAsideFiles]):
+    """Ask the running node for the changes that were set aside, and that the service lacks."""
+
+    verb = "service sync list aside"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> SetAsideFiles:
+        resources = copy_to(root, node, self.service, ()).resources()
+        files = [file for resource in resources for file in resource.files_set_aside()]
+        has_note = any(note.key.startswith("copy-conflict") for each in resources for note in each.notes())
+        return SetAsideFiles(tuple(sorted(files, key=lambda file: (file.action.value, file.path))), has_note)
+
+
+@dataclass(frozen=True)
+class EndNote(Request[None]):
+    """Remove a node's records of the files that were set aside. The files stay."""
+
+    verb = "service sync end note"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> None:
+        for path in (root.var / "sync").glob(f"*/{self.service}.sync.*.aside-*"):
+            remove_file(path)
+        copy_to(root, node, self.service, ()).renew_status()
+
+
+@dataclass(frozen=True)
+class Review:
+    """The files of one running service."""
+
+    session: Session
+    service: str
+    running_node: str
+    spare_nodes: Sequence[str]  # those that answer
+
+    def find(self) -> SetAsideFiles:
+        return self.session.nodes.send(self.running_node, ListSetAside(self.service))
+
+    def show(self, files: Sequence[AsideFile]) -> None:
+        if files:
+            lines = [f"{self.service}: these changes were set aside, and the running service lacks them:"]
+            for file in files[:LISTED_MAX]:
+                origin = f"from {file.node}:{file.kept}" if file.kept else f"deleted on {file.node}"
+                lines.append(printable(f"  {file.action.value:8} {file.path}  ({origin})", LINE_CHARS_MAX))
+            if len(files) > LISTED_MAX:
+                lines.append(f"  and {len(files) - LISTED_MAX} more; --format json lists all")
+            self.session.report("\n".join(lines))
+
+    def bring_back(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> Sequence[AsideFile]:
+        """Act on the options, or else on the answers; return the changes that are left."""
+        movable = [file for file in files if file.action is not AsideAction.MANUAL]
+        for path in named_paths:
+            if not any(is_below(file.path, [path]) for file in movable):
+                self.session.report(f"{self.service}: nothing can be brought back at {path}")
+        new = [file for file in movable if file.action is AsideAction.ADD]
+        others = [file for file in movable if file.action is not AsideAction.ADD]
+        operator = self.session.operator
+        adds = self.session.has_consent
+        paths = list(named_paths)
+        if operator.is_interactive and not (adds or paths):
+            adds = bool(new) and operator.confirm(f"Add the new files ({len(new)}) to {self.service}?")
+            for file in others if len(others) <= QUESTIONS_MAX else ():
+                question = f"{file.action.value.capitalize()} {printable(file.path)}?"
+                paths += [file.path] if operator.confirm(question, default=False) else []
+        wanted = {*(new if adds else ()), *(file for file in movable if is_below(file.path, paths))}
+        if not wanted:
+            return files
+        for node in self.spare_nodes:
+            request = SettleData(self.service, node, adds_new_files=adds, bring_back=tuple(paths))
+            for line in self.session.nodes.send(self.running_node, request).lines:
+                self.session.report(line)
+        left = self.find().files
+        failed = {(file.path, file.kept) for file in wanted} & {(file.path, file.kept) for file in left}
+        operator.changed = operator.changed or len(failed) < len(wanted)
+        self.session.report(f"{self.service}: changes brought back: {len(wanted) - len(failed)}")
+        if failed:
+            reasons = "a program writes to it, its directory is a link, or the other node does not answer"
+            raise HbError(f"{printable(min(failed)[0])} was not brought back: {reasons}")
+        return left
+
+    def may_end_note(self) -> bool:
+        operator = self.session.operator
+        question = "End the note? The files stay where they were set aside."
+        if operator.is_interactive and not self.session.has_consent and operator.confirm(question, False):
+            return True
+        command = f"hbmgr sync {self.service}"
+        self.session.report(
+            f"To add the new files: {command} --yes\nTo bring any change back: {command} --bring-back PATH\n"
+            f"To end the note: {command} --dismiss"
+        )
+        return False
