@@ -59,8 +59,9 @@ class ReplicaCare:
 
     def _compare(self, state: DrbdStatus, doubt: Doubt, may_yield: bool) -> None:
         """Begin the comparison, if DRBD has connected the replicas without one."""
-        self._is_source = self._is_source or state.is_only_copy
         if not state.is_established:
+            # Idle and apart, a replica may call itself the only copy, and then lose a split brain.
+            self._is_source = state.is_only_copy and (state.is_connected or state.is_primary)
             return
         # An unmarked replica of a primary has been attached below the running service.
         if state.is_primary and doubt is Doubt.MARKED:

@@ -163,10 +163,12 @@ def test_replica_in_doubt_may_start_once_it_is_the_source(node):
         (says(disk="Inconsistent", replication="SyncTarget"), says(peer_role="Primary"), "invalidate"),
         (says("Primary", disk="Inconsistent", replication="SyncTarget"), says("Primary"), "invalidate"),
         (says("Primary", **{**LOST, "peer": "Outdated"}), says("Primary"), "invalidate-remote"),
+        (says(**{**LOST, "peer": "Outdated"}), says(), "invalidate"),
     ],
 )
 def test_replica_that_was_attached_by_hand_is_compared_in_drbds_direction(node, first, then, command):
     node.boot(CLEAN)
+    node.may_yield = True
     node.attach_by_hand(first)
     node.poll(first)
     node.poll(then)
