@@ -111,7 +111,7 @@ OTHER_GROUPS: Groups = {
         Entry("compat", "commands.openha", "create or remove a directory with OpenHA's layout and commands"),
         Entry("decode", "decode", "show the content of a captured heartbeat or heartbeat area"),
         Entry("simulate", "simulate", "test the rules on simulated clusters with random faults"),
-        Entry("replica", "drbd_handler", "tell DRBD whether this node may write without the other copy"),
+        Entry("replica", "drbd_handler", "verify or attach a replica of DRBD; also DRBD's handlers"),
     ],
 }
 
