@@ -141,6 +141,8 @@ class DataCopy:
         stamp = Path(context.var, "sync", context.node, stamp_name)
         has_booted = stamp.exists() and self._resource.wall_clock() - stamp.stat().st_mtime > uptime_s()
         is_empty = self._sets_aside and self._listing is not None and self._sources.is_empty()
+        is_first = self._sets_aside and self._resource.is_first_since_start(self._peer.node)
+        has_started_old = is_first and (is_empty or self._survey.has_gone_back())
         return Examination(
             self._peer,
             self._files,
@@ -150,8 +152,8 @@ class DataCopy:
             self._listing,
             copied_at,
             is_first_source=Path(context.var, synchronize.source_mark_name(context.svcname)).exists(),
-            has_started_empty=is_empty and self._resource.is_first_since_start(self._peer.node),
-            may_have_lost_files=is_empty or (self._sets_aside and has_booted),
+            has_started_old=has_started_old,
+            may_have_lost_files=is_empty or has_started_old or (self._sets_aside and has_booted),
         )
 
     def _is_source_lost(self, examination: Examination) -> bool:

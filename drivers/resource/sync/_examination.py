@@ -42,7 +42,7 @@ class Examination:
     listing: Optional[Listing]  # of this node
     copied_at: Optional[float]  # the stamp of the last copy that this node has sent or received
     is_first_source: bool  # whether `hbmgr add` has taken the data of this node
-    has_started_empty: bool  # whether this run has made no copy yet, and has no file
+    has_started_old: bool  # whether this run has made no copy yet, and its files seem lost or restored
     may_have_lost_files: bool  # whether this node's files may have gone back since its listing
 
     @property
@@ -53,7 +53,7 @@ class Examination:
     @cached_property
     def is_due(self) -> bool:
         """Whether the other node may have changes that this node has not looked at."""
-        has_reason = self._may_have_written or self._has_missed_copy or self.has_started_empty
+        has_reason = self._may_have_written or self._has_missed_copy or self.has_started_old
         return has_reason and self.writes.kept() is None
 
     @property

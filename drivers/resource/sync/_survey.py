@@ -15,7 +15,7 @@ from typing import Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.safe_paths import open_regular
-from opensvc_hb.linux.storage.databases import Database, database_of
+from opensvc_hb.linux.storage.databases import Database, database_of, main_file
 
 from ._listing import Listing, Version
 from ._peer_backup import unescaped
@@ -120,6 +120,18 @@ class Survey:
                 option = "--acls" if attribute.startswith("system.") else "--xattrs"
                 if attribute != _NODE_LABEL and option in self._unset_options:
                     self.lacking.setdefault(option, os.path.normpath(os.fsdecode(path)))
+
+    def has_gone_back(self) -> bool:
+        """Guess from the times whether the files were restored. A deletion would renew its folder's time."""
+        for name, listed in self._earlier.versions.items():
+            if self.versions.get(name) == listed or main_file(name, self._earlier.databases):
+                continue
+            path = Path(self._sources.path_of(name))
+            with contextlib.suppress(OSError):  # the service is at work
+                nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
+                if nearest.lstat().st_mtime_ns < listed.mtime_ns:
+                    return True
+        return False
 
     def digest_of(self, name: bytes) -> Optional[bytes]:
         digest = hashlib.sha256()

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import io
+import json
 import os
 import shutil
 import sqlite3
+import subprocess
 import sys
 import time
 
@@ -20,6 +22,7 @@ from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.drivers.resource.sync import _data_copy, _rsync
 from opensvc_hb.errors import ActionError, HbError
+from tests import released
 from tests.copied_pair import MERGE, NODES, POLICY, CopiedPair, findings, other
 
 pytestmark = [
@@ -30,6 +33,18 @@ pytestmark = [
 NOTE = [("copy-conflict", "")]
 GIT = {"git/HEAD": "", "git/refs/tag": "0", "git/objects/0": "0"}
 MAILDIR = {"mail/cur/0": "0", "mail/new/1": "0", "mail/tmp/2": "0"}
+RELEASED_COPY = """
+import json, pathlib, sys
+import opensvc_hb
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.sync.move_copy import MoveCopy
+from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.node.paths import Root
+assert pathlib.Path(opensvc_hb.__file__).is_relative_to(pathlib.Path.cwd())
+top, node, epochs = sys.argv[1:]
+loader = Loader(Root(pathlib.Path(top)), node, send_request=lambda *_: {"epochs": json.loads(epochs)})
+assert MoveCopy(loader, "svc", DataCopy(tuple({"deb1", "deb2"} - {node}), 300.0, True, True)).send_first()
+"""
 
 
 @pytest.fixture
@@ -252,13 +267,42 @@ def test_restored_spare_that_takes_over_before_a_copy_destroys_no_file_of_the_ol
     assert pair.listed("deb2") == {"edited": "replace", "created": "restore"}
 
 
-def test_node_that_starts_with_an_empty_directory_destroys_no_file_of_the_spare(make_pair):
-    pair = make_pair({"a": "0"})
-    (pair.data("deb1") / "a").unlink()
+@pytest.mark.parametrize(("event", "expected"), [("emptied", "ab"), ("restored", "b"), ("deleted", "")])
+def test_node_that_starts_on_lost_or_restored_data_destroys_no_file_of_the_spare(make_pair, event, expected):
+    pair = make_pair({"a": "0", "b": "0"})
+    for name in expected or "b":
+        (pair.data("deb1") / name).unlink()
+    if event == "restored":
+        os.utime(pair.data("deb1"), (1, 1))
     pair.sites["deb1"].root.run.mkdir(parents=True, exist_ok=True)
     (pair.sites["deb1"].root.run / "svc.started").touch()
     pair.copy("deb1")
-    assert (pair.aside("deb2"), pair.listed("deb1")) == ({("a", "0")}, {"a": "restore"})
+    assert pair.aside("deb2") == {(name, "0") for name in expected}
+    assert pair.listed("deb1") == dict.fromkeys(expected, "restore")
+
+
+@pytest.mark.parametrize("released_node", NODES)
+def test_last_release_sends_and_receives_beside_this_one(tmp_path, monkeypatch, source_of, released_node):
+    pair = CopiedPair(tmp_path, monkeypatch, MERGE)
+
+    def copy(node):
+        if node != released_node:
+            pair.copy(node)
+            return
+        argv = [sys.executable, "-c", RELEASED_COPY, pair.top / node, node, json.dumps(pair.epochs)]
+        source = source_of(released.LAST)
+        subprocess.run(argv, cwd=source, env={**os.environ, "PYTHONPATH": str(source)}, check=True)
+
+    expected = {"first": "0"}
+    pair.write("deb1", expected)
+    for node in (*NODES, "deb1"):
+        pair.run_on(node)
+        for _ in range(2):
+            copy(node)
+        assert pair.files("deb1") == pair.files("deb2") == expected
+        assert findings(pair, other(released_node)) == []
+        expected[f"upload {len(expected)}"] = node
+        pair.write(node, dict([list(expected.items())[-1]]))
 
 
 @BOTH_LINES
