@@ -136,6 +136,7 @@ def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         turn.persist()
     journal_facts = Facts(peer.node, after=HEARD, life=beat.incarnation, sent_at_s=beat.sent_at or None)
     turn.journal("", "peer", f"{peer.node} heard", f"incarnation {beat.incarnation}", facts=journal_facts)
+    turn.dirty.update(turn.summary().offering)  # an offer rests on states that are unknown again
     return replace(
         peer.without_dialogue(),
         # A restarted daemon counts its heartbeats from zero, so forget the old sequence numbers.
