@@ -701,4 +701,17 @@ has_twins=True
            6.5396  stop svc1 on deb2
            7.5984  daemon-resume deb2
         """,
+    "a standby is called off while the store is slow, and the daemon ends before that is stored": """
+        scene links=net:1.0,dio:1.0 start_s=0.3 limit_s=3.0 restart_within_s=2.0 leave_within_s=8.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb1
+           1.5     unfreeze svc1 on deb2
+           5.0     kill deb2
+           5.4     standby deb1 on deb1 entering
+           5.41    store deb1 takes 5.0
+           6.3     daemon-stop deb1
+           6.5     store deb1 works
+           6.6     daemon-start deb1
+        """,
 }

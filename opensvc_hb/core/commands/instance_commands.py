@@ -16,6 +16,7 @@ from itertools import takewhile
 from typing import Callable, Mapping
 
 from opensvc_hb.core.commands import target_commands
+from opensvc_hb.core.commands.rejection import reject
 from opensvc_hb.core.lease import poison_pill, renewal, waiver
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
 from opensvc_hb.core.model import effects as fx
@@ -150,7 +151,7 @@ _FREEZING_VERBS = frozenset({Verb.FREEZE_STOP, Verb.FREEZE_START})
 
 
 def _reply_error(turn: Turn, event: CommandGiven, exit_code: ExitCode, reason: str) -> None:
-    turn.reply(event.command_id, exit_code, f"{event.service}: {reason}")
+    reject(turn, event.command_id, exit_code, f"{event.service}: {reason}")
 
 
 _DISKS_TAKEN_TEXT = "another node has its disks, and may run it unheard: hbmgr status says what to do"
@@ -505,11 +506,11 @@ def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
     if peer is None:
         known_names = ", ".join(turn.config.peers) or "none"
         message = f"{event.node}: not a peer of this node (have {known_names})"
-        turn.reply(event.command_id, ExitCode.NOT_RUNNING, message)
+        reject(turn, event.command_id, ExitCode.NOT_RUNNING, message)
         return
     if any(link.up for link in peer.links.values()):
         message = f"{event.node}: its heartbeats arrive, so it is alive: not confirmed dead"
-        turn.reply(event.command_id, ExitCode.REFUSED, message)
+        reject(turn, event.command_id, ExitCode.REFUSED, message)
         return
     if unreadable_until(turn.state, peer) > turn.now and not event.force:
         message = (
@@ -518,7 +519,7 @@ def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
             "other, then there: hbmgr reload --force. If you know that it is off, confirm it with "
             "--force"
         )
-        turn.reply(event.command_id, ExitCode.REFUSED, message)
+        reject(turn, event.command_id, ExitCode.REFUSED, message)
         return
     turn.journal("", "operator", f"{event.node} confirmed dead by {event.who or 'operator'}", event.reason)
     peer = waiver.begin(turn, peer, event.command_id)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Mapping, Optional
 
+from opensvc_hb.core.commands.rejection import reject
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
@@ -31,7 +32,7 @@ def on_standby_command(turn: Turn, event: StandbyGiven) -> None:
         turn.state = replace(turn.state, standby_commands=(*turn.state.standby_commands, event))
     else:
         error_text = f"{event.order.node}: no such node (have {', '.join(turn.config.nodes)})"
-        turn.reply(event.command_id, ExitCode.NOT_RUNNING, error_text)
+        reject(turn, event.command_id, ExitCode.NOT_RUNNING, error_text)
 
 
 def learn_peer_orders(turn: Turn, _event: object) -> None:

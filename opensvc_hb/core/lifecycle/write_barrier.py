@@ -14,7 +14,6 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.messages import Beat, repeat_beat
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
-from opensvc_hb.errors import ExitCode
 
 # How long the event loop waits for a write of the store, and so the most that a write delays a heartbeat.
 STORE_WAIT_S = 0.03
@@ -73,13 +72,13 @@ class WriteBarrier:
 
     def defer_effect(self, effect: fx.Effect) -> bool:
         """Tell whether an effect must wait for the newest record; `advance` returns it later."""
-        # A start waits, because its epoch must survive a power cut. A success reply waits, because it reports
-        # something as done. The daemon's exit does not wait: it is safe to lose states that were never
-        # announced.
+        # A start waits, because its epoch must survive a power cut. A reply waits, because it reports what
+        # has become of an order: the next daemon would go on with one that was called off only in memory.
+        # The daemon's exit does not wait: it is safe to lose states that were never announced.
         if self.is_open or self.has_write_failed:
             return False
-        is_success_reply = isinstance(effect, fx.Reply) and effect.code is ExitCode.DONE
-        if not is_success_reply and not _is_start(effect):
+        is_result = isinstance(effect, fx.Reply) and not effect.is_rejection
+        if not is_result and not _is_start(effect):
             return False
         self._deferred_effects.append((self._requested_write_seq, effect))
         return True

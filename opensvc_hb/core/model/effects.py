@@ -156,6 +156,7 @@ class Reply:
     command_id: int
     code: ExitCode
     text: str
+    is_rejection: bool = False  # the command was turned down before it changed anything
 
 
 @dataclass(frozen=True)

@@ -77,12 +77,21 @@ def test_only_service_starts_and_command_replies_wait_for_state_to_be_stored():
     assert gate.defer_effect(reply)
     assert not gate.defer_effect(action(2, ActionVerb.STOP))
     assert not gate.defer_effect(fx.Exit("done"))
-    assert not gate.defer_effect(fx.Reply(6, ExitCode.REFUSED, "no such service"))
+    assert not gate.defer_effect(fx.Reply(6, ExitCode.REFUSED, "no such service", is_rejection=True))
     second = gate.next_write_seq()
     assert gate.defer_effect(action(3))
     assert gate.advance(first) == ((action(1), reply), ())
     assert gate.advance(first) == ((), ())
     assert gate.advance(second) == ((action(3),), ())
+
+
+@pytest.mark.parametrize("code", [ExitCode.REFUSED, ExitCode.FAILED])
+def test_answer_that_an_order_was_called_off_waits_until_that_is_stored(code):
+    gate = WriteBarrier()
+    write_seq = gate.next_write_seq()
+    reply = fx.Reply(5, code, "the standby was called off")
+    assert gate.defer_effect(reply)
+    assert gate.advance(write_seq) == ((reply,), ())
 
 
 def test_failed_state_write_blocks_service_starts_but_not_stops():
