@@ -318,6 +318,10 @@ def _unfitness(state: NodeState, instance: Instance) -> Optional[Answer]:
         return not_ready(f"on {node} {health.failed_check}")
     if instance.next_start.last_error is not None:
         return not_ready(f"its last start on {node} failed")
+    death = instance.monitored.first_minute.error
+    if death is not None:
+        fix = f"hbmgr retry {instance.service}"
+        return not_ready(f"it died on {node} within a minute of its start ({death})", fix)
     results = {check.rid: check for check in health.checks}
     for rid in state.config.services[instance.service].required_checks:
         if rid not in results:

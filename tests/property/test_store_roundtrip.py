@@ -29,6 +29,7 @@ INSTANCES = st.builds(
     TEXTS,
     ends_as=st.none() | STATES,
     start_error=st.none() | TEXTS,
+    early_death=st.none() | TEXTS,
     moves=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
     failbacks=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
     moving_to=st.sampled_from(["", "n2"]),

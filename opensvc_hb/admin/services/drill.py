@@ -27,6 +27,7 @@ from opensvc_hb.admin.services import move_outcome
 from opensvc_hb.admin.services.move_outcome import (
     POLL_S,
     RETURN_LIMIT_S,
+    early_deaths,
     failed_start_lines,
     is_bad_compose_file,
     states_text,
@@ -48,6 +49,8 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 PORTS_LIMIT_S = 30.0
+TRIAL_S = 5.0  # the service stays so long on the other node, because a program may die after a good start
+TRIAL_POLL_S = 0.5
 VERSION_LIMIT_S = 60.0
 _RESOURCE_DOWN_RULE = "O9"  # a resource is down, and no monitor restarts it
 Ports = Sequence[Sequence[str]]  # pairs of TCP port and IP address
@@ -97,15 +100,20 @@ class Move:
     ports: Ports
     left: str
     node: str
+    stay_s: float = 0.0  # how long the service must stay up there
 
     def __call__(self, session: Session) -> ExcusedPorts:
         root = session.root
         give_order(root, "switch", self.service, DRILL_REASON, to=self.node)
+        stay_until = time.monotonic() + self.stay_s
         alarms = unstarted_stack_lines(root, lambda: query_status(root), self.members)
         if alarms:
             raise Refused("\n".join([f"not all stacks have started on {self.node}:", *alarms]))
         excused = [port for port, address in self.ports if not self._await_port(root, port, address)]
         _require_up(root, self.members, self.node)  # the ports also answer if the service has come back
+        while time.monotonic() < stay_until:
+            time.sleep(TRIAL_POLL_S)
+            _require_up(root, self.members, self.node)
         if excused:
             numbers = " ".join(dict.fromkeys(excused))
             session.report(
@@ -173,7 +181,7 @@ def run_drill(session: Session, name: str) -> Optional[Drill]:
     if trip["group"][1:]:
         session.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
 
-    away = Move(name, members, ports, source, target)
+    away = Move(name, members, ports, source, target, TRIAL_S if home == source else 0.0)
     steps = _drill_steps(away, home)
     if home != source:
         session.report(f"an earlier hbmgr drill {name} was interrupted: this one continues it")
@@ -182,6 +190,7 @@ def run_drill(session: Session, name: str) -> Optional[Drill]:
     began_s = time.time()
     plan = Plan(["drill", name, *["--yes"] * session.has_consent], [name], steps, Trip(home))
     results = _run(session, plan, away, home)
+    _require_no_new_death(session, members, status)
     tested = {port for port, _address in ports}
     for excused in results_of(ExcusedPorts, results):
         tested.difference_update(excused.ports)
@@ -199,7 +208,7 @@ def _home(root: Root, name: str, status: NodeStatus) -> Optional[str]:
 def _drill_steps(move: Move, home: str) -> list[Step]:
     if move.node == home:
         return [Step(f"move {move.service} back to {home}", move)]
-    back = replace(move, left=move.node, node=home)
+    back = replace(move, left=move.node, node=home, stay_s=0.0)
     return [
         Step(
             f"move {move.service} from {home} to {move.node}", move, InOrder([AwaitRest(move.members), back])
@@ -226,8 +235,19 @@ def _run(session: Session, plan: Plan, move: Move, home: str) -> list[object]:
         service = query_service(root, move.service)
         if home in runs_on(service):  # even if a test has failed there, no move is left to do
             mark_finished(session, "drill", move.service)
-        error.args = ("\n".join([str(error), *(lines or [f"{move.service} is {states_text(service)}"])]),)
+        lines = lines or [f"{move.service} is {states_text(service)}"]
+        lines += early_deaths(query_status(root), move.members).values()
+        error.args = ("\n".join([str(error), *lines]),)
         raise
+
+
+def _require_no_new_death(session: Session, members: Sequence[str], before: NodeStatus) -> None:
+    """A manager may restart a program so fast that no test of the drill sees its deaths."""
+    known = early_deaths(before, members)
+    for place, text in early_deaths(query_status(session.root), members).items():
+        if place not in known:
+            raise Refused(text)
+        session.report(f"warning: {text}")
 
 
 def _answers(port: str, address: str) -> bool:

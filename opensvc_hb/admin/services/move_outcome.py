@@ -6,7 +6,7 @@ The daemon answers as soon as it knows of the failure. The way back takes a mome
 from __future__ import annotations
 
 import contextlib
-from typing import Callable, Optional, Sequence
+from typing import Callable, Iterable, Optional, Sequence
 
 from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.service.loader import Loader
@@ -42,6 +42,17 @@ def is_started(service: ServiceStatus) -> bool:
 
 def states_text(service: ServiceStatus) -> str:
     return ", ".join(f"{state} on {node}" for node, state in states_of(service).items())
+
+
+def early_deaths(status: NodeStatus, names: Iterable[str]) -> dict[tuple[str, str], str]:
+    """Describe each spare on which one of these services has not stayed up, by service and node."""
+    deaths = {}
+    for name in names:
+        service = status["services"].get(name, {})
+        for node, readiness in service.get("readiness", {}).items():
+            if readiness["fix"] == f"hbmgr retry {name}" and states_of(service).get(node) == "STOPPED":
+                deaths[name, node] = f"{name}: {readiness['cause']}. After the repair: {readiness['fix']}"
+    return deaths
 
 
 def failed_start_lines(read_status: Callable[[], NodeStatus], names: Optional[Sequence[str]]) -> list[str]:

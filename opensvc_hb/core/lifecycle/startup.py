@@ -17,7 +17,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import DaemonStarted
 from opensvc_hb.core.model.instance import Copies, Freeze, Instance, LastOwner, Purpose
 from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
-from opensvc_hb.core.model.monitored_resources import MonitoredResources
+from opensvc_hb.core.model.monitored_resources import FirstMinute, MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, RUNNING, UP, ActionVerb, Avail, State
@@ -184,7 +184,10 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
         monitored=MonitoredResources(
-            moves=move_times, owed_to=frozenset(record.owed_to), failbacks=record.failbacks
+            moves=move_times,
+            owed_to=frozenset(record.owed_to),
+            failbacks=record.failbacks,
+            first_minute=FirstMinute(record.early_death),
         ),
         uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new_svc),
     )

@@ -14,6 +14,7 @@ RESET_NOTICE = "this node is about to be reset"  # begins the guardian's report 
 RESET_WARNING = "this node will be reset"  # begins the earlier line in the guardian's log
 RESET_CANCELLED = "the node is not reset"  # ends a later line, if the reset was not needed
 DRILL_REASON = "hbmgr drill"  # the reason that a drill gives for its moves
+RETRY_REASON = "hbmgr retry"  # begins the reason of a target that `retry` has given again
 
 
 class UnprovenCheck(NamedTuple):

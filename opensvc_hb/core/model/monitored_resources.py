@@ -1,7 +1,8 @@
 """The records of an instance's monitored resources, and how each event updates them.
 
 Decides nothing: `services/resource_monitor` does, by the rows of `rules/monitor_table`. Answers are kept
-while the service runs here, restarts and moves for as long as they count; only the moves are stored.
+while the service runs here, restarts and moves for as long as they count; the moves, and a
+death in the first minute, are stored.
 """
 
 from __future__ import annotations
@@ -66,6 +67,17 @@ class WatchedResource:
 
 
 @dataclass(frozen=True)
+class FirstMinute:
+    """The deaths of a service's programs soon after its start. Only `services/first_minute` changes it."""
+
+    error: Optional[str] = None  # why this node is not ready for the service; only this field is stored
+    may_be_shared: bool = False  # whether a failure on the next node disproves `error`
+    follows_start: bool = False  # whether this daemon has begun the present run; False for an adopted one
+    died_at: Optional[float] = None  # the last death in a run whose first death was early
+    unrepaired: Optional[str] = None  # the message of that death, until a probe finds all up
+
+
+@dataclass(frozen=True)
 class MonitoredResources:
     """All of an instance's monitored resources, and its automatic moves, past and owed."""
 
@@ -77,6 +89,7 @@ class MonitoredResources:
     is_prepared: bool = False  # `pre_monitor_action` has run
     # since when another node could take the service; set only while a resource has `link_lost_at`
     spare_since: Optional[float] = None
+    first_minute: FirstMinute = FirstMinute()
 
     @property
     def is_all_up(self) -> bool:

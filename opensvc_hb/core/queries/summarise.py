@@ -345,6 +345,7 @@ def _stored_record(instance: Instance) -> StoredInstance:
         target=instance.target,
         ends_as=final_state,
         start_error=instance.next_start.last_error,
+        early_death=instance.monitored.first_minute.error,
         moves=tuple(map(math.ceil, instance.monitored.moves)),
         owed_to=tuple(sorted(instance.monitored.owed_to)),
         uninformed_peers=tuple(sorted(instance.uninformed)),

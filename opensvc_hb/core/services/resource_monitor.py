@@ -53,7 +53,7 @@ from opensvc_hb.core.rules.monitor_table import (
     RestartBudget,
     decide_monitored,
 )
-from opensvc_hb.core.services import link_wait, switchover
+from opensvc_hb.core.services import first_minute, link_wait, switchover
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.turn import Turn, begin_stop, decision_inputs
 from opensvc_hb.core.writers import pending_stop
@@ -87,10 +87,13 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         return
     reports = {report.rid: report for report in event.resources}
     records = instance.monitored
+    restarted = set()
     for monitored in turn.config.services[instance.service].monitoring.resources:
         report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
         record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
         record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
+        if new_manager_restarts(record, report.manager_restarts):
+            restarted.add(monitored.rid)
         record = _count_manager_restarts(turn, instance, monitored, record, report.manager_restarts)
         if monitored.is_address and _was_restored(record):
             record = replace(record, restarts=())  # each restart of the network removes a healthy address
@@ -98,7 +101,8 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     if all(resource.status is ProbeStatus.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
-        turn.put(replace(instance, monitored=records))
+        instance = turn.put(replace(instance, monitored=records))
+    first_minute.note_probes(turn, instance, frozenset(restarted))
 
 
 def _was_restored(record: WatchedResource) -> bool:
@@ -242,6 +246,7 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     if not monitoring.resources or not instance.verified:
         return
     if instance.state is not State.STARTED:
+        instance = first_minute.follow_state(turn, instance)
         cleared_state = clear_probes(instance.monitored)
         if cleared_state is not instance.monitored:
             turn.put_quiet(replace(instance, monitored=cleared_state))
@@ -447,7 +452,7 @@ def _begin_recovery(turn: Turn, instance: Instance, resource: Monitored) -> Inst
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "freeze-stop")
     reason = f"{resource.rid} was down here{_detail_suffix(instance.monitored.resource(resource.rid))}"
-    instance = _begin_recovery(turn, instance, resource)
+    instance = first_minute.forget(turn, _begin_recovery(turn, instance, resource))  # the freeze says more
     instance = pending_stop.freeze_after(instance, Freeze(FROZEN_BY_MONITOR, reason, ""))
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 

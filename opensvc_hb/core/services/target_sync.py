@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.edge import RETRY_REASON
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, check_without_result
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.replace import replace
@@ -16,6 +17,7 @@ from opensvc_hb.core.model.states import FAILED, FROZEN, UP, Avail, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.rules.situation import RetryTiming, Rule
+from opensvc_hb.core.services import first_minute
 from opensvc_hb.core.storage.reservations import keep_frozen
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 from opensvc_hb.core.writers import next_start, pending_stop
@@ -40,6 +42,8 @@ def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance
     # A new target from an operator means that the cause of the failed start was fixed.
     if is_new and instance.state is State.STOPPED:
         instance = next_start.with_failure(instance, None)
+    if is_new and order.reason.startswith(RETRY_REASON):
+        instance = first_minute.forget(turn, instance)
     instance = turn.put(replace(next_start.request_retry(instance, retry), target=order))
     turn.persist()
     turn.send()

@@ -18,7 +18,9 @@ class Daemon:
         self.states, self.fails, self.switched = {"n1": "STARTED", "n2": there}, fails, []
         monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", self.answer)
         monkeypatch.setattr(drill_command, "flush_journal", lambda _place: None)
+        monkeypatch.setattr(drill, "TRIAL_S", 0.0)
         self.findings = []
+        self.readiness = {}
         self.versions = itertools.repeat(__version__)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
@@ -41,6 +43,7 @@ class Daemon:
             self.states = {node: "STARTED" if node == message["to"] else "STOPPED" for node in self.states}
         instances = {node: {"state": state} for node, state in self.states.items()}
         web = {"service": "web", "nodes": ["n1", "n2"], "instances": instances}
+        web["readiness"] = dict(self.readiness)
         off = {**web, "service": "off", "instances": {"n1": {"state": "FROZEN_STOP"}}}
         return {
             "status": {

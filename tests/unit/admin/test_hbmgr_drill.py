@@ -233,3 +233,29 @@ def test_drill_of_all_services_skips_those_not_running(place, monkeypatch, capsy
     assert "off is left out" in capsys.readouterr().out
     with pytest.raises(HbError, match="name one service, or write --all"):
         drill_command.drill(argparse.Namespace(format="text", service="web", all=True, yes=True), place)
+
+
+DIED = {"answer": "not ready", "cause": "it died on n2", "fix": "hbmgr retry web", "chosen": False}
+
+
+def test_drill_fails_if_the_application_has_died_unseen_on_the_other_node(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    monkeypatch.setattr(drill, "unstarted_stack_lines", lambda *_: daemon.readiness.update(n2=DIED))
+    with pytest.raises(HbError, match="it died on n2"):
+        daemon.drill(place)
+    assert daemon.switched == ["n2", "n1"]
+
+
+def test_short_drill_says_that_an_earlier_death_still_counts(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    daemon.readiness["n2"] = DIED
+    daemon.drill(place)
+    assert "warning: web: it died on n2. After the repair: hbmgr retry web" in daemon.run.output
+
+
+def test_drill_fails_if_the_service_leaves_during_its_stay_on_the_other_node(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    monkeypatch.setattr(drill, "TRIAL_S", 600.0)
+    monkeypatch.setattr(drill.time, "sleep", lambda _s: daemon.states.update(n1="STARTED", n2="STOPPED"))
+    with pytest.raises(HbError, match="did not stay up on n2"):
+        daemon.drill(place)

@@ -45,6 +45,7 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
     Users deploy and prune compose stacks without the cluster, so the nodes of a stack are compared anew.
     """
+    from opensvc_hb.admin.services.move_outcome import early_deaths
     from opensvc_hb.agent.monitoring.parted_stacks import has_engine, stacks_of
     from opensvc_hb.agent.support.daemon_link import compare_nodes
 
@@ -58,6 +59,7 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
     require_current_daemon(root, status)
     findings = [finding for finding in findings_of(status) if finding["service"] in instances]
     lines = finding_lines(status, filter(_matters_after_move, findings))
+    lines += early_deaths(status, instances).values()
     for line in lines:
         print(f"warning: {line}", file=sys.stderr)
     if lines and has_stacks and sys.stdin.isatty():

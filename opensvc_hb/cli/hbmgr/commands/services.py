@@ -16,6 +16,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
     warn_of_downtime,
     warn_of_unstarted_stacks,
 )
+from opensvc_hb.core.model.edge import RETRY_REASON
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_status
@@ -34,6 +35,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         _require_services(options.command, services, query_status(node_root))
     message = {"request": "command", "verb": options.command, "services": services}
     message.update(force=options.force, reason=options.reason)
+    if options.command == "retry":
+        message["reason"] = f"{RETRY_REASON}: {options.reason}" if options.reason else RETRY_REASON
     if options.to is not None:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
