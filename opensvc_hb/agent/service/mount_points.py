@@ -14,7 +14,7 @@ import errno
 import glob
 import os
 from pathlib import Path
-from typing import Collection, Iterator, NamedTuple
+from typing import Collection, Iterator, Mapping, NamedTuple
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.holdings import file_holdings
@@ -92,11 +92,7 @@ class MountPoints:
         bound = binding_pids(paths)  # after a boot, such a unit needs its directory again
         removable = [path for path in paths if path not in bound]
         troubles = [*self._fill_reserve(len(paths)), *self._write_rules(removable)]
-        for path in _unmounted(list(bound)):
-            if not names_in(path):
-                problem = f"the empty {path} stays, because process {bound[path]} has bound it"
-                remedy = "give each job its guard"
-                troubles.append(Trouble(path, f"{problem}. A job may take it for the data: {remedy}"))
+        troubles += _kept_directories(paths, bound)
         if self._unused() and not (is_started(self._root, self._name) or busy_packager()):
             # An action that has the lock tidies at its end.
             with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
@@ -154,6 +150,22 @@ class MountPoints:
         except (HbError, OSError) as error:
             problem = f"a job may find an empty mount point, because {file} was not renewed"
             yield Trouble(str(file), f"{problem}: {error}")
+
+
+def _kept_directories(paths: list[str], bound: Mapping[str, int]) -> Iterator[Trouble]:
+    """Name the mount points that stay although nothing is mounted on them."""
+    for path in _unmounted(paths):
+        if _has_files(path):
+            problem = f"{path} is not mounted, and has files of this node, perhaps from a package's upgrade"
+            yield Trouble(path, f"{problem}. A job may take them for the data: move them away")
+        elif path in bound:
+            problem = f"the empty {path} stays, because process {bound[path]} has bound it"
+            yield Trouble(path, f"{problem}. A job may take it for the data: give each job its guard")
+
+
+def _has_files(folder: str) -> bool:
+    """Hidden files do not count: `hbmgr remove` leaves one, and so may a shell."""
+    return any(not name.startswith(".") for _, _, names in os.walk(folder) for name in names)
 
 
 def rules_file(root: Root, svcname: str) -> Path:

@@ -14,6 +14,7 @@ FILES_MAX = 300  # the most files that are read in one directory tree
 _SET_ASIDE = re.compile(r"\.before-[^/]*-\d{8}-\d{6}")  # an old directory that `hbmgr add` has renamed
 IGNORED_FILE = re.compile(
     r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+|/docker/key\.json)$"
+    r"|/(\.[^/]*\.lock|\.lock)$"  # as .certbot.lock; a visible one, such as composer.lock, may be a setting
     rf"|{_SET_ASIDE.pattern}"
 )
 _SETTINGS_BYTES_MAX = 16 << 20

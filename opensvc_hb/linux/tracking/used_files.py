@@ -18,6 +18,7 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.safe_paths import other_writer
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking.data_paths import is_backup, is_below, is_disk_type, is_node_folder
+from opensvc_hb.linux.tracking.file_trees import differs_by_host
 from opensvc_hb.linux.tracking.settings import paths_in, settings_texts
 
 MATCHES_MAX = 300  # the most files of one pattern or directory
@@ -42,6 +43,11 @@ _MINOR_VERSION = re.compile(r"(\.so\.\d+)[.\d]+$")
 def is_system_file(path: str) -> bool:
     """Tell whether a file only has to exist on each node, whatever its content."""
     return _OF_THE_SYSTEM.match(os.path.realpath(path)) is not None
+
+
+def may_be_setting(path: str) -> bool:
+    """Tell whether a path is no log, lock or backup, and nothing that each node makes for itself."""
+    return not (_NODES_OWN.match(path) or _NODES_OWN.match(f"{path}/") or differs_by_host(path))
 
 
 class NamedFiles(NamedTuple):

@@ -14,6 +14,7 @@ from opensvc_hb.agent.adapters.comparison.facts import (
     ADDRESS_ORIGIN,
     CONTENT_ORIGIN,
     JOB_ORIGIN,
+    REST_ORIGIN,
     SYSTEM_ORIGIN,
     ServiceFacts,
 )
@@ -23,9 +24,10 @@ from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
-from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.data_paths import contains, is_below
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings
 from opensvc_hb.linux.tracking.last_equal import Newer, file_name, remember
 from opensvc_hb.node.atomic_file import WriteError
@@ -92,6 +94,17 @@ def _is_empty(tree: str, description: Description) -> bool:
     )
 
 
+def _missing_rest(described: Sequence[DescribedFact]) -> Iterator[DescribedFact]:
+    """Yield the rest of each directory that has only what a sync has sent; any other one is the node's."""
+    sent = {fact.name for fact in described if fact.origin != REST_ORIGIN}
+    for fact in described:
+        if fact.origin == REST_ORIGIN:
+            folder = Path(fact.name).parent
+            entries = [f"{folder}/{name}" for name in names_in(folder)]
+            if entries and all(path in sent or contains(path, sent) for path in entries):
+                yield fact
+
+
 def _unfollowed_link(path: str) -> Optional[UnsafeLink]:
     try:
         real_path(path)
@@ -143,7 +156,7 @@ class NodeComparison(ServiceFacts):
         for (origin, kind, name), own in self._driver_facts.items():
             if (origin, kind) == (JOB_ORIGIN, "job") and described and name not in described_jobs:
                 facts.append(DescribedFact(origin, kind, name, fix=own.fix))
-        return facts
+        return [*facts, *_missing_rest(described)]
 
     def _is_library(self, tree: str) -> bool:
         """Tell whether containers read a directory that is too large on this node to hold settings."""

@@ -34,7 +34,7 @@ from opensvc_hb.agent.service.ports import ServicePorts
 from opensvc_hb.linux.containers.declared import is_one_off
 from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.containers.stack import Stack
-from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
@@ -44,7 +44,8 @@ from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import recent_writes
-from opensvc_hb.linux.tracking.data_paths import contains, is_below, written_files
+from opensvc_hb.linux.tracking.certbot import renewal_state
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, written_files
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings, is_node_identity
 from opensvc_hb.linux.tracking.outside_needs import may_be_the_nodes
 from opensvc_hb.linux.tracking.settings import (
@@ -54,7 +55,7 @@ from opensvc_hb.linux.tracking.settings import (
     required_settings,
     settings_texts,
 )
-from opensvc_hb.linux.tracking.used_files import UsedFiles
+from opensvc_hb.linux.tracking.used_files import SHARED_KEY_FOLDER, UsedFiles, may_be_setting
 from opensvc_hb.node.comparison_records import (
     DescribedFact,
     Description,
@@ -66,6 +67,8 @@ SYSTEM_ORIGIN = "system"
 ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
 CONTENT_ORIGIN = "image content"  # its facts have a digest of the image, and only excuse a different ID
 JOB_ORIGIN = "#jobs"  # like the ID of a resource, so that its facts may bring their own values
+REST_ORIGIN = "rest"  # its facts are the further entries of a directory from which single files are sent
+REST_MAX = 10  # the most such entries of one directory
 TREE_KINDS = ("settings in", "too many files in")
 
 
@@ -209,6 +212,11 @@ class ServiceFacts:
         for user in login_users(list(filter(self._is_compared, [*paths, *guessed_paths]))):
             known += [Fact("uid of", user), Fact("groups of", user)]
         used = self._used_file_facts(settings, root_pids, user_pids)
+        state_paths = renewal_state(fact.name for fact in used.known if self._is_followed(fact.name))
+        if state_paths:  # these name further files, such as the credentials for a DNS provider
+            settings.known.extend(self._tree_facts(state_paths))
+            known += self._tree_facts(state_paths)
+            used = self._used_file_facts(settings, root_pids, user_pids)
         return _Found(
             known=[*known, *used.known, *process_facts(root_pids)],
             guessed=[*settings.guessed, *used.guessed, *process_facts(user_pids)],
@@ -314,6 +322,21 @@ class ServiceFacts:
             if not self._is_compared(script) and is_below(os.path.realpath(script), [etc]):
                 yield self._described(script, Fact("file", script))
 
+    def _rest_facts(self, known: Sequence[Fact]) -> Iterator[DescribedFact]:
+        """Yield what a sync leaves out of the directories that it would create on a node."""
+        names = {fact.name for fact in known}
+        trees = [fact.name for fact in known if fact.kind in TREE_KINDS]
+        folders = {str(Path(fact.name).parent) for fact in known if fact.kind == "file"}
+        for folder in sorted(filter(self._is_followed, folders)):
+            if is_node_folder(folder) or SHARED_KEY_FOLDER.fullmatch(folder) or is_below(folder, trees):
+                continue
+            entries = [f"{folder}/{name}" for name in sorted(names_in(folder))[:FILES_MAX]]
+            rest = [path for path in entries if path not in names and not contains(path, names)]
+            rest = [path for path in rest if self._is_followed(path) and may_be_setting(path)]
+            advice = f"sync sends only a part of {folder}; add that directory to config_paths"
+            for path in rest[:REST_MAX]:
+                yield self._described(REST_ORIGIN, Fact("needed path", path, fix=advice))
+
     def _described(self, origin: str, fact: Fact) -> DescribedFact:
         value = self._fact_value(fact)
         return DescribedFact(origin, fact.kind, fact.name, value, fact.fix, fact.must_exist, fact.must_match)
@@ -331,6 +354,7 @@ class ServiceFacts:
         general = self._general_facts()
         facts = self._holding_facts(general)
         facts += self._synced_script_facts()
+        facts += self._rest_facts(general.known)
         for (origin, _, _), fact in self._driver_facts.items():
             facts.append(self._described(origin, fact))
         facts += set(self._port_facts())

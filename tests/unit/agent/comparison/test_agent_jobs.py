@@ -246,6 +246,13 @@ def test_mount_point_stays_while_another_process_has_bound_it(nodes, source, sta
     assert not folder.exists()
 
 
+@pytest.mark.parametrize(("name", "is_named"), [("data/mysql/ibdata1", True), ("data/.keep", False)])
+def test_files_in_a_bare_mount_point_are_named(nodes, name, is_named):
+    nodes.write(name)
+    troubles = configure_mount(nodes, nodes.top / "data").review([])
+    assert [trouble.subject for trouble in troubles] == [str(nodes.top / "data")] * is_named
+
+
 def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(nodes):
     (nodes.top / "link").symlink_to("my data")
     configure_mount(nodes, nodes.top / "link")
