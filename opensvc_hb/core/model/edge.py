@@ -86,3 +86,7 @@ def without_outcome(reason: str) -> str:
 
 def is_of_drill(reason: str) -> bool:
     return DRILL_REASON in reason
+
+
+def is_of_retry(reason: str) -> bool:
+    return reason.startswith(RETRY_REASON)

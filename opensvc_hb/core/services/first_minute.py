@@ -17,6 +17,8 @@ from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ProbeStatu
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.turn import Turn
 
+ROUND_S = 3 * STABLE_S  # enough for a move away, an early death there, and the first minute here
+
 
 def note_probes(turn: Turn, instance: Instance, restarted: frozenset[str]) -> None:
     """Judge a running service by its new probes; a manager has just restarted the resources `restarted`."""
@@ -30,8 +32,9 @@ def note_probes(turn: Turn, instance: Instance, restarted: frozenset[str]) -> No
     programs = [instance.monitored.resource(resource.rid) for resource in resources if resource.is_program]
     dead = [probe for probe in programs if probe.status is ProbeStatus.DOWN or probe.rid in restarted]
     has_other_cause = any(_is_fault_of_base(probe, programs) for probe in probes)
-    if dead and not has_other_cause and (is_early or record.died_at is not None or record.error is not None):
-        record = _with_death(record, dead[0], turn.now)
+    if dead and not has_other_cause:
+        is_shared = _has_come_back_by_failure(turn, instance)
+        record = FirstMinute() if is_shared else _with_death(record, dead[0], turn.now)
     elif all(probe.status is ProbeStatus.UP for probe in probes):
         up_since = max(instance.since, record.died_at or instance.since)
         record = FirstMinute() if turn.now >= up_since + STABLE_S else replace(record, unrepaired=None)
@@ -42,6 +45,18 @@ def _is_fault_of_base(probe: WatchedResource, programs: list[WatchedResource]) -
     """A lost disk or link has its own finding, which ends with the fault."""
     is_base_down = probe.status is ProbeStatus.DOWN and probe not in programs
     return is_base_down or probe.cause in NODE_FAULTS | STORAGE_FAULTS
+
+
+def _has_come_back_by_failure(turn: Turn, instance: Instance) -> bool:
+    """Tell whether the monitor has just moved the service away, and a peer's monitor has moved it back."""
+    has_just_left = any(
+        turn.now - ROUND_S < moved_at < instance.since for moved_at in instance.monitored.moves
+    )
+    entries = [peer.table.get(instance.service) for peer in listed_peers(turn.current(), instance.service)]
+    return has_just_left and any(
+        entry is not None and entry.monitor_moves > 0 and entry.epoch == instance.epoch - 1
+        for entry in entries
+    )
 
 
 def _with_death(record: FirstMinute, probe: WatchedResource, now: float) -> FirstMinute:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.edge import RETRY_REASON
+from opensvc_hb.core.model.edge import is_of_retry
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, check_without_result
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.replace import replace
@@ -42,7 +42,7 @@ def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance
     # A new target from an operator means that the cause of the failed start was fixed.
     if is_new and instance.state is State.STOPPED:
         instance = next_start.with_failure(instance, None)
-    if is_new and order.reason.startswith(RETRY_REASON):
+    if is_new and is_of_retry(order.reason):
         instance = first_minute.forget(turn, instance)
     instance = turn.put(replace(next_start.request_retry(instance, retry), target=order))
     turn.persist()

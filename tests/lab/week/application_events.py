@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from opensvc_hb.core.model.monitored_resources import STABLE_S
 from tests.lab.week.machine_events import cut_all_power, outage_s, without_spare
 from tests.lab.week.week_base import LIMIT_S, type_on
 from tests.lab.week.week_site import (
@@ -20,6 +21,8 @@ from tests.lab.week.week_site import (
     UNITS,
     Week,
 )
+from tests.nodes import LabError
+from tests.waiting import poll
 
 PHP_WORKERS = 5  # Debian's pm.max_children
 
@@ -27,8 +30,21 @@ PHP_WORKERS = 5  # Debian's pm.max_children
 # -- an application needs patience ----------------------------------------------------------------
 
 
+def _outlast_first_minute(week: Week) -> None:
+    """These events strike a settled service. Deaths just after its start would count against its node."""
+    (node,) = (node for node in week.pair if "shop" in week.services_on(node))
+
+    def is_settled() -> bool:
+        instance = node.daemon_status()["services"]["shop"]["instances"][node.name]
+        return instance["since_s"] > STABLE_S
+
+    if not poll(is_settled, LIMIT_S, pause_s=2.0):
+        raise LabError(f"shop has not run for a minute\n{week.report()}")
+
+
 def mistype_and_reboot(week: Week) -> None:
     """The service moves, so the node with the mended file must serve when the other one shuts down."""
+    _outlast_first_minute(week)
     typo = "/etc/nginx/conf.d/typo.conf"
     mistake = f"echo 'gzipp on;' >{typo}; ! systemctl restart nginx"
     type_on(week.servers, f"{mistake}; sleep 25; rm {typo}; systemctl restart nginx")
@@ -47,6 +63,7 @@ def crash_three_times_without_spare(week: Week) -> None:
                 week.plain.run(f"systemctl restart {PHP_UNIT}", LIMIT_S)
             week.wait_until_served(4.0)
 
+    _outlast_first_minute(week)
     without_spare(week, crash_three_times)
 
 

@@ -86,6 +86,14 @@ def test_death_on_the_next_node_too_does_not_count_against_the_first(died):
 
 
 @pytest.mark.slow
+def test_service_that_dies_on_each_node_in_turn_counts_against_none(died):
+    died.do("resource svc1 down on deb1", "resource svc1 down on deb2")
+    assert died.world.nodes_running("svc1") == ["deb2"]
+    died.do("switch svc1 on deb2")
+    assert [died.answer(node).readiness for node in ("deb1", "deb2")] == [Readiness.READY] * 2
+
+
+@pytest.mark.slow
 def test_death_after_the_first_minute_does_not_count():
     cluster = Cluster("monitor=switch")
     cluster.world.run(STABLE_S)
