@@ -101,7 +101,7 @@ def _take_over(folder: Path, session: Session) -> None:
     wait_until(lambda: "-> STARTED" in text_of(journal_copy), WAIT_LIMIT_S)
     _kill(f"{folder}/n1")
     _wait_for_states(n2, "UNKNOWN +STARTED")
-    for command in (*STATUS_COMMANDS, "hbmgr events web"):
+    for command in ("hbmgr status", *STATUS_COMMANDS, "hbmgr events web"):
         session.report(_transcript(n2, command))
     nodes = [node for node, _lines in groupby(text_of(folder / "web.log").split())]
     if nodes != ["n1", "n2"]:
