@@ -76,13 +76,12 @@ def test_restored_owner_waits_alone_and_rejoins_with_the_new_key_files_and_data(
     site.boot(n2)
     lab.wait_state("n2", "web", "STARTED")
     lab.wait(lambda: finding(n2, "node-restored"), "n2 shows it too")
-    print(n2.hbmgr("status").out)
     assert n2.hbmgr("switch", "web").status == 5
     assert n1.hbmgr("rejoin", "n2", "--format", "json").json()["changed"] is False
 
     with (n2.root / "etc/opensvc/hb/hb.conf").open("a") as settings:
         settings.write("restart_within = 70\n")
-    print(n2.hbmgr("rejoin", "n1").check().out)
+    n2.hbmgr("rejoin", "n1").check()
     assert (files(n1), (n1.root / "srv/conf/site").read_text()) == ("a b", "new\n")
     assert "restart_within = 70" in (n1.root / "etc/opensvc/hb/hb.conf").read_text()
     assert n2.hbmgr("rejoin", "n1", "--format", "json").json()["changed"] is False
@@ -95,6 +94,7 @@ def test_restored_owner_waits_alone_and_rejoins_with_the_new_key_files_and_data(
 def test_node_with_an_old_key_rejoins_and_a_service_that_was_removed_stays_off(lab, site):
     n1, n2 = lab.nodes
     lab.add_service(ProbeService("gone"))
+    lab.wait(lambda: all("gone" in node.status()["services"] for node in lab.nodes), "all have the file")
     lab.hand_over("gone")
     restore = back_up(lab, n2)
     n1.hbmgr("remove", "gone", "--yes").check()
@@ -102,12 +102,12 @@ def test_node_with_an_old_key_rejoins_and_a_service_that_was_removed_stays_off(l
     n2.kill()
     restore()
     (n2.root / "etc/opensvc/hb/key").unlink()
-    site.lab.boot("n2")
+    lab.boot("n2")
     site.prepare(n2)
     n2.hbmgr("keygen").check()
     n2.start_daemon()
 
-    print(n1.hbmgr("rejoin", "n2").check().out)
+    n1.hbmgr("rejoin", "n2").check()
     lab.wait_state("n2", "gone", "FROZEN_STOP")
     assert finding(n2, "node-restored") is None
     n1.hbmgr("switch", "web").check()
@@ -128,11 +128,10 @@ def test_one_backup_counts_after_both_nodes_were_restored_from_different_times(l
     site.boot(n2)
     lab.wait(lambda: all(finding(node, "node-restored") for node in lab.nodes), "both notice")
     lab.hold(lambda: places(lab) == [], TIMEOUT_S, "nothing starts")
-    print(n1.hbmgr("status").out)
 
-    print(n1.hbmgr("rejoin", "n2", "--keep").check().out)
+    n1.hbmgr("rejoin", "n2", "--keep").check()
     lab.wait_state("n2", "web", "STARTED")
-    print(n1.hbmgr("rejoin", "n1").check().out)
+    n1.hbmgr("rejoin", "n1").check()
     assert [(files(node), (node.root / "srv/up/a").read_text()) for node in lab.nodes] == [("a", "old\n")] * 2
 
 
@@ -150,7 +149,6 @@ def test_node_that_was_away_for_long_waits_for_the_node_with_the_newer_data(lab,
     alarm = lab.wait(lambda: finding(n1, "copy-is-old"), "n1 says what a start would lose")
     assert alarm["facts"]["peer"] == "n2"
     lab.hold(lambda: places(lab) == [], 2 * TIMEOUT_S, "nothing starts")
-    print(n1.hbmgr("status").out)
     site.boot(n2)
     lab.wait_state("n2", "web", "STARTED")
     site.expect(n1, "a b")
