@@ -36,7 +36,7 @@ WAIT_LIMIT_S = 60.0
 # Root may signal any process. In a PID namespace, a node of the demo cannot see those of real services.
 ISOLATED = ("unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", '"$@"; exit', "sh")
 NODE_FILES = ("hb/nodes", "hb/monitor", "web.env", "web.sh")  # below etc/opensvc; conf.d/demo has their texts
-STATUS_COMMANDS = ("svcmon", "svcmgr -s web print status")
+COMMANDS_AFTER_TAKEOVER = ("hbmgr status", "svcmon", "svcmgr -s web print status", "hbmgr events web")
 INTRODUCTION = "They are real daemons in a temporary folder. A real cluster is not touched."
 
 
@@ -91,8 +91,7 @@ def _start_service(folder: Path, session: Session) -> None:
     _wait_for_states(n1, "FROZEN_STOP +FROZEN_STOP")
     _transcript(n1, "hbmgr on web")  # if it fails, the wait below shows the status
     _wait_for_states(n1, "(?s)all is well.*STARTED +STOPPED")
-    for command in STATUS_COMMANDS:
-        session.report(_transcript(n1, command))
+    session.report(_transcript(n1, "svcmon"))
 
 
 def _take_over(folder: Path, session: Session) -> None:
@@ -101,7 +100,7 @@ def _take_over(folder: Path, session: Session) -> None:
     wait_until(lambda: "-> STARTED" in text_of(journal_copy), WAIT_LIMIT_S)
     _kill(f"{folder}/n1")
     _wait_for_states(n2, "UNKNOWN +STARTED")
-    for command in ("hbmgr status", *STATUS_COMMANDS, "hbmgr events web"):
+    for command in COMMANDS_AFTER_TAKEOVER:
         session.report(_transcript(n2, command))
     nodes = [node for node, _lines in groupby(text_of(folder / "web.log").split())]
     if nodes != ["n1", "n2"]:

@@ -77,8 +77,9 @@ def test_demo_shows_heartbeat_status_before_and_after_takeover_on_two_screens(wo
     for node, transcript in (("n1", before), ("n2", after)):
         table = output_of(f"{node}# svcmon", transcript)
         assert (svcmon_cell("app", table), svcmon_cell("hb", table)) == ("up", "up"), output
-        tree = output_of(f"{node}# svcmgr -s web print status", transcript)
-        assert re.search(r"'- hb#0 +\.\.\.\. up +hb\.openha", tree), output
+    tree = output_of("n2# svcmgr -s web print status", after)
+    assert re.search(r"'- hb#0 +\.\.\.\. up +hb\.openha", tree), output
+    assert "ALARM n1 is silent" in output_of("n2# hbmgr status", after)
     assert re.search(r"n1 -> n2 .* n1 was silent: taken over", output_of("n2# hbmgr events web", after))
     assert "Never two at once" in after
     lines = output.splitlines()
