@@ -20,7 +20,8 @@ from tests.vm.week.disk_check import block_sums
 
 RESOURCE = """\
 resource web { device /dev/drbd0; disk /dev/own-disk; meta-disk internal;
-  net { protocol C; ping-int 1; timeout 9; }  disk { fencing resource-and-stonith; c-min-rate 10M; }
+  net { protocol C; ping-int 1; timeout 9; max-buffers 8000; }
+  disk { fencing resource-and-stonith; c-min-rate 10M; c-max-rate 1G; c-fill-target 1M; }
   handlers { fence-peer "/usr/bin/hbmgr replica fence-peer";
              split-brain "/usr/bin/hbmgr replica split-brain"; }
   on deb1.opensvc.com { address 10.42.1.1:7789; }  on deb2.opensvc.com { address 10.42.1.2:7789; } }
@@ -140,8 +141,8 @@ class Replicated(ReplicatedService):
                 node.run(line, STATE_LIMIT_S).check()
 
     def full_comparisons(self, node):
-        """Count the resyncs of the whole disk since a node's boot."""
-        sizes_kib = re.findall(r"will sync (\d+) KB", node.run("dmesg").check().out)
+        """Count the resyncs of the whole disk since the last call."""
+        sizes_kib = re.findall(r"will sync (\d+) KB", node.run("dmesg --read-clear").check().out)
         return sum(int(size) > 0.9 * 1024 * self.bed.own_disk_mib for size in sizes_kib)
 
 
@@ -315,8 +316,11 @@ def test_restored_volume_is_compared_and_never_overwrites_the_good_replica(clust
     assert cluster.differing_blocks(active) == 0
     tell("a snapshot of the primary came back while the service was off")
 
+
+def test_clean_snapshot_is_compared_and_service_returns_after_both_lose_power(cluster, bed, tell):
+    deb1 = bed.deb1
     cluster.turn("off", deb1)
-    comparisons = cluster.full_comparisons(deb1)
+    cluster.full_comparisons(deb1)
     for node in bed.nodes:
         node.run(STOP_DRBD).check()
     snapshots = {node: cluster.snapshot(node) for node in bed.nodes}
@@ -327,7 +331,7 @@ def test_restored_volume_is_compared_and_never_overwrites_the_good_replica(clust
     active = cluster.turn("on", deb1)
     [spare] = set(bed.nodes) - {active}
     cluster.write_file(active, "after-clean-snapshot")
-    assert (cluster.differing_blocks(active), cluster.full_comparisons(deb1)) == (0, comparisons)
+    assert (cluster.differing_blocks(active), cluster.full_comparisons(deb1)) == (0, 0)
     spare.run(STOP_DRBD).check()
     copy_disk(snapshots[spare], spare.disks[0])
     spare.run(START_DRBD, 120).check()
@@ -349,9 +353,9 @@ def recipe(heading):
     return list(filter(None, (re.findall(r"(?m)^    (both|n1|n2)# +(.+)", block) for block in blocks)))
 
 
-def test_verification_repairs_a_block_and_the_recipes_bring_one_backup_back(cluster, bed, tell):
+def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
     deb1, deb2 = bed.nodes
-    add_checksums, discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
+    add_checksums, _discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
     for node in bed.nodes:
         node.run("sed -i 's/ping-int 1;/& verify-alg crc32c;/' /etc/drbd.d/web.res").check()
     cluster.type_lines(add_checksums)
@@ -375,6 +379,10 @@ def test_verification_repairs_a_block_and_the_recipes_bring_one_backup_back(clus
     deb1.wait_for(lambda: deb1.read(verified) != "1 0\n", "its end is noted")
     tell("the monthly verification has run")
 
+
+def test_recipes_bring_the_data_of_one_backup_back(cluster, bed, tell):
+    deb1, deb2 = bed.nodes
+    _add_checksums, discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
     cluster.write_file(deb1, "yesterday")
     snapshot = cluster.snapshot(deb1)
     cluster.write_file(deb1, "today")
