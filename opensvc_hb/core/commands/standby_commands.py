@@ -9,6 +9,7 @@ from typing import Mapping, Optional
 
 from opensvc_hb.core.commands.rejection import reject
 from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.lease.self_fencing import KILLED_STOP_TEXT
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Phase
@@ -211,10 +212,19 @@ def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, 
     if active_names:
         exit_code = ExitCode.FAILED if is_heard else ExitCode.UNKNOWN
         return exit_code, f"{reply}; still active there: {', '.join(active_names)}"
+    killed_names = _killed_stops(turn) if node == turn.config.node and issued.number == standby.number else []
+    if killed_names:
+        return ExitCode.FAILED, f"{reply}; the stop of {', '.join(killed_names)} {KILLED_STOP_TEXT}"
     outdated_nodes = " and ".join(peer.node for peer in live_peers if not peer.standby)
     if outdated_nodes:
         reply += f"; the program on {outdated_nodes} knows no standby, and raises alarms while {node} is off"
     return ExitCode.DONE, reply
+
+
+def _killed_stops(turn: Turn) -> list[str]:
+    """Return the services that the guardian has ended since this node's last order."""
+    kill_times = {name: instance.next_start.guardian_killed_at for name, instance in turn.instances.items()}
+    return [name for name, at in kill_times.items() if at is not None and at >= turn.state.standby_at]
 
 
 def _active_on(turn: Turn, node: str) -> list[str]:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Mapping, Optional
 
+from opensvc_hb.core.lease.renewal import is_lease_valid, uses_lease
+from opensvc_hb.core.lease.self_fencing import KILLED_STOP_TEXT
 from opensvc_hb.core.model.events import CommandGiven
 from opensvc_hb.core.model.instance import Instance, Waiter, obstacle
 from opensvc_hb.core.model.messages import PROBING
@@ -118,6 +120,8 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         if reply is None and turn.now > waiter.deadline:
             hint = f"hbmgr events {name} shows why it fails"
             reply = ExitCode.TIMED_OUT, f"target {instance.target.state.value}, and still retried: {hint}"
+        if reply is not None and waiter.was_stop_killed and waiter.verb is Verb.OFF:
+            reply = ExitCode.FAILED, f"{reply[1]}; its stop {KILLED_STOP_TEXT}"
         if reply is not None:
             replies[waiter] = reply
     for waiter, (exit_code, reply_text) in replies.items():
@@ -179,7 +183,11 @@ def _off_or_hold_reply(
     name = instance.service
     legacy_nodes = [peer.node for peer in turn.peers.values() if not peer.follows_targets]
     wanted = frozenset({State.FROZEN_STOP, State.FORCE_STOP}) if goal is TargetState.OFF else FROZEN | FAILED
-    maybe_up = [peer.node for peer in silent_peers if goal is TargetState.OFF and _may_run_on(peer, instance)]
+    maybe_up = [
+        peer.node
+        for peer in silent_peers
+        if goal is TargetState.OFF and (_may_run_on(peer, instance) or _may_take_over(turn, peer, instance))
+    ]
     reply_notes = []
     for peer in silent_peers:
         consequence = "may run it until it does" if peer.node in maybe_up else "follows as soon as it does"
@@ -228,6 +236,14 @@ def _may_run_on(peer: Peer, instance: Instance) -> bool:
         return instance.epoch < instance.highest_epoch
     is_running = peer_entry.state in RUNNING and peer_entry.epoch >= instance.epoch
     return is_running or peer_entry.state is State.START_READY
+
+
+def _may_take_over(turn: Turn, peer: Peer, instance: Instance) -> bool:
+    """Tell whether this node is isolated, and a silent peer may start a service that it believes to be on."""
+    entry = peer.table.get(instance.service)
+    if entry is None or entry.state is not State.STOPPED or peer.is_gone:
+        return False
+    return uses_lease(turn.state) and not is_lease_valid(turn.state, turn.now)
 
 
 def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optional[_Reply]:

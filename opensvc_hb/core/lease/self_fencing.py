@@ -16,7 +16,7 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ACTIVE, CANCELLABLE
+from opensvc_hb.core.model.states import ACTIVE, CANCELLABLE, State
 from opensvc_hb.core.queries.evidence import lease_evidence
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.rules.situation import LeaseLoss
@@ -24,6 +24,7 @@ from opensvc_hb.core.turn import Turn, begin_stop, guardian_timeout_s
 from opensvc_hb.core.writers import next_start, pending_stop
 
 GUARD_UPDATE_SHARE = 0.02  # smallest extension, as a fraction of the timeout, that is sent to the guardian
+KILLED_STOP_TEXT = "was killed, because the lease of this node has ended"
 
 
 def with_stop_reason(instance: Instance, reason: str) -> Instance:
@@ -83,6 +84,9 @@ def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
             instance = turn.instances.get(name)
             if instance is None:
                 continue
+            if instance.state is State.STOPPING:
+                waiters = tuple(replace(waiter, was_stop_killed=True) for waiter in instance.pending)
+                instance = replace(instance, pending=waiters)
             instance = turn.put_quiet(next_start.note_guardian_kill(instance, turn.now))
             if not instance.verified or instance.state not in ACTIVE:
                 continue
