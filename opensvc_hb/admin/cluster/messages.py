@@ -67,9 +67,9 @@ def _install(node: str, url: str, session: Session) -> None:
 
 
 def _warn_of_version(session: Session, node: str, url: str, found: MessageFacts) -> None:
-    version = ".".join(map(str, found.version)) or "an unknown version"
+    version = ".".join(map(str, found.apprise_version)) or "an unknown version"
     for target in targets_of(url):
-        for text in apprise.shortcomings(target, found.version):
+        for text in apprise.shortcomings(target, found.apprise_version):
             session.report(f"warning: {text}, and {node} has {version}: see docs/4-operate/monitoring.md")
 
 
@@ -93,7 +93,7 @@ class MessageFacts:
     has_apprise: bool
     can_install: bool
     install_line: str
-    version: tuple[int, ...] = ()  # of Apprise, if it matters for the URL
+    apprise_version: tuple[int, ...] = ()  # () unless it matters for the URL
 
 
 @dataclass(frozen=True)

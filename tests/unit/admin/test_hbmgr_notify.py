@@ -3,12 +3,14 @@
 import json
 import os
 from argparse import Namespace
-from dataclasses import replace
+from dataclasses import is_dataclass, replace
+from typing import get_type_hints
 
 import pytest
 
-from opensvc_hb.admin.cluster.messages import remove_url, set_url
+from opensvc_hb.admin.cluster.messages import DescribeMessages, remove_url, set_url
 from opensvc_hb.admin.nodes.transport import Nodes
+from opensvc_hb.admin.requests import REQUESTS, answer_other_node
 from opensvc_hb.cli.hbmgr.changes.notify import COMMANDS
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.incidents import messenger, wording
@@ -183,6 +185,18 @@ def test_refused_recipient_is_a_finding_and_the_others_get_one_mail(session):
         assert daemon.variants_after(0, 310, 320, 400, 410) == ["recipient"]
     assert len(server.messages) == 1
     assert "left@example.com" in daemon.worker.findings[0].facts["reason"]
+
+
+def test_facts_survive_the_keys_that_a_reply_by_ssh_gets(pair):
+    request = DescribeMessages("a://b")
+    reply = answer_other_node(pair.roots["n2"], "n2", request.as_message())
+    assert request.read_reply(reply) == request.answer(pair.roots["n2"], "n2")
+
+
+def test_no_reply_has_a_field_with_the_name_of_the_transports_key():
+    replies = [get_type_hints(request.answer)["return"] for request in REQUESTS.values()]
+    clashes = [each for each in replies if is_dataclass(each) and "version" in get_type_hints(each)]
+    assert [each for each in clashes if get_type_hints(each)["version"] is not str] == []
 
 
 def test_word_of_release_0_7_counts_for_each_target():
