@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.sim.invariants import checker
+from opensvc_hb.sim.invariants.evaluations import MISSED_EVALUATION
 from opensvc_hb.sim.invariants.needless import NEEDLESS_STOP
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import run_trial
+from tests.sim.mutants import MUTANTS, applied
 
 pytestmark = pytest.mark.slow
 
@@ -28,6 +31,14 @@ def test_failed_stop_after_a_stall_does_not_delay_the_reset():
 def test_held_service_obeys_off_as_soon_as_the_lease_returns():
     plots = ("target_against_freeze", "given_back_without_a_lease")
     assert run_trial(Profile.TARGETS, 138, 8, plots, nodes=2).violation is None
+
+
+def test_service_that_no_turn_evaluates_is_found_without_the_invariant_of_its_rule(monkeypatch):
+    monkeypatch.setattr(checker, "check_targets", lambda *_: None)
+    mutant = next(each for each in MUTANTS if "is not evaluated" in each.name)
+    with applied(mutant):
+        violation = run_trial(mutant.profile, mutant.seed, 8, mutant.plots).violation
+    assert violation.invariant == MISSED_EVALUATION
 
 
 @pytest.mark.xfail(

@@ -9,6 +9,7 @@ import pytest
 from opensvc_hb.core.rules.monitor_table import MONITOR_RULES, decide_monitored
 from opensvc_hb.core.rules.table import RULES, decide
 from opensvc_hb.core.services import negotiation, resource_monitor
+from opensvc_hb.sim.invariants.evaluations import EvaluationChecker
 from opensvc_hb.sim.scenarios import profiles
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.reloads import delay_lines
@@ -108,6 +109,7 @@ def decided(monkeypatch):
         return rule
 
     monkeypatch.setattr(profiles, "PlacementScenarios", RareScenarios)
+    monkeypatch.setattr(EvaluationChecker, "check", lambda *_: None)  # its decisions are only on a copy
     monkeypatch.setattr(negotiation, "decide", recorded)
     monkeypatch.setattr(resource_monitor, "decide_monitored", recorded_monitored)
     return hit

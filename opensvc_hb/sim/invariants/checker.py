@@ -37,6 +37,7 @@ from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.clones import has_clone_heard, is_undetectable_clone
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.backlog import BacklogChecker
+from opensvc_hb.sim.invariants.evaluations import EvaluationChecker
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
 from opensvc_hb.sim.invariants.moves import MoveChecker
@@ -117,6 +118,7 @@ class Checker:
         self.writes = WriteChecker(world, self.must)  # checks the writes to shared disks
         self._disk_checker = ReservationChecker(world, self.must)
         self._backlog_checker = BacklogChecker(self.must)
+        self._evaluation_checker = EvaluationChecker(self.must)
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
@@ -275,6 +277,7 @@ class Checker:
                 ):
                     self._check_freeze_kept(name, old_instance, instance)
         self._backlog_checker.check(node, core_state)
+        self._evaluation_checker.check(node, core_state, effects, self.world.now)
         self._check_standby(node, core_state)
         if last_state is not None and core_state.config.relations.neighbours:
             check_relations(last_state, core_state, effects, self.must)
