@@ -41,6 +41,11 @@ def test_service_that_no_turn_evaluates_is_found_without_the_invariant_of_its_ru
     assert violation.invariant == MISSED_EVALUATION
 
 
+@pytest.mark.parametrize(("seed", "number"), [(11538243840, 7), (11538243860, 2)])
+def test_standby_that_was_refused_does_not_return_after_a_restart(seed, number):
+    assert run_trial(Profile.CONFIRMED, seed, number).violation is None
+
+
 @pytest.mark.xfail(
     reason="the promise of a stop takes the crash notice back", raises=KnownFaultSeen, strict=True
 )
