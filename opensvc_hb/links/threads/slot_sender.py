@@ -150,9 +150,7 @@ class SlotSender(Sender):
                 problem = "it is another disk than before: if that is meant, systemctl restart opensvc-hb"
                 raise OSError(errno.ESTALE, f"{self.link.device}: {problem}")
             self._beat_id_at_open = self._beat_id_in(slot_content)
-            lease = self._lease_in(slot_content)
-            if lease is not None and lease.run_time_s > beat.run_time_s:
-                self._put(RunTimeFound(self.link.id, lease.run_time_s))
+            self._compare_run_time(slot_content, beat)
         is_beat_older = (beat.incarnation, beat.sequence) < self._beat_id_at_open
         self._no_write_reason = ""
         if is_beat_older:
@@ -161,7 +159,7 @@ class SlotSender(Sender):
             self._put(SlotFound(self.link.id, *self._beat_id_at_open))
         return is_beat_older
 
-    def _check_other_writer(self) -> None:
+    def _check_other_writer(self, beat: Beat) -> None:
         """Report a duplicate node name if another writer left a heartbeat at least as new as ours."""
         # An older heartbeat in the slot is only a delayed write of our own.
         if self._last_written is None:
@@ -172,6 +170,12 @@ class SlotSender(Sender):
             return  # the read-back will fail too, and report the error
         if slot_content != self._last_written and self._beat_id_in(slot_content) >= self._last_id:
             self._put(DuplicateNodeDetected(self.link.id))
+            self._compare_run_time(slot_content, beat)  # this thread may come from a snapshot of the memory
+
+    def _compare_run_time(self, slot_content: bytes, beat: Beat) -> None:
+        lease = self._lease_in(slot_content)
+        if lease is not None and lease.run_time_s > beat.run_time_s:
+            self._put(RunTimeFound(self.link.id, lease.run_time_s))
 
     def _beat_id_in(self, slot_content: bytes) -> tuple[int, int]:
         lease = self._lease_in(slot_content)
@@ -192,7 +196,7 @@ class SlotSender(Sender):
         datagram, next_offset = self._seal_beat(queued.beat)
         slot = encode_slot(datagram, self._slot.cluster_tag, self._lease(queued.beat, began_at, datagram))
         slot_content = self._make_slot_prefix(queued.beat) + slot
-        self._check_other_writer()
+        self._check_other_writer(queued.beat)
         write_and_read_back(self._slot, slot_content)
         self._last_written = slot_content
         self._last_id = (queued.beat.incarnation, queued.beat.sequence)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import queue
 import struct
+from dataclasses import replace
 
 import pytest
 
@@ -13,6 +14,7 @@ from opensvc_hb.core.model.events import (
     DuplicateNodeDetected,
     OwnLinkListening,
     OwnSlotUnchanged,
+    RunTimeFound,
     SlotWritten,
 )
 from opensvc_hb.links.carrier import Received
@@ -80,6 +82,20 @@ def test_write_by_another_machine_to_own_disk_heartbeat_is_reported_before_overw
         taken = take_until(inbox, lambda event: isinstance(event, SlotWritten))
         assert (DuplicateNodeDetected(DISK.id) in taken) is is_reported
         wait_for(lambda there=there: disk.content != there, "another beat on the disk")
+
+
+def test_sender_from_a_snapshot_of_the_memory_reports_the_later_run_time_in_its_slot(disk_end):
+    disk, inbox, links = disk_end
+
+    def write(sequence, run_time_s):
+        links.send(replace(make_beat(sequence), run_time_s=run_time_s), with_table=False)
+        return take_until(inbox, lambda event: isinstance(event, SlotWritten))
+
+    write(900, 90)
+    later_life = disk.content
+    write(7, 20)
+    disk.content = later_life
+    assert RunTimeFound(DISK.id, 90) in write(8, 20)
 
 
 def network_listener(inbox, sessions):
