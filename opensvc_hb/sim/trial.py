@@ -143,7 +143,7 @@ class Trial:
 
     def do(self, line: str) -> None:
         keyword = line.partition(" ")[0]
-        if keyword in ("lose-store", "restore", "revert"):
+        if keyword in _DISK_REPLACEMENTS:
             self.checker.forget_node_history(line.split()[1])
         elif keyword == "copy-on":
             self.checker.forget_node_history(line.split()[1] + CLONE_SUFFIX)
@@ -154,9 +154,13 @@ class Trial:
         self.checker.witness.on_script_line(line)
         self.checker.calm_since = self.world.now  # the checker's time limits restart with each script line
         self.checker.needs.observe_all()
+        run_times = {node: host.run_time_s for node, host in self.world.hosts.items()}
         with self.checker.operator() if keyword in _OPERATOR_VERBS else nullcontext():
             self.script.do(line)
         self.checker.needs.observe_all()
+        if keyword in _DISK_REPLACEMENTS:
+            node = line.split()[1]
+            self.checker.restores.on_disk_replaced(node, run_times[node])
         if keyword == "revert":
             self.checker.on_revert(line.split()[1])
         self.checker.late_s = max(self.checker.late_s, self.network.faults.delay_s)
@@ -170,4 +174,5 @@ class Trial:
         LivenessPhase(self.spec, self.world, self.checker, self.do).perform(self._timeouts_changed)
 
 
+_DISK_REPLACEMENTS = ("lose-store", "restore", "revert")
 _OPERATOR_VERBS = frozenset(verb.value for verb in Verb) | {"confirm-dead", "agent-thaw"}

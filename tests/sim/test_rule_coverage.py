@@ -48,7 +48,7 @@ node may run (U0, M7). In a trial neither a boot (O12, O13) nor an operator (O17
 cluster's back. Conversations reach these rows."""
 
 
-class RareScenarios(profiles.PlacementScenarios):
+class RareScenarios(profiles.RestoreScenarios):
     """Scenarios for the rows that no profile reaches."""
 
     def frozen_in_agent(self, node):
@@ -108,7 +108,7 @@ def decided(monkeypatch):
         hit.add(rule.id)
         return rule
 
-    monkeypatch.setattr(profiles, "PlacementScenarios", RareScenarios)
+    monkeypatch.setattr(profiles, "RestoreScenarios", RareScenarios)
     monkeypatch.setattr(EvaluationChecker, "check", lambda *_: None)  # its decisions are only on a copy
     monkeypatch.setattr(negotiation, "decide", recorded)
     monkeypatch.setattr(resource_monitor, "decide_monitored", recorded_monitored)

@@ -5,16 +5,18 @@
 
 from __future__ import annotations
 
+from typing import Iterable, Optional
+
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus
 from opensvc_hb.sim.cluster.actions import Action
-from opensvc_hb.sim.cluster.copied_data import copy_data, copy_stamps, is_copy_late
-from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.hosts import Host, ServiceData
 from opensvc_hb.sim.cluster.shared_state import SimState
 
 PROBE_AFTER_S = 0.3  # the agent probes a service this long after the guardian acted on it
 PROBE_TAKES_S = 0.05  # seconds from the order to probe a service until the report
+LATE_INTERVALS = 3  # the agent calls a copy late after so many intervals
 
 
 def action_ended(sim_state: SimState, node: str, action: Action, event: ActionFinished) -> None:
@@ -32,7 +34,8 @@ def action_ended(sim_state: SimState, node: str, action: Action, event: ActionFi
     elif action.run_id == host.run_id:
         sim_state.post(node, event)
         service = host.config.services.get(event.service)
-        if event.verb is ActionVerb.RESTART or (service is not None and service.required_checks):
+        has_report = sim_state.settings.copy_every_s or (service is not None and service.required_checks)
+        if event.verb is ActionVerb.RESTART or has_report:
             schedule_probe(sim_state, node, event.service)
 
 
@@ -82,3 +85,27 @@ def make_report(host: Host, service: str) -> ResourcesReported:
     return ResourcesReported(
         service, avail, parts, failed=failed_reports, all_up=avail is Avail.UP, missing=missing
     )
+
+
+def copy_data(sim: SimState, host: Host, name: str, nodes: Iterable[str]) -> None:
+    """Replace the data of these nodes by those of a host."""
+    for node in nodes:
+        spare = sim.hosts[node]
+        data = host.data_of(name)
+        spare.data[name] = spare.data_of(name)._replace(writes=data.writes)
+        host.data[name] = ServiceData(data.writes, {**data.stamps, node: sim.now})
+
+
+def copy_stamps(host: Host, name: str) -> dict[str, Optional[float]]:
+    """Return the time of the last copy to each spare, as the agent's status has it."""
+    return {node: host.data_of(name).stamps.get(node) for node in spares_of(host, name)}
+
+
+def is_copy_late(sim: SimState, host: Host, name: str) -> bool:
+    overdue_at = sim.now - LATE_INTERVALS * sim.settings.copy_every_s
+    stamps = copy_stamps(host, name).values()
+    return name in host.running and any(stamp is None or stamp < overdue_at for stamp in stamps)
+
+
+def spares_of(host: Host, name: str) -> list[str]:
+    return [node for node in host.config.services[name].nodes if node != host.name]

@@ -6,13 +6,11 @@ interval, and at once when one of the two daemons is new. The last copy of a pla
 
 from __future__ import annotations
 
-from typing import Iterable, Optional
-
-from opensvc_hb.sim.cluster.hosts import Host, ServiceData, Write
+from opensvc_hb.sim.cluster.agents import copy_data, schedule_probe, spares_of
+from opensvc_hb.sim.cluster.hosts import Host, Write
 from opensvc_hb.sim.cluster.shared_state import SimState
 
 WRITE_EVERY_S = 2.0
-LATE_INTERVALS = 3  # the agent calls a copy late after so many intervals
 
 
 class CopiedData:
@@ -40,7 +38,7 @@ class CopiedData:
 
     def _copy_if_due(self, host: Host, name: str) -> None:
         sim = self._sim
-        for node in _spares(host, name):
+        for node in spares_of(host, name):
             spare = sim.hosts[node]
             if not self._can_copy(host, spare) or spare.runner.occupies(name):
                 continue
@@ -54,6 +52,7 @@ class CopiedData:
             self.regular_copy_at[key] = sim.now if is_regular else 0.0
             self._occasions[key] = occasion
             copy_data(sim, host, name, [node])
+            schedule_probe(sim, host.name, name)
 
     def _can_copy(self, host: Host, spare: Host) -> bool:
         if any(each.core is None or each.paused for each in (host, spare)):
@@ -64,27 +63,3 @@ class CopiedData:
     def _has_network(self, sender: Host, listener: Host) -> bool:
         networks = [link for link in sender.config.links_from(sender.name) if not link.type.is_slot]
         return not networks or any((link.id, listener.name) not in self._sim.cuts for link in networks)
-
-
-def copy_data(sim: SimState, host: Host, name: str, nodes: Iterable[str]) -> None:
-    """Replace the data of these nodes by those of a host."""
-    for node in nodes:
-        spare = sim.hosts[node]
-        data = host.data_of(name)
-        spare.data[name] = spare.data_of(name)._replace(writes=data.writes)
-        host.data[name] = ServiceData(data.writes, {**data.stamps, node: sim.now})
-
-
-def copy_stamps(host: Host, name: str) -> dict[str, Optional[float]]:
-    """Return the time of the last copy to each spare, as the agent's status has it."""
-    return {node: host.data_of(name).stamps.get(node) for node in _spares(host, name)}
-
-
-def is_copy_late(sim: SimState, host: Host, name: str) -> bool:
-    overdue_at = sim.now - LATE_INTERVALS * sim.settings.copy_every_s
-    stamps = copy_stamps(host, name).values()
-    return name in host.running and any(stamp is None or stamp < overdue_at for stamp in stamps)
-
-
-def _spares(host: Host, name: str) -> list[str]:
-    return [node for node in host.config.services[name].nodes if node != host.name]

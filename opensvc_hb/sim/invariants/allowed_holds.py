@@ -81,12 +81,15 @@ HOLDS: Mapping[str, Hold] = {
     "S4": Hold("it has died on the other node", "", Excuses.has_died_elsewhere),
     "Y2": Hold("somebody works on this node", _ONLINE, Excuses.is_in_standby),
     "Y3": Hold("the same, and no other node can take it", _ONLINE, Excuses.is_in_standby),
+    "T4": Hold("its files and data may be old", "rejoin {node}", Excuses.was_restored),
+    "R18": Hold("a start would lose data", "start {service} on {node} force", Excuses.may_have_old_copy),
     **dict.fromkeys(("R1", "R2", "R3"), Hold("a relation", "start {service} on {node} force", _is_related)),
 }
 
 # The rules that may keep a service down when the other node is gone for good, by rule ID.
 OUTAGES_WITHOUT_PEER: Mapping[str, Hold] = {
     **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3", "R1", "R2", "R3")},
+    **{row: HOLDS[row] for row in ("T4", "R18")},
     "O15": Hold("a try would take over from a silent node", _CONFIRM_DEAD, Excuses.retry_needs_consent),
     "U7": Hold("takeover = ask", "start {service} on {node}", Excuses.is_takeover_manual),
     "U6": Hold("it may run there without a daemon", _CONFIRM_DEAD, Excuses.is_pinned),
@@ -112,6 +115,8 @@ REPAIRS: Mapping[str, Fact] = {
 # The rows that withhold a takeover, each with the fact that it needs whenever a node journals it.
 WITHHELD_TAKEOVERS: Mapping[str, Fact] = {
     "F2": Excuses.may_have_met_obstacle,
+    "R18": Excuses.may_have_old_copy,
+    "T4": Excuses.was_restored,
     "U3": Excuses.was_restart_promised,
     "U5": Excuses.was_left_running,
     "U6": Excuses.is_pinned,

@@ -16,6 +16,7 @@ from typing import Iterator, Optional
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
+from opensvc_hb.core.model.events import Event
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
@@ -42,9 +43,11 @@ from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
 from opensvc_hb.sim.invariants.moves import MoveChecker
 from opensvc_hb.sim.invariants.needless import NeedChecker
+from opensvc_hb.sim.invariants.old_data import OldDataChecker
 from opensvc_hb.sim.invariants.relations import check_relations
 from opensvc_hb.sim.invariants.replies import ReplyChecker
 from opensvc_hb.sim.invariants.reservations import ReservationChecker
+from opensvc_hb.sim.invariants.restores import RestoreChecker
 from opensvc_hb.sim.invariants.stalls import StallChecker
 from opensvc_hb.sim.invariants.suspend import SuspendChecker
 from opensvc_hb.sim.invariants.takeover import TakeoverChecker
@@ -122,8 +125,12 @@ class Checker:
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
+        self.restores = RestoreChecker(self.witness, self.must)
+        self._old_data_checker = OldDataChecker(self.witness, self.must)
         world.on_step = self._check_step
-        world.on_events = self.witness.on_events
+        world.on_events = self._on_events
+        world.on_written = self._old_data_checker.on_written
+        world.on_rejoin = self.restores.on_rejoin
         world.on_send = self._on_send
         world.on_notice = self.witness.on_send
         world.on_occupied = self._on_service_up
@@ -150,6 +157,8 @@ class Checker:
         """Reset the checks for a node that was restored from a snapshot."""
         host = self.world.hosts[node]
         self._last_states[node] = (host.run_id, host.core)
+        order = None if host.core is None else host.core.guard_order
+        self._guarded_by_node[node] = frozenset(() if order is None else order.services)
         self._beat_checker.allow_silence(node)
         self._suspend_checker.on_revert(node)
 
@@ -161,12 +170,21 @@ class Checker:
 
     # -- callbacks from the world -------------------------------------------------------------
 
+    def _on_events(self, node: str, events: tuple[Event, ...]) -> None:
+        self.witness.on_events(node, events)
+        if self.world.settings.has_run_time:
+            self.restores.on_events(node, events)
+            self._old_data_checker.on_events(node, events)
+
     def _on_send(self, node: str, beat: Beat) -> None:
+        self.restores.on_send(node, beat)
+        self._old_data_checker.on_send(node, beat)
         self.witness.on_send(node, beat)
         self._beat_checker.on_send(node, beat)
 
     def _on_service_up(self, node: str, service: str) -> None:
         self.witness.on_service_up(service)
+        self._old_data_checker.on_service_up(node, service)
         host = self.world.hosts[node]
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is not None and instance.state is State.STARTING:
@@ -429,6 +447,8 @@ class Checker:
         self.must(instance.state is State.STARTING, violation_text, "start")
         violation_text = f"{node} starts {name}, and knows of {core.standby}"
         self.must(not core.in_standby(), violation_text, "started in standby")
+        self.restores.check_start(node, name)
+        self._old_data_checker.check_start(node, name)
         target = known_target(core, name)
         is_target_on = target is None or target.state is TargetState.ON
         self.must(is_target_on, f"{node} starts {name}, and knows of {target}", "started against a wish")

@@ -21,6 +21,8 @@ from opensvc_hb.sim.invariants.witness import STORE_FAULTS, Witness, entry_of
 _STANDBY_STAGES = frozenset(Stage) - {Stage.ONLINE}
 # The commands of a schedule that can make a claim fail although the peer's slot is sound now.
 _CLAIM_FAULTS = ("disk", "timeout", *STORE_FAULTS)
+# A copy is old after a minute, but the steps of the run time can make a shorter gap look so long.
+_SHORTEST_OLD_S = 35.0
 
 
 @dataclass(frozen=True)
@@ -157,6 +159,24 @@ class Excuses:
         if self.name in self.host.invalid_services:
             return True
         return bool(self._service.replicates) and self._world.replicas.may_be_old(self.host.name, self.name)
+
+    def was_restored(self) -> bool:
+        return self.host.name in self.witness.gone_back
+
+    def may_have_old_copy(self) -> bool:
+        """Tell whether a peer's daemon has run for long without a regular copy to this node."""
+        if not self._world.settings.copy_every_s:
+            return False
+        if self.witness.has_seen("disk", *STORE_FAULTS) or self.name in self.host.config.relations.tied:
+            return True  # the end of a gap may be lost, or the gap is that of a follower
+        for other in self._elsewhere():
+            peer = other.host
+            copied_at = self._world.copied_data.regular_copy_at.get(
+                (peer.name, self.host.name, self.name), 0.0
+            )
+            if (peer.ended_at if peer.core is None else self._world.now) > copied_at + _SHORTEST_OLD_S:
+                return True
+        return False
 
     def may_have_met_obstacle(self) -> bool:
         return self.witness.has_seen("file", "services", "configure") or bool(self._service.replicates)

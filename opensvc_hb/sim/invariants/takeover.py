@@ -11,6 +11,7 @@ from typing import AbstractSet, Callable, Mapping
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.states import State
+from opensvc_hb.core.queries.newest_data import missed_data
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.fences import HANG_FACTOR
 from opensvc_hb.sim.cluster.hosts import Host
@@ -112,6 +113,10 @@ class TakeoverChecker:
         ):
             return True
         if core.in_standby() and excuses.was_sent_to_standby():
+            return True
+        if core.run_time.is_restored and excuses.was_restored():
+            return True
+        if missed_data(core, excuses.name) is not None and excuses.may_have_old_copy():
             return True
         # A peer that was away when this node got the service may run it without a lease (U20).
         if core.instances[excuses.name].uninformed & other_nodes and self._witness.has_seen("services"):

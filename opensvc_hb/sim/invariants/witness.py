@@ -51,6 +51,7 @@ class Witness:
         self.double_runs: set[str] = set()  # the services that were on two machines at once
         self.start_counts: Counter[str] = Counter()  # by service, the starts on all nodes
         self.confirmed_dead: set[str] = set()  # the nodes that an operator has confirmed dead
+        self.gone_back: set[str] = set()  # the nodes whose run time was ever put back, or removed
         # (node, peer) if the fencing device's last answer to the node was not "off"
         self.unfenced: set[tuple[str, str]] = set()
         # (node, peer) if the node has failed to read the peer's slot since it last heard that peer

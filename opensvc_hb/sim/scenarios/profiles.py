@@ -15,6 +15,7 @@ from typing import Callable, Mapping, Sequence
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.placement import PlacementScenarios, with_groups, with_placement
 from opensvc_hb.sim.scenarios.reloads import MAX_TIMEOUT_FACTOR, MIN_TIMEOUT_FACTOR, split_delay
+from opensvc_hb.sim.scenarios.restores import RestoreScenarios
 from opensvc_hb.sim.scenarios.script import ScriptLine
 
 # The range of clock speeds: within the 5 % that the lease tolerates.
@@ -26,6 +27,8 @@ KILL_SHARE = 0.03  # a kill takes effect within this fraction of the timeout
 FOCUSED_SHARE = 0.5  # the share of runs that repeat only one or two kinds of fault
 
 ABSENT_NODE_SHARE = 0.25  # the share of runs in which one node stays away for good
+
+COPY_EVERY_S = 10.0
 
 BLACKOUT_SHARE = 0.15  # with copied data, the weight of blackouts beside that of all other faults
 
@@ -82,6 +85,8 @@ class Profile(enum.Enum):
     WEEK = "week"
     # Each service copies its data with a [sync#N]: the faults of another profile, plus blackouts.
     SYNCED = "synced"
+    # Nodes are restored from backups, or return with old copies; power cuts and bad stores must not look so.
+    RESTORED = "restored"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -130,6 +135,7 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.CRASHES: 0.0,
     Profile.STALLS: 0.2,
     Profile.WEEK: 0.0,
+    Profile.RESTORED: 0.2,
 }
 
 
@@ -142,13 +148,17 @@ def draw_cluster(profile: Profile, random: Random, nodes: int) -> tuple[Profile,
         return profile, _draw_spec(profile, random, nodes)
     base = random.choice(_SYNCED_BASES)
     spec = _draw_spec(base, random, nodes)
-    return base, replace(spec, copy_limit_s=spec.longest_timeout_s)
+    return base, _with_copied_data(replace(spec, has_run_time=True))
+
+
+def _with_copied_data(spec: Spec) -> Spec:
+    return replace(spec, copy_limit_s=spec.longest_timeout_s, copy_every_s=COPY_EVERY_S)
 
 
 def _draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     """Return a random spec with `nodes` nodes; the profile with replicated disks always has two."""
     nodes = 2 if profile is Profile.COPIES else nodes
-    timeout_s = random.choice([0.5, 1.0, 1.0, 2.0, 5.0])
+    timeout_s = random.choice([5.0, 10.0] if profile is Profile.RESTORED else [0.5, 1.0, 1.0, 2.0, 5.0])
     lease_link_sets = [["net", "dio"], ["net", "net", "dio"], ["net", "unicast", "dio"], ["dio"]]
     link_types = random.choice(lease_link_sets)
     no_lease_share = _NO_LEASE_SHARES[profile]
@@ -216,6 +226,9 @@ def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Ra
         return replace(spec, is_supervised=True)
     if profile is Profile.WEEK:
         return _with_real_times(spec)
+    if profile is Profile.RESTORED:
+        spec = replace(spec, has_run_time=True)
+        return _with_copied_data(spec) if random.random() < 0.7 else spec
     if profile is Profile.CLONES:
         return replace(spec, has_twins=True)
     if profile is Profile.SUSPENDED:
@@ -275,9 +288,9 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
     schedule = _opening_lines(spec, random)
     now = schedule[-1].at + random.uniform(0.2, 2.0) * t
     end_at = now + random.uniform(*SCHEDULE_TIMEOUTS) * t
-    scenarios = PlacementScenarios(random, spec)
+    scenarios = RestoreScenarios(random, spec)
     choices = _weighted_scenarios(profile, scenarios)
-    if spec.copy_limit_s:
+    if spec.copy_limit_s and profile is not Profile.RESTORED:
         choices.append((scenarios.blackout, BLACKOUT_SHARE * sum(weight for _, weight in choices)))
     if only:
         choices = [(scenarios.operator, 1.0), *((getattr(scenarios, name), 4.0 / len(only)) for name in only)]
@@ -327,11 +340,13 @@ def _may_cut_links(spec: Spec) -> bool:
     return spec.uses_lease or not spec.judged or bool(spec.fence_s)
 
 
-def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
+def _weighted_scenarios(profile: Profile, cases: RestoreScenarios) -> _Pool:
     """Return the scenarios that a run may use, with weights; most runs get only a subset."""
     spec = cases.spec
     if profile is Profile.WEEK:
         return _ordinary_events(cases)
+    if profile is Profile.RESTORED:
+        return _restore_faults(cases)
     pool: _Pool = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
     pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
     pool.append((cases.service_dies, 0.3))
@@ -419,6 +434,19 @@ def _ordinary_events(cases: PlacementScenarios) -> _Pool:
     pool: _Pool = [(cases.daemon_crashes, 2.0), (cases.daemon_restarts, 2.0), (cases.snapshot_of_all, 2.0)]
     pool += [(cases.daemon_paused, 1.0), (cases.spare_is_repaired, 1.0), (cases.switch_reboots, 0.5)]
     return cases.random.sample([*pool, (cases.power_cut, 1.0)], cases.random.choice([1, 2, 4]))
+
+
+def _restore_faults(cases: RestoreScenarios) -> _Pool:
+    """Return the scenarios that take minutes; other faults are rare, because they would cut those short."""
+    if cases.spec.uses_lease and cases.random.random() < 0.2:
+        return [(cases.reverted_after_a_minute, 4.0), (cases.operator, 1.0), (cases.power_cut, 0.5)]
+    pool: _Pool = [(cases.restored, 4.0), (cases.all_restored, 1.0), (cases.store_fails_for_long, 1.5)]
+    if cases.spec.copy_every_s:
+        pool.append((cases.back_with_old_data, 4.0))
+    others = [cases.power_cut, cases.restart, cases.halt, cases.crash, cases.action, cases.set_target]
+    if cases.spec.uses_lease:
+        others += [cases.cut, cases.isolated, cases.disk, cases.store, cases.daemon_paused, cases.standby]
+    return [*pool, (cases.operator, 1.0), *((case, 0.7) for case in cases.random.sample(others, 2))]
 
 
 def _stall_faults(cases: PlacementScenarios) -> _Pool:
