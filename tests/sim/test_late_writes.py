@@ -6,14 +6,18 @@ import pytest
 
 from opensvc_hb.core.lease import replica_wait
 from opensvc_hb.core.model import guardian_schedule
+from opensvc_hb.core.storage import reservations
 from opensvc_hb.sim.cluster.guardian import Guardian
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET
-from opensvc_hb.sim.invariants.writes import LATE_WRITE
+from opensvc_hb.sim.invariants.writes import LATE_WRITE, WriteChecker
 from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 from opensvc_hb.sim.trial import Trial
 from tests.conversation import parse_spec
+from tests.sim.last_core import decides_on
 from tests.sim.mutants import Edit, Mutant, applied
+from tests.sim.schedules import require
 
 pytestmark = pytest.mark.slow
 
@@ -22,21 +26,29 @@ LATE = {("deb1", "svc1")}
 
 
 class Pair:
-    """Two nodes with all invariants; deb1 runs svc1."""
+    """Two nodes, or more, with all invariants; deb1 runs svc1. Next to a release, only writes are judged."""
 
-    def __init__(self, scene=""):
+    def __init__(self, scene="", has_release=False):
         spec = parse_spec(f"links=net:5,dio:5 {scene}".split())
         self.world, network = spec.world()
-        checker = Checker(self.world, forbid_double_run=True)
-        self.late_writes = checker.writes.late_writes
-        self._trial = Trial(spec, self.world, network, checker)
-        self.do("boot deb1", "boot deb2", 2, "unfreeze svc1 on deb1", 2, "unfreeze svc1 on deb2", 1)
+        if has_release:
+            writes = WriteChecker(self.world, require)
+            self.world.on_occupied = writes.on_service_up
+            self._script = ScriptRunner(self.world, network, spec.all_services(), is_honest=True)
+        else:
+            checker = Checker(self.world, forbid_double_run=True)
+            writes = checker.writes
+            self._script = Trial(spec, self.world, network, checker)
+        self.late_writes = writes.late_writes
+        first, *others = sorted(self.world.hosts)
+        self.do(*(f"boot {node}" for node in (first, *others)), 2, f"unfreeze svc1 on {first}", 2)
+        self.do(*(f"unfreeze svc1 on {node}" for node in others), 1)
 
     def do(self, *steps):
         """Each step is a line of a schedule, or a number of seconds."""
         for step in steps:
             if isinstance(step, str):
-                self._trial.do(step)
+                self._script.do(step)
             else:
                 self.world.run(step)
         return self
@@ -66,30 +78,66 @@ def test_watchdog_that_misses_the_pause_is_found():
         Pair("watchdog_s=4").do(*steps)
 
 
-@pytest.mark.xfail(strict=True, reason="a stop releases the disk, which then accepts the writes of any node")
-def test_reservation_stops_a_node_that_wakes_after_the_new_owner_has_stopped():
-    pair = Pair(RESERVED).do("stall deb1", 10, "freeze-stop svc1 on deb2", 2, "resume deb1")
-    assert pair.late_writes == set()
+STOP = ("freeze-stop svc1 on deb2", 2)
+WHILE_PAUSED = {
+    "a stop": ("", STOP),
+    "a reboot": ("", (*STOP, "kill deb2", 1, "boot deb2", 30)),
+    "a new daemon": ("", ("daemon-stop deb2", 1, "daemon-start deb2", 15, *STOP)),
+    "a third node": ("nodes=3", (*STOP, 15, "freeze-stop svc1 on deb3", 2)),
+}
 
 
-def isolate_with_queued_writes():
+@pytest.mark.parametrize("case", WHILE_PAUSED)
+def test_reservation_stops_a_node_that_wakes_after_the_new_owner_has_stopped(case):
+    scene, steps = WHILE_PAUSED[case]
+
+    def play():
+        return Pair(f"{RESERVED} {scene}").do("stall deb1", 10, *steps, "resume deb1", 15)
+
+    pair = play()
+    assert (pair.late_writes, pair.world.nodes_running("svc1")) in ((set(), []), (set(), ["deb1"]))
+    assert pair.world.reservations.holder("svc1") in (None, "deb1")
+    never_locks_out = Edit(reservations._has_no_writes, "return peer.confirmed_dead or", "return True or")
+    with broken(never_locks_out), pytest.raises(Violation, match=LATE_WRITE):
+        play()
+
+
+@pytest.mark.parametrize("end", [("kill deb1", "boot deb1"), ("kill deb1", "confirm-dead deb1 on deb2")])
+def test_kept_reservation_ends_when_the_silent_node_can_write_no_more(end):
+    pair = Pair(RESERVED).do("stall deb1", 10, "off svc1 on deb2", 20)
+    assert pair.world.reservations.holder("svc1") == "deb2"
+    assert pair.do(*end, 30).world.reservations.holder("svc1") is None
+
+
+@pytest.mark.usefixtures("released_cores")
+@pytest.mark.parametrize(("older_node", "expected"), [("deb1", set()), ("deb2", LATE)])
+def test_node_of_the_last_release_is_locked_out_but_locks_nobody_out(older_node, expected):
+    with decides_on({older_node}):
+        pair = Pair(RESERVED, has_release=True).do("stall deb1", 10, *STOP, "resume deb1", 15)
+    assert (pair.late_writes, pair.world.nodes_running("svc1")) == (expected, ["deb1"])
+
+
+def isolate_with_queued_writes(has_release=False):
     """deb1 loses its one network, and with it the reserved disk. deb2 takes over, and stops the service."""
-    pair = Pair(f"{RESERVED} holds_more=True")
+    pair = Pair(f"{RESERVED} holds_more=True", has_release)
     hung_disks = pair.world.hosts["deb1"].runner.suspended
     hung_disks.add("svc1")
-    pair.do("action svc1 stop on deb1 hangs", "cut net deb1<>deb2", "disk deb1 hangs", 10)
-    pair.do("freeze-stop svc1 on deb2", 2)
+    pair.do("action svc1 stop on deb1 hangs", "cut net deb1<>deb2", "disk deb1 hangs", 10, *STOP)
     hung_disks.clear()  # the kernel logs in again, before any heartbeat arrives
     pair.world.on_awake()
     return pair
 
 
-def test_node_with_a_hung_reserved_disk_must_be_reset():
+@pytest.mark.usefixtures("released_cores")
+def test_node_with_a_hung_reserved_disk_must_be_reset_if_its_peer_may_release_the_disk():
     pair = isolate_with_queued_writes()
     assert (pair.world.resets_count, pair.late_writes) == (1, set())
     first_line = "if not state.config.replicated or"
     with broken(Edit(replica_wait.waiting_services, first_line, f"return ('svc1',)\n    {first_line}")):
         pair = isolate_with_queued_writes()
+        assert (pair.world.resets_count, pair.late_writes) == (0, set())
+        with decides_on({"deb2"}):
+            pair = isolate_with_queued_writes(has_release=True)
     assert (pair.world.resets_count, pair.late_writes) == (0, LATE)
 
 

@@ -170,22 +170,30 @@ class Reservations:
         """Register, then reserve or preempt; raises ActionError unless only this node can then write.
 
         With `must_register` False an existing registration is required: if another node has removed ours, a
-        new one would let stale writes through.
+        new one would let stale writes through. After a failure, the caller releases the disk.
         """
         if must_register:
             self.register(disk)
+        if view.holder is None:
+            self.reserve(disk)
+        elif view.holder == self.key and not (view.is_registered and view.is_held_by(self.key)):
+            self._preempt_former_ports(disk)
+        for other_key in view.other_keys(self.key):
+            self.context.warning(f"{disk.device} is taken from {self.owner(other_key)}")
+            self._take_from(disk, other_key)
+        view = self.view(disk)
+        if view.holder is None and view.is_registered:  # a kept reservation was released meanwhile
+            self.reserve(disk)
+            view = self.view(disk)
+        self.require_exclusive(view)
+
+    def _take_from(self, disk: ScsiDisk, other_key: int) -> None:
         try:
-            if view.holder is None:
-                self.reserve(disk)
-            elif view.holder == self.key and not (view.is_registered and view.is_held_by(self.key)):
-                self._preempt_former_ports(disk)
-            for other_key in view.other_keys(self.key):
-                self.context.warning(f"{disk.device} is taken from {self.owner(other_key)}")
-                self.preempt(disk, other_key, self.abort)
-            self.require_exclusive(self.view(disk))
+            self.preempt(disk, other_key, self.abort)
         except ActionError:
-            self.try_release(disk)
-            raise
+            view = self.view(disk)
+            if other_key in view.keys or not view.is_registered:  # else that node has just removed its key
+                raise
 
     def restore(self, disk: ScsiDisk, view: DiskView) -> None:
         """Reserve a disk that is in use here, and nobody else's. No other node's key is preempted."""

@@ -6,6 +6,8 @@ disk is in use here: late writes would destroy what the other node has written s
 
 If the array has forgotten a reservation, or no longer knows this node's connection, the reservation has
 lapsed. It is restored in place, but only while the daemon knows that no other node has taken over.
+
+While a silent node may still write, a stop keeps the reservation, which then counts as down.
 """
 
 from __future__ import annotations
@@ -30,7 +32,9 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
+from opensvc_hb.linux.storage.lockouts import Lockout, LockoutRecord
 
+from .._commands import os_errors_as
 from .._findings import findings_of
 from ._multipath_keys import configured_key, key_problem
 from ._reservation_poller import Poll, ReservationPoller
@@ -46,6 +50,7 @@ NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils", "s
 OLD_PORT_TEXT = "a former connection of this node (initiator port)"
 RESTART_TIP = "stop and start the service"
 STAYS_TEXT = "the reservation stays, and a start elsewhere takes it over"
+KEPT_TEXT = "stays reserved until each other node is heard, or is confirmed dead"
 MULTIPATH_TIMEOUT_S = 10.0
 
 
@@ -166,16 +171,59 @@ class DiskScsireserv(Resource):
             self.activated = None  # a disk may appear later: a rollback must then release it
             return
         reservations = self._reservations()
-        reserved_disks: list[ScsiDisk] = []
+        was_kept = self.lockout is Lockout.KEPT
+        self._record(Lockout.STARTED if self._must_lock_out() else Lockout.NONE)
+        changed_disks: list[ScsiDisk] = []
         try:
             for disk in scan.disks:
-                if self._reserve_disk(reservations, disk):
-                    reserved_disks.append(disk)
+                self._reserve_disk(reservations, disk, changed_disks)
         except ActionError:
-            for disk in reversed(reserved_disks):
-                reservations.try_release(disk)
+            if self.lockout is Lockout.STARTED:
+                self._record(Lockout.KEPT)
+            for disk in reversed(scan.disks if was_kept else changed_disks):
+                if not self._is_kept(reservations.view(disk)):
+                    reservations.try_release(disk)
             raise
-        self.activated = bool(reserved_disks)
+        self.activated = was_kept or bool(changed_disks)
+
+    @property
+    def _lockout_record(self) -> LockoutRecord:
+        return LockoutRecord(self.context.var, self.context.runtime, self.context.svcname, self.rid)
+
+    @property
+    def lockout(self) -> Lockout:
+        return self._lockout_record.read()
+
+    def _record(self, lockout: Lockout) -> None:
+        with os_errors_as("the lockout of a silent node cannot be recorded"):
+            self._lockout_record.write(lockout)
+
+    def _must_lock_out(self) -> bool:
+        """Ask the daemon. If it hangs, the answer is yes; if it does not run, its last answer holds."""
+        answer = self._ask_permit()
+        return bool(answer.get("locks_out", answer.get("running") or self.lockout is not Lockout.NONE))
+
+    def _is_kept(self, view: DiskView) -> bool:
+        """Tell whether this node holds a disk only to lock a silent node out."""
+        if self.lockout is not Lockout.KEPT or view.holder != self.key:
+            return False
+        return not claimed_above(view.disk, self.sys_path, self.is_in_use)
+
+    @property
+    def is_lockout_over(self) -> bool:
+        return self.lockout is not Lockout.NONE and not self._must_lock_out()
+
+    def end_lockout(self) -> None:
+        """Release the disks that a stop has kept. The caller has the service's lock."""
+        if self.lockout is Lockout.KEPT:
+            reservations = self._reservations()
+            for disk in self._find_disks().disks:
+                view = reservations.view(disk)
+                if not view.live_paths:
+                    raise ActionError(f"{disk.device} does not answer: {STAYS_TEXT}")
+                if self._is_kept(view):
+                    self._release(reservations, view)
+        self._record(Lockout.NONE)
 
     def restore(self) -> list[str]:
         """Reserve the lapsed disks of a service that runs here; return a line for each of them."""
@@ -197,7 +245,7 @@ class DiskScsireserv(Resource):
         return self.context.ask_daemon({"request": "reservation", "service": self.context.svcname})
 
     def stop(self) -> None:
-        """Release all disks, except those that another node has taken or that are unreachable.
+        """Release all disks, except those that are taken, are unreachable, or lock a silent node out.
 
         The next node's start preempts the unreachable ones, and aborts this node's pending commands.
         """
@@ -205,6 +253,9 @@ class DiskScsireserv(Resource):
             self.context.info(f"{self.label} is already down")
             return
         reservations = self._reservations()
+        if self.lockout is not Lockout.NONE:
+            is_urgent = self.stop_by is None  # the daemon may hang
+            self._record(Lockout.KEPT if is_urgent or self._must_lock_out() else Lockout.NONE)
         registered_views: list[DiskView] = []
         try:
             disks = self._find_disks().disks
@@ -221,8 +272,14 @@ class DiskScsireserv(Resource):
         if not registered_views:
             self.context.info(f"{self.label} is already down")
         for disk_view in reversed(registered_views):
-            reservations.release(disk_view.disk, disk_view)
-            self._clear_former_ports(reservations, disk_view.disk)
+            if self.lockout is Lockout.KEPT and disk_view.holder == self.key:
+                self.context.info(f"{disk_view.disk.device} {KEPT_TEXT}")
+            else:
+                self._release(reservations, disk_view)
+
+    def _release(self, reservations: Reservations, view: DiskView) -> None:
+        reservations.release(view.disk, view)
+        self._clear_former_ports(reservations, view.disk)
 
     def held(self) -> tuple[str, ...]:
         """Return the reachable disks on which this node is still registered."""
@@ -233,7 +290,7 @@ class DiskScsireserv(Resource):
             disks = self._find_disks().disks
         except TimedOutError:  # the disks are unreachable, and the next start preempts this node's key
             return ()
-        views = [reservations.view(disk) for disk in disks]
+        views = [view for view in map(reservations.view, disks) if not self._is_kept(view)]
         return tuple(f"SCSI reservation of {view.disk.device}" for view in views if view.has_registration)
 
     def watch(self, was_reserved: bool) -> Callable[[], Poll]:
@@ -323,6 +380,8 @@ class DiskScsireserv(Resource):
                 self.say(path.problem)
         if not disk_view.live_paths:
             return Status.WARN
+        if self._is_kept(disk_view):
+            return self.report(Status.DOWN, f"{disk.device} {KEPT_TEXT}")
         if disk_view.holder is not None:
             path_names = ", ".join(path.path for path in disk_view.live_paths)
             paths_text = f" on {path_names}" if disk.is_multipath else ""
@@ -348,14 +407,14 @@ class DiskScsireserv(Resource):
             self.say(f"{disk.device}: {reservations.owner(other_key)} is registered, too, and can write")
         return Status.WARN if disk_view.unregistered_paths or foreign_keys else Status.UP
 
-    def _reserve_disk(self, reservations: Reservations, disk: ScsiDisk) -> bool:
-        """Reserve one disk; False if it is ours already."""
+    def _reserve_disk(self, reservations: Reservations, disk: ScsiDisk, changed: list[ScsiDisk]) -> None:
+        """Reserve one disk. It is added to `changed` before the first change."""
         view = reservations.view(disk)
         if not view.live_paths:
             raise ActionError("; ".join(path.problem for path in view.paths))
         if view.is_exclusive(self.key):
             self.context.info(f"{disk.device} is already reserved for {self.context.node}")
-            return False
+            return
         owners = [reservations.owner(other_key) for other_key in view.other_keys(self.key)]
         if self.key in view.keys and self._may_share_key(view):
             owners.append(f"a node with the prkey of this one ({key_text(self.key)}), or {OLD_PORT_TEXT}")
@@ -372,8 +431,8 @@ class DiskScsireserv(Resource):
                 f"{disk.device} is in use on this node ({', '.join(busy_devices)}) without its reservation: "
                 f"{remedy}"
             )
+        changed.append(disk)
         reservations.acquire(disk, view, must_register=not busy_devices)
-        return True
 
     def _may_share_key(self, disk_view: DiskView) -> bool:
         """Tell whether another node may use our key, because node.conf was copied with its `prkey`."""

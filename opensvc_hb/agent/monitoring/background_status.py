@@ -18,7 +18,7 @@ from opensvc_hb.agent.monitoring.hung_resources import (
     mark_stopped_programs,
     mark_unhealthy_containers,
 )
-from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
+from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
     is_svc_busy,
@@ -50,6 +50,8 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     runs_here = not is_locked and _runs_here(loader, svcname)
     if runs_here:
         protect(service)
+    if not is_locked:
+        end_lockouts(loader, service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
     if runs_here and restore_reservations(loader, service, service_status):
         service_status = evaluate(loader, service, run_probes=run_in_threads)

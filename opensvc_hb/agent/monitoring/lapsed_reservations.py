@@ -3,6 +3,8 @@
 A reservation that the file has gained since the start is left to `hbmgr protect`: a node whose file lacks the
 line could not take the disk over.
 
+It also releases the disks of a stopped service, once they need not lock a silent node out.
+
 Runs in: a worker of the daemon's runner, after a status.
 """
 
@@ -16,6 +18,18 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.aggregate import ServiceStatus
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import HbError
+
+
+def end_lockouts(loader: Loader, service: Service) -> None:
+    reservations: list[Any] = [member.resource for member in service.reservations]
+    try:
+        for reservation in reservations:
+            if reservation.is_lockout_over:
+                with service_lock(loader.root, service.name, 0.0, "prstop"):
+                    if reservation.is_lockout_over:  # a start may have come in between
+                        reservation.end_lockout()
+    except HbError as error:  # the next status tries again
+        loader.log(service.name).warning(str(error))
 
 
 def restore_reservations(loader: Loader, service: Service, status: ServiceStatus) -> bool:

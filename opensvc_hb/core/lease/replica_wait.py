@@ -9,7 +9,7 @@ this daemon permits them (`core/storage/replica.py`). For that, the peer's daemo
 be heard, and must still report the same epoch. A silent peer may have taken over before it died.
 
 After a takeover only a reset discards the pending writes, so the wait ends. A reserved disk gets no such
-wait: once its next owner has released it, it accepts the writes that this node's kernel has queued.
+wait: if an older release or the array frees it, it accepts the writes that this node's kernel has queued.
 
 Called by `replica` and `self_fencing`.
 """

@@ -11,6 +11,9 @@ unless an operator had declared the node dead, which the loss disproves.
 
 A freeze of such a service remembers the disks; when it is lifted, the service still stays away.
 
+A paused or isolated node writes before it hears anything. So with a lease, the reservation outlasts the
+service while such a node may exist (`must_lock_out`).
+
 A foreign host may take the disks again after each start. That is counted, and finally the service is frozen
 for a person.
 """
@@ -24,7 +27,7 @@ from opensvc_hb.core.model.events import DisksReleased, DisksReserved, DisksTake
 from opensvc_hb.core.model.instance import Freeze, Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import HAS_DISKS, RUNNING, State
+from opensvc_hb.core.model.states import HAS_DISKS, PERMISSIVE, RUNNING, State
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.silence_times import last_readable_at
 from opensvc_hb.core.rules.situation import LeaseLoss, ReservationState
@@ -68,6 +71,20 @@ def may_reserve_in_place(state: NodeState, instance: Instance, now: float) -> bo
     if lease_loss(state, instance, now) is not LeaseLoss.NONE:
         return False
     return _has_no_rival_started(state, instance, now)
+
+
+def must_lock_out(state: NodeState, instance: Instance) -> bool:
+    """Tell whether another node may still have unwritten data for the disks of a service."""
+    # Without a lease, free disks are the only sign on which a silent node may start the service again.
+    if not renewal.uses_lease(state):
+        return False
+    return not all(_has_no_writes(peer, instance) for peer in rivals(state, instance))
+
+
+def _has_no_writes(peer: Peer, instance: Instance) -> bool:
+    is_heard = peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.LEFT) and peer.table_current
+    has_released = peer.state_of(instance.service) in (*PERMISSIVE, State.START_READY)
+    return peer.confirmed_dead or (is_heard and has_released)
 
 
 def on_disks_reserved(turn: Turn, event: DisksReserved) -> None:

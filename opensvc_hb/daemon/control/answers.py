@@ -27,7 +27,7 @@ from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
-from opensvc_hb.core.storage.reservations import may_reserve_in_place, runs_here
+from opensvc_hb.core.storage.reservations import may_reserve_in_place, must_lock_out, runs_here
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names
@@ -301,10 +301,16 @@ class RequestHandler:
         raise _Refused(ExitCode.NOT_RUNNING, refusal)
 
     def _query_reservation(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
-        """Answer `{"request": "reservation", "service": S}`: may its disks be reserved in place now?"""
+        """Answer `{"request": "reservation", "service": S}`: may its disks be reserved, or released?"""
         instance = _instance_named(state, request)
         may_reserve = may_reserve_in_place(state, instance, self._sources.clock())
-        return {"ok": True, "runs_here": runs_here(instance), "may_reserve": may_reserve}
+        locks_out = must_lock_out(state, instance)
+        return {
+            "ok": True,
+            "runs_here": runs_here(instance),
+            "may_reserve": may_reserve,
+            "locks_out": locks_out,
+        }
 
     # -- commands that change something --------------------------------------------------
 

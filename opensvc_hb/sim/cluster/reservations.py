@@ -1,8 +1,9 @@
 """The reserved disks of the services in a simulated cluster, and each node's watch on them.
 
 A start takes the disks of its service from their holder. A stop, or a failed start that leaves nothing,
-releases them; the death of a machine does not. At its next poll a node learns that its disks were taken, if
-its daemon believes that it has them, or that no other host has them, if the service is frozen for their loss.
+releases them; the death of a machine does not. They are kept while they must lock a silent node out.
+At its next poll a node learns that its disks were taken, if its daemon believes that it has them, or that no
+other host has them, if the service is frozen for their loss.
 A paused machine does not poll.
 """
 
@@ -11,8 +12,9 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken
+from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import HAS_DISKS
-from opensvc_hb.core.storage.reservations import lost_disks
+from opensvc_hb.core.storage.reservations import lost_disks, must_lock_out
 from opensvc_hb.sim.cluster.shared_state import SimState
 
 FOREIGN_HOST = "a stranger"
@@ -39,9 +41,31 @@ class DiskReservations:
         # by (node, service), when a host outside of the cluster took the disks from that node
         self.theft_times: dict[tuple[str, str], tuple[float, ...]] = {}
         self._is_polling = False
+        self._lockouts: set[tuple[str, str]] = set()  # (node, service) whose stop must keep the disks
+        self._keepers: dict[str, str] = {}  # by service, the node that has kept its disks after a stop
+        # The services whose disks may be free in spite of a silent node: their last holder was a stranger or
+        # of an earlier release, or took a node for dead.
+        self.may_be_free: set[str] = set()
 
     def holder(self, service: str) -> Optional[str]:
-        return self._holders.get(service)
+        return self._holders.get(service) or self._keepers.get(service)
+
+    def _review_lockout(self, node: str, service: str) -> None:
+        """Ask a node's daemon, as a start and each status do. Without a daemon, its last answer holds."""
+        core = self._sim_state.hosts[node].core
+        if core is None or service not in core.instances:
+            return
+        knows_lockouts = isinstance(core, NodeState)  # a test may put the core of an earlier release here
+        if knows_lockouts and must_lock_out(core, core.instances[service]):
+            self._lockouts.add((node, service))
+            return
+        self._lockouts.discard((node, service))
+        if self.holder(service) != node:
+            return
+        if not knows_lockouts or any(peer.confirmed_dead for peer in core.peers.values()):
+            self.may_be_free.add(service)
+        if self._keepers.pop(service, None):
+            self.unreserved_since[service] = self._sim_state.now
 
     def remove_foreign_host(self, service: str) -> None:
         """Remove the host outside the cluster, and release the disks that it took."""
@@ -53,6 +77,7 @@ class DiskReservations:
         if service not in self.steal_delays_s or self._holders.get(service) != node or host.core is None:
             return
         self._holders[service] = FOREIGN_HOST
+        self.may_be_free.add(service)
         self.theft_times[node, service] = (*self.theft_times.get((node, service), ()), self._sim_state.now)
         self.disks_lost_at[node, service] = (self._sim_state.now, host.core.instances[service].epoch)
 
@@ -67,6 +92,9 @@ class DiskReservations:
             return
         old_holder = self._holders.get(service)
         self._holders[service] = node
+        self._keepers.pop(service, None)
+        self.may_be_free.discard(service)
+        self._review_lockout(node, service)
         lost_at, _ = self.disks_lost_at.pop((node, service), (0.0, 0))
         if (node, service) in self._seen_free:
             self._seen_free.remove((node, service))
@@ -89,14 +117,22 @@ class DiskReservations:
 
     def release(self, node: str, service: str) -> None:
         """Release the disks of a service that has ended on a node."""
-        if self._holders.get(service) == node:
-            del self._holders[service]
+        if self._holders.get(service) != node:
+            return
+        del self._holders[service]
+        if (node, service) in self._lockouts:
+            self._keepers[service] = node
+        else:
             self.unreserved_since[service] = self._sim_state.now
 
     def _poll_disks(self) -> None:
         sim_state = self._sim_state
+        for node, service in sorted(self._lockouts):
+            if not sim_state.hosts[node].asleep:
+                self._review_lockout(node, service)
+        holders = {**self._keepers, **self._holders}
         for node, host in sim_state.hosts.items():
-            own_disks = [name for name, holder in self._holders.items() if holder == node]  # after a kill
+            own_disks = [name for name, holder in holders.items() if holder == node]  # after a kill or a stop
             for name in [*self.unreserved_since, *own_disks]:
                 if host.core is None or host.asleep:  # the daemon may die while it handles a report
                     break

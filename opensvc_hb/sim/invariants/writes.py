@@ -4,8 +4,8 @@ From that start on, the first node's cache is stale. That node writes whenever i
 processes are frozen or killed. After a pause it writes before its guardian or its daemon runs.
 
 Such a write must not reach a disk that is reserved, nor any disk of a cluster with fence devices or with a
-watchdog that counts pauses. In other clusters it is a known risk, and is only recorded. The same holds for
-a reserved disk that its new owner has released. `cluster/replicas.py` judges the writes to replicas.
+watchdog that counts pauses. With a lease, that holds even after the new owner's stop. In other clusters it is
+a known risk, and is only recorded. `cluster/replicas.py` judges the writes to replicas.
 
 Called by `checker`.
 """
@@ -56,5 +56,8 @@ class WriteChecker:
     def _is_protected(self, node: str, service: str) -> bool:
         config = self._world.hosts[node].config
         is_fenced = bool(config.fenced) and not config.has_lease_level
-        is_reserved = self._world.reservations.holder(service) is not None
+        reservations = self._world.reservations
+        must_be_kept = bool(self._world.settings.watch_s and config.lease_links)
+        must_be_kept = must_be_kept and service not in reservations.may_be_free
+        is_reserved = must_be_kept or reservations.holder(service) is not None
         return is_fenced or is_reserved or self._world.settings.watchdog_s > 0

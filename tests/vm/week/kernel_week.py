@@ -292,6 +292,27 @@ class SharedDiskWeek(DatabaseWeek):
     def lost_rows(self) -> list[int]:
         return [number for number in super().lost_rows() if number not in self._undone_rows]
 
+    def pause_beyond_takeover_and_stop(self) -> None:
+        """The paused node wakes when the service is off. The disk is released once that node is heard."""
+        node, new_owner, service = self.active, self.spare, self.bed.service
+        _nas, disk = self._data_of(node)
+        boots = node.boots
+        question = f"sg_persist --read-reservation {self.bed.data_disk}"
+        with self.standing_still(node):
+            node.pause()
+            self.wait_until_moved()
+            self.wait_until_served(1.0)
+            new_owner.run(f"hbmgr off {service}")
+            assert new_owner.known_states(service)[new_owner.name] == "FROZEN_STOP"
+            before = block_sums(disk, disk.stat().st_size)
+            node.resume()
+            new_owner.wait_for(lambda: "NO reservation" in new_owner.status(question), "a release", LIMIT_S)
+        changed = sum(old != new for old, new in zip(before, block_sums(disk, disk.stat().st_size)))
+        print(f"MEASURED the woken {node.name} has changed {changed} blocks, {node.boots - boots} boots")
+        assert changed == 0
+        type_on([new_owner], f"hbmgr on {service}")
+        self.end_outage()
+
     def set_data_disk(self, is_connected: bool) -> None:
         device = "$(dirname $(grep -l ^data /sys/block/sd*/device/model))"
         type_on([self.active], f"echo {'running' if is_connected else 'offline'} >{device}/state")

@@ -19,13 +19,16 @@ class BedWithoutWatchdog(SharedDiskBed):
     setup_command = f"hbmgr setup n2 --disk {SharedDiskBed.heartbeat_disk} --timeout 10"
 
 
-def test_paused_node_without_a_watchdog_changes_no_block(make_bed):
+@pytest.mark.parametrize(
+    "pause", [SharedDiskWeek.pause_beyond_takeover, SharedDiskWeek.pause_beyond_takeover_and_stop]
+)
+def test_paused_node_without_a_watchdog_changes_no_block(make_bed, pause):
     bed = make_bed(BedWithoutWatchdog)
     bed.make_cluster()
     with SharedDiskWeek(bed) as week:
         week.begin()
         for _ in range(PAUSES):
-            assert play(week, Event("a pause", SharedDiskWeek.pause_beyond_takeover, Outcome.MAY_RESET)) == {}
+            assert play(week, Event("a pause", pause, Outcome.MAY_RESET)) == {}
 
 
 @pytest.mark.qemu  # the clock stops

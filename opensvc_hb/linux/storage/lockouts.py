@@ -1,0 +1,58 @@
+"""Must a reservation outlast its service? It must while a silent node may still write to the disks.
+
+The daemon answers that at the start. The answer is kept in a file, so a stop needs no daemon.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from pathlib import Path
+from typing import NamedTuple
+
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
+
+
+class Lockout(enum.Enum):
+    """Whether a reservation locks a silent node out."""
+
+    NONE = "none"
+    STARTED = "started"  # the stop must keep the reservation
+    KEPT = "kept"  # the service has stopped, and only the reservation is left
+
+
+class LockoutRecord(NamedTuple):
+    """The lockout of one reservation. If the node's own disk refuses the file, it lasts until a reboot."""
+
+    var: str  # the directories of the node
+    runtime: str
+    svcname: str
+    rid: str
+
+    def _path_in(self, directory: str) -> Path:
+        return Path(directory, "lockouts", f"{self.svcname}.{self.rid}")
+
+    def read(self) -> Lockout:
+        for directory in (self.runtime, self.var):
+            with contextlib.suppress(ValueError):
+                return Lockout(text_of(self._path_in(directory)))
+        return Lockout.NONE
+
+    def write(self, lockout: Lockout) -> None:
+        """Raises OSError if neither place takes the file."""
+        if lockout is self.read():
+            return
+        path = self._path_in(self.var)
+        spare_path = str(self._path_in(self.runtime))
+        try:
+            if lockout is Lockout.NONE:
+                remove_file(path)
+            else:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                replace_file(path, lockout.value.encode(), 0o644)
+        except (OSError, WriteError):
+            run_file.put(spare_path, lockout.value.encode())
+        else:
+            run_file.remove(spare_path)
