@@ -33,6 +33,9 @@ EXIT_NOT_FOUND = 127  # the shells' exit code for a missing program
 class DockerResource(Protocol):
     """The interface of a docker container's resource that the docker client needs."""
 
+    @property
+    def container_name(self) -> str: ...
+
     def prepare_client(self) -> None:
         """Start the service's docker daemon, if it can run."""
 

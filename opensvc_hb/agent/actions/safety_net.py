@@ -17,7 +17,7 @@ REFUSAL_TEXT = (
     "the --cluster option circumvent this safety net."
 )
 # The hbmgr command to suggest for each action, because --cluster bypasses the heartbeat.
-_HBMGR_VERBS = {"start": "on", "stop": "off", "shutdown": "off"}
+_HBMGR_VERBS = {"start": "on", "stop": "off", "shutdown": "off", "restart": "restart"}
 MAINTENANCE_REFUSAL = (
     "this service has heartbeat resources, but all disabled. this state is interpreted as a "
     "maintenance mode. actions submitted with --cluster are not allowed to inhibit actions "

@@ -38,8 +38,7 @@ SYNONYMS: Mapping[str, str] = {
     "failover": "switch",
     "takeover": "switch",
     "relocate": "switch",
-    "log": "events",
-    "logs": "events",
+    "log": "logs",
     "journal": "events",
     "history": "events",
     "list": "status",
@@ -188,13 +187,16 @@ as_count.__name__ = "count"  # argparse uses this name in its error: "invalid co
 
 
 def as_seconds(text: str) -> float:
-    number = float(text)
+    from opensvc_hb.cli.hbmgr.times import parse_duration
+
+    duration_s = parse_duration(text)
+    number = float(text) if duration_s is None else duration_s
     if not 0.1 <= number <= 3600:
         raise ValueError(text)
     return number
 
 
-as_seconds.__name__ = "number of seconds"
+as_seconds.__name__ = "time (such as 5, 20s or 1min)"
 
 
 _VALUE_OPTIONS = frozenset(
@@ -225,7 +227,9 @@ def reorder_arguments(argv: Sequence[str], command_names: Collection[str]) -> li
 
 
 def _suggest_command(word: str, args_after: Sequence[str], commands: Collection[str]) -> str:
-    if args_after and args_after[0] in commands:
+    # A service may have the name of a command, as `web` has.
+    resembles_command = word in SYNONYMS or bool(difflib.get_close_matches(word, sorted(commands), 1, 0.8))
+    if args_after and args_after[0] in commands and not resembles_command:
         return f"'{word}' is no command; did you mean: hbmgr {args_after[0]} {word}"
     near = [SYNONYMS[word]] if word in SYNONYMS else difflib.get_close_matches(word, sorted(commands), 3, 0.6)
     hint = f"; did you mean {' or '.join(near)}?" if near else ";"

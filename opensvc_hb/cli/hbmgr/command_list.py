@@ -30,10 +30,12 @@ MAIN_GROUPS: Groups = {
         Entry("status", "status.command", "show alarms, peers, links and services"),
         Entry("check", "commands.check", "report problems, and how to fix them"),
         Entry("events", "history.events", "show when a service moved, and why; without SVC, all decisions"),
+        Entry("logs", "commands.running_node", "show a service's log and its application's; -f follows"),
     ],
     "daily work": [
         Entry("sync", "changes.services", "give the other nodes the running node's files and images"),
         Entry("switch", "commands.services", "move a service to another node; --to NODE chooses that node"),
+        Entry("restart", "commands.running_node", "restart a service's application where it runs"),
         Entry("off", "commands.services", "stop a service wherever it runs, and keep it off on all nodes"),
         Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
         Entry("standby", "commands.node", "move a node's services away; it starts none until online"),

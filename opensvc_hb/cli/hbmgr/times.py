@@ -33,6 +33,12 @@ def local_text(timestamp_text: str, time_zone: Optional[tzinfo] = None, with_ms:
     return f"{clock} {utc_offset[:3]}:{utc_offset[3:5]}"
 
 
+def parse_duration(text: str) -> Optional[float]:
+    """Return the seconds of a duration with a unit, such as `20s` or `1min`; None for any other text."""
+    duration = _DURATION_PATTERN.fullmatch(text)
+    return None if duration is None else float(duration[1]) * _SECONDS_BY_UNIT[duration[2]]
+
+
 def parse_since(text: str, now: datetime) -> datetime:
     """Parse a time that a user typed: `2h`, `03:12`, `2014-06-12 03:12`, or a journal's timestamp."""
     # A duration counts back from now. A time of day means its last occurrence. A date may omit the time.
@@ -45,9 +51,9 @@ def parse_since(text: str, now: datetime) -> datetime:
 
 def _parse_since(text: str, now: datetime) -> datetime:
     clean_text = " ".join(text.split())
-    duration_match = _DURATION_PATTERN.fullmatch(clean_text)
-    if duration_match is not None:
-        return now - timedelta(seconds=float(duration_match[1]) * _SECONDS_BY_UNIT[duration_match[2]])
+    duration_s = parse_duration(clean_text)
+    if duration_s is not None:
+        return now - timedelta(seconds=duration_s)
     timestamp = parse_timestamp(clean_text)
     if timestamp is not None:
         return timestamp

@@ -412,6 +412,15 @@ class RequestHandler:
         self._sources.write_journal(Journal(instance.service, FIRST_COPY, "", text, ""))
         reply({"ok": True})
 
+    def _restart_begins(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "restart-begins", "service": S, "reason": TEXT}`, for the history."""
+        name = _instance_named(self._state(), request).service
+        reason = printable(str(request.get("reason") or ""))
+        self._sources.write_journal(
+            Journal(name, "operator", "", f"restart by {user_name(client.uid)}", reason)
+        )
+        reply({"ok": True})
+
     def _changed(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "changed", "service": S}`: an installed agent has acted on the service.
 
@@ -541,6 +550,7 @@ _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCred
     "command": RequestHandler._command,
     "monitor": RequestHandler._handle_monitor,
     "first-copy-ended": RequestHandler._first_copy_ended,
+    "restart-begins": RequestHandler._restart_begins,
     "changed": RequestHandler._changed,
     "reserved": RequestHandler._on_reserved,
     "confirm-dead": RequestHandler._confirm_dead,

@@ -12,6 +12,7 @@ import pytest
 
 from opensvc_hb.cli.folding import fold_table
 from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
+from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.cli.hbmgr.commands import services as service_orders
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.status.live import truncate
@@ -64,6 +65,25 @@ def test_options_are_accepted_before_and_after_subcommand(words, taken):
 def test_unknown_command_gets_suggestion(words, meant):
     with pytest.raises(WrongInvocation, match=meant.replace("?", r"\?")):
         reorder_arguments(words.split(), COMMANDS)
+
+
+@pytest.mark.parametrize(
+    ("words", "meant"),
+    [
+        ("move web", "did you mean switch"),
+        ("failover web", "did you mean switch"),
+        ("restrat web", "did you mean restart"),
+        ("shop restart", "did you mean: hbmgr restart shop"),
+    ],
+)
+def test_service_with_the_name_of_a_command_does_not_mislead_the_suggestion(words, meant):
+    with pytest.raises(WrongInvocation, match=meant):
+        reorder_arguments(words.split(), all_entries())
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("20", 20), ("20s", 20), ("1min", 60), ("1.5 min", 90)])
+def test_timeout_takes_a_unit(text, seconds):
+    assert make_parser(only=["setup"]).parse_args(["setup", "--timeout", text]).timeout == seconds
 
 
 def test_times_are_printed_in_local_zone_with_utc_offset():
