@@ -79,7 +79,9 @@ class DaemonForbidden(DaemonError):
     """This user may not talk to the daemon."""
 
     def __init__(self, socket_path: str) -> None:
-        super().__init__(socket_path, f"no right to talk to the hb daemon ({socket_path}): try as root")
+        super().__init__(
+            socket_path, f"no right to talk to the hb daemon ({socket_path}): try as root, with sudo"
+        )
 
 
 def with_address(path: str, use: Callable[[str], None]) -> None:
@@ -129,6 +131,12 @@ def _is_in_proc_locks(lock_path: str) -> bool:
         return False
 
 
+def sudo_user() -> str:
+    """Return the name of the person who has become root by sudo; "" for anybody else."""
+    name = os.environ.get("SUDO_USER", "")
+    return name if os.geteuid() == 0 and name != "root" else ""
+
+
 def request(
     socket_path: str, message: dict[str, Any], timeout_s: float = 10.0, lock_path: str = ""
 ) -> dict[str, Any]:
@@ -136,14 +144,15 @@ def request(
 
     Args:
         socket_path: the daemon's control socket.
-        message: the request, `{"request": "...", ...}`; `version` is added.
+        message: the request, `{"request": "...", ...}`; `version` is added, and under sudo `who`.
         timeout_s: for the whole conversation, the wait for a starting daemon not counted.
         lock_path: the daemon's lock; with it, a daemon that starts is waited for.
 
     Raises:
         DaemonDown, DaemonBusy, DaemonLost, DaemonForbidden: all of them `DaemonError`.
     """
-    request_line = json.dumps({"version": VERSION, **message}).encode() + b"\n"
+    caller = {"who": sudo_user()} if sudo_user() else {}
+    request_line = json.dumps({"version": VERSION, **caller, **message}).encode() + b"\n"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         _connect(connection, socket_path, timeout_s, lock_path)
         deadline = time.monotonic() + timeout_s

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import os
 
 import pytest
 from hypothesis import settings
@@ -23,6 +24,7 @@ settings.register_profile("same examples", deadline=None, derandomize=True)
 
 def pytest_configure(config):
     """In `make test` a failure is the change's doing; other stages draw new examples."""
+    os.environ.pop("SUDO_USER", None)  # after `sudo make test`, our commands would print and record otherwise
     config.pluginmanager.register(Evidence(config))
     if config.getoption("--delay-threads") is not None:
         config.pluginmanager.register(ThreadDelays(config.getoption("--delay-threads")))

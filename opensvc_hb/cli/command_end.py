@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import Callable, NoReturn, Optional
 
+from opensvc_hb.client import DaemonForbidden, sudo_user
 from opensvc_hb.errors import ExitCode, HbError
 
 
@@ -23,6 +24,24 @@ def os_error_text(error: OSError) -> str:
     return f"output cannot be written: {reason}" if error.filename is None else f"{error.filename}: {reason}"
 
 
+def for_caller(text: str) -> str:
+    """Return a message whose commands this user can paste."""
+    if not sudo_user():
+        return text
+    from opensvc_hb.node.finding.edge import text_with_sudo  # other users do not wait for this import
+
+    return text_with_sudo(text)
+
+
+def _failure_line(name: str, text: str, error: Optional[BaseException]) -> str:
+    """Return the line for an error. If a right was lacking, it says how to get that right."""
+    is_told = isinstance(error, DaemonForbidden)
+    while error is not None and not isinstance(error, PermissionError):
+        error = error.__cause__ or error.__context__
+    lacks_right = error is not None and os.geteuid() != 0 and not is_told
+    return f"{name}: {for_caller(text)}{': put sudo before the command' if lacks_right else ''}"
+
+
 def run_and_exit(
     name: str, run: Callable[[], int], failed: int, code_of: Optional[Callable[[HbError], int]] = None
 ) -> NoReturn:
@@ -33,12 +52,12 @@ def run_and_exit(
         try:
             exit_code = run()
         except HbError as error:
-            print(f"{name}: {error}", file=sys.stderr)
+            print_error(_failure_line(name, str(error), error))
             exit_code = failed if code_of is None else code_of(error)
         except OSError as error:
             if error.filename is None:
                 raise
-            print(f"{name}: {os_error_text(error)}", file=sys.stderr)
+            print_error(_failure_line(name, os_error_text(error), error))
             exit_code = failed
         sys.stdout.flush()
     except OSError as error:

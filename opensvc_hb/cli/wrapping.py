@@ -8,7 +8,7 @@ import textwrap
 # Inside a sentence, a command or a line for a file stands between pairs of spaces.
 _SET_OFF = r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)"
 # At the end of a clause, a short command follows a colon. The limit keeps out most sentences about a command.
-_AFTER_COLON = r"(?<=: )(?:hbmgr|svcmgr|systemctl|journalctl|apt|dnf) [^;]{1,60}?(?=;|\. |$)"
+_AFTER_COLON = r"(?<=: )(?:sudo )?(?:hbmgr|svcmgr|systemctl|journalctl|apt|dnf) [^;]{1,60}?(?=;|\. |$)"
 _UNBROKEN = re.compile(f"{_SET_OFF}|{_AFTER_COLON}")
 _UNBROKEN_SPACE = "\0"
 

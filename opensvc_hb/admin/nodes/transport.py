@@ -17,6 +17,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
 from opensvc_hb.agent.support import remote
+from opensvc_hb.client import sudo_user
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -53,6 +54,7 @@ class _SshClient:
         message = request.as_message()
         if request.needs_same_release:  # `setup` may know a node only by its address
             message["addressee"] = self._node
+            message["caller"] = sudo_user()
         result = self._send(json.dumps(message), request.limit_s)
         self._answered_at = boottime()
         json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]

@@ -1,13 +1,15 @@
 """How does an alarm fit four lines of 80 columns? Its parts share lines, and at last its cause is cut.
 
-A command and its condition are never cut or wrapped, so only a command can exceed the width. Pure.
+A command and its condition are never cut or wrapped, so only a command can exceed the width.
 """
 
 from __future__ import annotations
 
 from typing import Iterator, NamedTuple, Optional
 
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.wrapping import unbroken_words, wrap_sentence
+from opensvc_hb.client import sudo_user
 from opensvc_hb.node.finding.alarm import Brief
 from opensvc_hb.node.finding.briefs.choice import NEXT_STEP, brief_of, has_own_step, with_details
 from opensvc_hb.node.finding.entries import Entry, Remedy
@@ -66,9 +68,10 @@ def _shorter_texts(text: str, keeps_end: bool) -> Iterator[str]:
 def _arranged(
     brief: Brief, remedy: Optional[Remedy], own_node: str, is_one_paragraph: bool = False
 ) -> AlarmLines:
-    wrong, follows, step = brief
+    wrong, follows, step = map(for_caller, brief)
     command = None
     if remedy is not None:
+        remedy = remedy.with_sudo() if sudo_user() else remedy
         command = remedy.line if remedy.nodes == (own_node,) else str(remedy)
         if len(command) > COMMAND_COLUMNS and command != remedy.line:
             command = remedy.line

@@ -8,6 +8,7 @@ import re
 import sys
 from typing import Mapping, TextIO
 
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, NO_CLUSTER_TEXT, query_daemon
 from opensvc_hb.node.paths import Root
@@ -44,6 +45,7 @@ def send_order(options: argparse.Namespace, root: Root, message: Mapping[str, ob
 
 def print_text(text: str, stream: TextIO) -> None:
     """Print an answer; on a terminal, wrap its lines."""
+    text = for_caller(text)
     print(wrap_text(text, line_width(stream)) if stream.isatty() else text, file=stream, flush=True)
 
 

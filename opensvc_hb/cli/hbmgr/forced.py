@@ -43,5 +43,5 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
         except OSError as error:
             reason = f"{error.filename}: {error.strerror}"
             raise NotPersistedError(
-                f"done, but a daemon that starts later will not know of it: {reason}: repeat it as root"
+                f"done, but a daemon that starts later will not know of it: {reason}: repeat it with sudo"
             ) from error

@@ -166,7 +166,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
     def check_and_act() -> ExitCode:
         installation = Installation(root, allows_package=not is_install and (root.top / RECORD).exists())
         if root.top == Path("/") and os.geteuid() != 0:
-            raise InstallRefused(f"{options.command} needs root")
+            raise InstallRefused(f"{options.command} needs root: put sudo before the command")
         os.umask(0o022)
         os.chdir("/")  # in a clone, `python -m` would run the clone's program
         service_units = sorted(DropIns(str(root.run), run_tool, root.top / UNITS).installed())

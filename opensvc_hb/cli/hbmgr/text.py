@@ -7,9 +7,11 @@ import sys
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Optional, Sequence
 
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.cli.wrapping import wrap_sentence
+from opensvc_hb.client import sudo_user
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT
 from opensvc_hb.node import status_types as st
@@ -78,7 +80,8 @@ def entry_lines(entry: Entry, colours: bool = False) -> list[str]:
 def remedy_and_effect_lines(entry: Entry, colours: bool = False) -> list[str]:
     """Return the lines below an entry's cause. A command is never wrapped, so that it can be pasted."""
     lines = []
-    for remedy in entry.remedies:
+    for plain in entry.remedies:
+        remedy = plain.with_sudo() if sudo_user() else plain
         fits = len(f"{_COMMAND_INDENT}{remedy}") <= MAX_COLS
         texts = [str(remedy)] if fits else [remedy.comment, remedy.line]
         lines += [_COMMAND_INDENT + _colourize(text, _BOLD, colours) for text in texts if text]
@@ -106,7 +109,7 @@ def _colourize(text: str, colour: str, colours: bool) -> str:
 
 def wrap_lines(line_prefix: str, indent: int, text: str) -> list[str]:
     """Return `line_prefix` and `text` wrapped, later lines indented; `line_prefix` may hold colour codes."""
-    lines = wrap_sentence(text, MAX_COLS - indent)
+    lines = wrap_sentence(for_caller(text), MAX_COLS - indent)
     return [line_prefix + lines[0], *(" " * indent + line for line in lines[1:])]
 
 

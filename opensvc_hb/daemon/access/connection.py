@@ -17,6 +17,7 @@ from typing import Callable, Mapping, Optional, Union
 
 from opensvc_hb.client import VERSION
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.user_lookup import user_name
 from opensvc_hb.linux.wakeup import TimedQueue, poll_one
 
 log = logging.getLogger(__name__)
@@ -38,6 +39,11 @@ class PeerCredentials:
     uid: int
     gid: int
     groups: tuple[int, ...] = ()
+    sudo_user: str = ""  # the person for whom root says that it acts; only the history uses this
+
+    @property
+    def name(self) -> str:
+        return self.sudo_user or user_name(self.uid)
 
 
 def error_answer(exit_code: ExitCode, error: str) -> dict[str, object]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model import events as ev
@@ -44,7 +44,6 @@ from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters
-from opensvc_hb.linux.user_lookup import user_name
 from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
 from opensvc_hb.parsing.printable import printable
 
@@ -152,6 +151,8 @@ class RequestHandler:
         self._rights = access_rights
 
     def handle(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        if client.uid == 0 and isinstance(request.get("who"), str):
+            client = replace(client, sudo_user=printable(str(request["who"]), NAME_MAX))
         try:
             self._answer(request, client, lambda answer: reply(self._sources.adapt_commands(answer)))
         except _Refused as refusal:
@@ -159,7 +160,7 @@ class RequestHandler:
 
     def _answer(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         if not self._rights.may_read(client):
-            refusal = f"{user_name(client.uid)} may not ask any more: control_group (hb.conf)"
+            refusal = f"{client.name} may not ask any more: control_group (hb.conf)"
             raise _Refused(ExitCode.REFUSED, refusal)
         for name, value in request.items():
             if isinstance(value, list) and len(value) > NAMES_MAX:
@@ -168,9 +169,9 @@ class RequestHandler:
         req_type = str(request.get("request", ""))
         if req_type in _COMMANDS:
             if not self._rights.may_command(client):
-                user = user_name(client.uid)
                 refusal = (
-                    f"{user} may read the status, but orders are for root and control_admin_group (hb.conf)"
+                    f"{client.name} may read the status, but orders are for root and control_admin_group "
+                    "(hb.conf): put sudo before the command"
                 )
                 raise _Refused(ExitCode.REFUSED, refusal)
             _COMMANDS[req_type](self, request, client, reply)
@@ -376,7 +377,7 @@ class RequestHandler:
                 service=hb_name_by_alias.get(name) or printable(name, NAME_MAX),
                 verb=verb,
                 force=bool(request.get("force")),
-                who=user_name(client.uid),
+                who=client.name,
                 reason=printable(str(request.get("reason") or "")),
                 wall=format_wall_time(),
                 waits=request.get("wait") is not False,
@@ -416,9 +417,7 @@ class RequestHandler:
         """Handle `{"request": "restart-begins", "service": S, "reason": TEXT}`, for the history."""
         name = _instance_named(self._state(), request).service
         reason = printable(str(request.get("reason") or ""))
-        self._sources.write_journal(
-            Journal(name, "operator", "", f"restart by {user_name(client.uid)}", reason)
-        )
+        self._sources.write_journal(Journal(name, "operator", "", f"restart by {client.name}", reason))
         reply({"ok": True})
 
     def _changed(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
@@ -443,7 +442,7 @@ class RequestHandler:
         event = ev.PeerConfirmedDead(
             next(self._ids),
             printable(str(request.get("node", "")).lower()),
-            user_name(client.uid),
+            client.name,
             printable(str(request.get("reason") or "")),
             force=request.get("force") is True,
         )
@@ -453,7 +452,7 @@ class RequestHandler:
         """Handle `{"request": "standby" | "online"}`. Optional keys: "node", "force" and "reason"."""
         node = printable(str(request.get("node") or self._state().config.node).lower(), NAME_MAX)
         stage = Stage.FORCED if request.get("force") is True else Stage.ENTERING
-        texts = user_name(client.uid), format_wall_time(), printable(str(request.get("reason") or ""))
+        texts = client.name, format_wall_time(), printable(str(request.get("reason") or ""))
         order = StandbyOrder(node, 0, stage if request["request"] == "standby" else Stage.ONLINE, "", *texts)
         event = ev.StandbyGiven(next(self._ids), order)
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
@@ -493,7 +492,7 @@ class RequestHandler:
 
     def _journal_command(self, command_text: str, client: PeerCredentials) -> None:
         """Record in the journal who gave a command whose own event does not name the user."""
-        self._inbox.put(ev.OrderGiven(command_text, user_name(client.uid)))
+        self._inbox.put(ev.OrderGiven(command_text, client.name))
 
 
 class _Collector:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.node.finding.file_errors import (
@@ -22,6 +23,13 @@ _FINAL_COMMAND = (
 )
 # The beginning of a command inside a text. A program that has its path already does not match.
 _AGENT_COMMAND = r"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail /var/log/opensvc/\S*)"
+# The beginning of a command for root inside a text, and what stands before a command that is to be typed.
+_ROOT_COMMAND = (
+    r"(?:hbmgr [a-z]|svcmgr -s |journalctl -|(?:apt|dnf) install "
+    r"|systemctl (?:(?:re)?start|stop|enable|disable|unmask|edit|daemon-reload)\b)"
+)
+_BEFORE_COMMAND = r"(?:: |  |&& |\b(?:[Rr]un|[Ss]ee|then|or|with|by) )"
+_QUOTED = r"'[^']*'|\"[^\"]*\""
 _EXIT_STATUS = r"(?s)exit status \d+: (?P<said>.+)"
 # A line of an agent's log: `SHOP.APP:WORKERS#W2 start done ...`.
 _LOG_LINE = r"(?s)\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)"
@@ -114,6 +122,20 @@ def is_too_soon(reason: str) -> bool:
 
 def offers_force(refusal: str) -> bool:
     return "--force" in refusal
+
+
+def text_with_sudo(text: str) -> str:
+    """Return a message with sudo before each command that it asks for."""
+    return re.sub(rf"({_BEFORE_COMMAND})(?={_ROOT_COMMAND})", r"\1sudo ", text)
+
+
+def line_with_sudo(line: str) -> str:
+    """Return a line for the shell that does with sudo what `line` does for root."""
+    if re.search(r"^cd |[<>*?`$()]", re.sub(r"'[^']*'", "", line)):  # the shell itself needs root's rights
+        return f"sudo sh -c {shlex.quote(line)}"
+    return "sudo " + re.sub(
+        rf"{_QUOTED}|(&& |\| |; )", lambda match: f"{match[1]}sudo " if match[1] else match[0], line
+    )
 
 
 def replace_commands(text: str, adapt: Callable[[list[str]], list[str]]) -> str:

@@ -8,6 +8,7 @@ from typing import Hashable, Iterable, NamedTuple, Sequence
 from opensvc_hb.node.finding.catalog import ALARMS, EFFECTS, kind_of
 from opensvc_hb.node.finding.causes import DEVICES, GUARD, TIES, Causes, is_of_guard
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, WAS_FULL_KIND
+from opensvc_hb.node.finding.edge import line_with_sudo
 from opensvc_hb.node.finding.record import ERROR, Finding, Severity
 
 NAMES_SHOWN_MAX = 12
@@ -36,6 +37,9 @@ class Remedy(NamedTuple):
     @property
     def comment(self) -> str:
         return f"# on {' and '.join(self.nodes)}" if self.nodes else ""
+
+    def with_sudo(self) -> Remedy:
+        return self._replace(line=line_with_sudo(self.line))
 
     def __str__(self) -> str:
         return f"{self.line}  {self.comment}".rstrip()

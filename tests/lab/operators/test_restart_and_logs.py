@@ -43,7 +43,8 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     followed = lab.workdir / "followed"
     follower = n2.spawn(["hbmgr", "logs", "web", "-f", "-n", "1"], followed)
     lab.wait(lambda: followed.exists() and "cluster | " in followed.read_text(), "the last line is shown")
-    assert "restarted on n1" in n2.hbmgr("restart", "web", "--reason", "new settings").check().out
+    restart = n2.run(["env", "SUDO_USER=admin", "hbmgr", "restart", "web", "--reason", "new settings"])
+    assert "restarted on n1" in restart.check().out
     lab.wait(lambda: "start done" in followed.read_text(), "the restart is followed")
     follower.signal(2)
     lab.wait(lambda: n1.run(["pgrep", "-x", "tail"]).status == 1, "nothing is left of the follower")
@@ -52,7 +53,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     assert [span.node for span in lab.spans("web")] == ["n1", "n1"]
     assert len(lab.living("web")) == 1
     journal = n1.hbmgr("events").check().out
-    assert "restart by root" in journal
+    assert "restart by admin" in journal
     assert "new settings" in journal
     assert "app#1 is down" not in journal
     assert not [each for each in n1.status()["findings"] if each["id"] == "resource-failed"]

@@ -530,7 +530,9 @@ def test_unauthorised_user_gets_permission_error(path):
             timeout=60,
             check=False,
         )
-    assert finished.stdout == f"no right to talk to the hb daemon ({path}): try as root\n", finished.stderr
+    assert finished.stdout == f"no right to talk to the hb daemon ({path}): try as root, with sudo\n", (
+        finished.stderr
+    )
 
 
 def test_client_library_imports_no_heavy_modules():

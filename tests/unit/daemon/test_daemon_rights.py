@@ -119,7 +119,8 @@ def test_command_refused_to_read_only_user_mentions_admin_group_setting():
         assert not events
         assert replies[0]["code"] == ExitCode.REFUSED
         assert replies[0]["error"] == (
-            "nobody may read the status, but orders are for root and control_admin_group (hb.conf)"
+            "nobody may read the status, but orders are for root and control_admin_group (hb.conf): "
+            "put sudo before the command"
         )
 
 

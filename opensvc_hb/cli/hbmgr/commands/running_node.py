@@ -17,7 +17,7 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value, as_count
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.log_sources import log_commands, print_logs
-from opensvc_hb.client import DaemonError
+from opensvc_hb.client import DaemonError, sudo_user
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
@@ -38,7 +38,7 @@ def _locate(root: Root, name: str) -> tuple[str, list[str]]:
 def _run_there(node: str, options: argparse.Namespace, more_words: Sequence[str]) -> ExitCode:
     """Repeat the command on another node, with our output."""
     words = ["hbmgr", options.command, options.service, f"--node={node}", f"--format={options.format}"]
-    argv = remote.ssh_argv(node, [*words, *more_words])
+    argv = remote.ssh_argv(node, ["env", f"SUDO_USER={sudo_user()}", *words, *more_words])
     status = Program(argv, stdout=sys.stdout.fileno(), stderr=None).run(NO_TIME_LIMIT).status
     if status == remote.SSH_FAILED:
         raise HbError(f"ssh to {node} has failed, or was cut; run there: {' '.join(words[:3])}")
