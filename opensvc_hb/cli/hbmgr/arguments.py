@@ -41,6 +41,8 @@ SYNONYMS: Mapping[str, str] = {
     "log": "logs",
     "journal": "events",
     "history": "events",
+    "ack": "dismiss",
+    "acknowledge": "dismiss",
     "list": "status",
     "ls": "status",
     "show": "status",

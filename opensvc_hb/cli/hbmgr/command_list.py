@@ -101,6 +101,7 @@ OTHER_GROUPS: Groups = {
         Entry("uninstall", "installation", "hand the services over, and remove the files of install"),
     ],
     "monitoring and support": [
+        Entry("dismiss", "commands.dismiss", "end the alarms about past events, on all nodes"),
         Entry("health", "monitoring", "answer as a check of Nagios, Icinga or Checkmk"),
         Entry("metrics", "status.command", "print what Prometheus reads of this node"),
         Entry("support", "support.command", "pack files, status and logs of all nodes, without secrets"),

@@ -14,8 +14,8 @@ STALL_ALARM_S = 600.0  # how long the alarm about a stall of this node is shown
 RESET_ALARM_S = 3600.0  # how long after the daemon's start a node reset or a damaged store is shown
 
 
-def _is_news(inputs: AlarmInput, happened_at: float, shown_s: float) -> bool:
-    """Tell whether a past event is recent, and nobody has ended its alarm."""
+def is_news(inputs: AlarmInput, happened_at: float, shown_s: float) -> bool:
+    """Tell whether a past event is recent, and nobody has dismissed its alarm."""
     acknowledged_at = inputs.problems.acknowledged_at
     return inputs.now - happened_at < shown_s and (acknowledged_at is None or acknowledged_at < happened_at)
 
@@ -26,8 +26,8 @@ def start_blocker_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     if problems.store:
         fix = command("df", "-h", "/var/lib/opensvc")
         yield Finding.of("store-unwritable", ERROR, fix, reason=problems.store)
-    if problems.store_damage and _is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
-        fix = command("hbmgr", "reload")
+    if problems.store_damage and is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
+        fix = command("hbmgr", "dismiss")
         yield Finding.of("store-damaged", WARNING, fix, reason=problems.store_damage)
     if problems.guardian:
         fix = command("tail", "/var/log/opensvc/guardian.log")
@@ -37,23 +37,23 @@ def start_blocker_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def stall_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     state = inputs.state
     now = inputs.now
-    if state.stalled_at is not None and _is_news(inputs, state.stalled_at, STALL_ALARM_S):
-        fix = command("hbmgr", "reload")
+    if state.stalled_at is not None and is_news(inputs, state.stalled_at, STALL_ALARM_S):
+        fix = command("hbmgr", "dismiss")
         age_s = round(now - state.stalled_at)
         yield Finding.of("node-stalled", WARNING, fix, stalled_s=f"{state.stalled_s:.1f}", age_s=age_s)
 
 
 def reset_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report that the guardian has reset this node, because nothing else explains the outage."""
-    if inputs.problems.reset and _is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
-        fix = command("hbmgr", "reload")
+    if inputs.problems.reset and is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
+        fix = command("hbmgr", "dismiss")
         yield Finding.of("node-was-reset", ERROR, fix, reason=inputs.problems.reset)
 
 
 def crash_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report a daemon that has crashed. systemd starts the next one at once, so nobody else would notice."""
-    if inputs.problems.has_crashed and _is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
-        yield Finding.of("daemon-crashed", WARNING, command("hbmgr", "reload"))
+    if inputs.problems.has_crashed and is_news(inputs, inputs.state.started_at, RESET_ALARM_S):
+        yield Finding.of("daemon-crashed", WARNING, command("hbmgr", "dismiss"))
 
 
 def file_problems(inputs: AlarmInput) -> Iterator[Finding]:

@@ -16,6 +16,7 @@ from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import SHOW_LINKS
+from opensvc_hb.daemon.alarms.daemon_itself import is_news
 from opensvc_hb.daemon.alarms.service_files import has_other_config, missing_services
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
@@ -288,12 +289,13 @@ def restored_node_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def takeovers(inputs: AlarmInput) -> Iterator[Finding]:
     """Report a takeover that the previously active node did not notice; on both, also after a reset."""
     takeover = inputs.state.takeover
-    if takeover is None or inputs.now - takeover.at >= TAKEOVER_ALARM_S:
+    if takeover is None or not is_news(inputs, takeover.at, TAKEOVER_ALARM_S):
         return
     age_s = round(inputs.now - takeover.at)
+    fix = command("hbmgr", "dismiss")
     if takeover.was_reset:
-        yield Finding.of("takeover-unnoticed/reset", ERROR, subject=takeover.node, age_s=age_s)
+        yield Finding.of("takeover-unnoticed/reset", ERROR, fix, subject=takeover.node, age_s=age_s)
     elif takeover.was_our_lease:
-        yield Finding.of("takeover-unnoticed/here", ERROR, subject=takeover.node, age_s=age_s)
+        yield Finding.of("takeover-unnoticed/here", ERROR, fix, subject=takeover.node, age_s=age_s)
     else:
-        yield Finding.of("takeover-unnoticed/there", ERROR, subject=takeover.node, age_s=age_s)
+        yield Finding.of("takeover-unnoticed/there", ERROR, fix, subject=takeover.node, age_s=age_s)

@@ -484,6 +484,12 @@ class RequestHandler:
         names = tuple(map(str, removed_names)) if isinstance(removed_names, list) else ()
         self._sources.reload(lambda loaded_config: reply(_reload_result(loaded_config)), force, names)
 
+    def _dismiss(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "dismiss"}`: end this node's alarms about past events."""
+        self._journal_command("dismiss", client)
+        self._sources.acknowledge()
+        reply({"ok": True})
+
     def _on_split_brain(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "split-brain", "resource": R}`: DRBD has detected a split brain."""
         resource = printable(str(request.get("resource", "")), NAME_MAX)
@@ -558,6 +564,7 @@ _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCred
     "online": RequestHandler._handle_standby,
     "rejoin": RequestHandler._handle_rejoin,
     "reload": RequestHandler._handle_reload,
+    "dismiss": RequestHandler._dismiss,
     "split-brain": RequestHandler._on_split_brain,
 }
 

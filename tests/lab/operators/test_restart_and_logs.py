@@ -1,7 +1,8 @@
-"""`hbmgr restart` and `hbmgr logs`, typed on the node that does not run the service."""
+"""`hbmgr restart`, `logs` and `dismiss`, typed on the node that does not run the service."""
 
 from __future__ import annotations
 
+import signal
 import sys
 from pathlib import Path
 
@@ -46,7 +47,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     restart = n2.run(["env", "SUDO_USER=admin", "hbmgr", "restart", "web", "--reason", "new settings"])
     assert "restarted on n1" in restart.check().out
     lab.wait(lambda: "start done" in followed.read_text(), "the restart is followed")
-    follower.signal(2)
+    follower.signal(signal.SIGINT)
     lab.wait(lambda: n1.run(["pgrep", "-x", "tail"]).status == 1, "nothing is left of the follower")
 
     lab.hold(lambda: n1.state("web") == "STARTED", 3.0, "web stays")
@@ -58,3 +59,10 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     assert "app#1 is down" not in journal
     assert not [each for each in n1.status()["findings"] if each["id"] == "resource-failed"]
     assert n2.hbmgr("logs", "web", "--node", "n9").status == ExitCode.USAGE
+
+    n1.stop_daemon(signal.SIGKILL)
+    n1.start_daemon()
+    lab.wait(lambda: "daemon-crashed" in [each["id"] for each in n2.status()["findings"]], "n2 knows")
+    assert "dismissed on n1: daemon-crashed" in n2.hbmgr("dismiss").check().out
+    assert "daemon-crashed" not in [each["id"] for each in n2.status()["findings"]]
+    assert "dismiss by root" in n1.hbmgr("events").check().out

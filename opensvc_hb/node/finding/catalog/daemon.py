@@ -123,7 +123,7 @@ ALARMS = {
         ),
     ),
     "store-damaged": Alarm(
-        Level([WARNING], remark="shown for an hour, or until `hbmgr reload`"),
+        Level([WARNING], remark="shown for an hour, or until `hbmgr dismiss`"),
         Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
@@ -160,7 +160,7 @@ ALARMS = {
         ),
     ),
     "node-was-reset": Alarm(
-        Level([ERROR], remark="shown for an hour, or until `hbmgr reload`"),
+        Level([ERROR], remark="shown for an hour, or until `hbmgr dismiss`"),
         Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
@@ -172,7 +172,7 @@ ALARMS = {
         ),
     ),
     "daemon-crashed": Alarm(
-        Level([WARNING], remark="shown for an hour, or until `hbmgr reload`"),
+        Level([WARNING], remark="shown for an hour, or until `hbmgr dismiss`"),
         Traits(Urgency.HARMLESS_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(

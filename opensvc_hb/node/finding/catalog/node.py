@@ -6,7 +6,7 @@ from opensvc_hb.node.finding.traits import Basis, Obstacle, Topic, Traits, Urgen
 
 ALARMS = {
     "node-stalled": Alarm(
-        Level([WARNING], remark="shown for ten minutes, or until `hbmgr reload`"),
+        Level([WARNING], remark="shown for ten minutes, or until `hbmgr dismiss`"),
         Traits(Urgency.HARMLESS_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(

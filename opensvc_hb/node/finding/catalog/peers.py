@@ -22,7 +22,7 @@ _PEER_NEVER_HEARD = Brief(
 _TAKEN_OVER = Brief(
     "{node} was paused or restored from a snapshot, and {subject} took over.",
     "When {node} woke {age_s} s ago, the services briefly ran on both nodes.",
-    "Check their data.",
+    "Check their data. To end this alarm:",
 )
 
 ALARMS = {
@@ -274,30 +274,31 @@ ALARMS = {
         ),
     ),
     "takeover-unnoticed": Alarm(
-        Level([ERROR], remark="shown for an hour"),
+        Level([ERROR], remark="shown for an hour, or until `hbmgr dismiss`"),
         Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "here",
             "{subject} had taken over, so the services here were stopped {age_s} s ago: this node was "
             "paused, or brought back from a snapshot, and did not notice; check the data, and find out why "
-            "the machine was paused",
+            "the machine was paused; to end this alarm:",
             *_TAKEN_OVER,
         ),
         Case(
             "reset",
             "{subject} had taken over, so this node was reset, and booted {age_s} s ago: it was paused, or "
             "brought back from a snapshot, and did not notice; check the data, and find out why the "
-            "machine was paused",
+            "machine was paused; to end this alarm:",
             *_TAKEN_OVER,
         ),
         Case(
             "there",
             "{subject} came back {age_s} s ago, and still ran services of this node, which it had to stop; "
-            "check the data, and whether the machine was stalled or its stop took too long",
+            "check the data, and whether the machine was stalled or its stop took too long; "
+            "to end this alarm:",
             "{subject} came back {age_s} s ago, and still ran what {node} had taken over.",
             "The services briefly ran on both nodes, until {subject} stopped them.",
-            "Check their data.",
+            "Check their data. To end this alarm:",
         ),
     ),
 }

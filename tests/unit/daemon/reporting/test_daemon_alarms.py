@@ -118,7 +118,7 @@ def test_node_reset_by_self_fencing_is_reported_for_an_hour_after_boot():
     """Nothing else says why the node was off."""
     state = replace(pair(State.STOPPED), started_at=NOW - 3000.0)
     notices = DaemonProblems(reset="this node was reset by its guardian: /srv/web was held")
-    line = f"{notices.reset}; hbmgr events shows what led to it; to end this alarm: hbmgr reload"
+    line = f"{notices.reset}; hbmgr events shows what led to it; to end this alarm: hbmgr dismiss"
     for now, texts in [(NOW, [line]), (NOW + 700.0, [])]:
         found = [alarm.line for alarm in alarms(AlarmInput(state, now, notices))]
         assert [text for text in found if "reset" in text] == texts
@@ -132,11 +132,11 @@ def test_node_reset_by_self_fencing_is_reported_for_an_hour_after_boot():
         (NOW, set()),
     ],
 )
-def test_reload_ends_the_alarms_about_earlier_events(acknowledged_at, left):
+def test_dismissal_ends_the_alarms_about_earlier_events(acknowledged_at, left):
     state = replace(pair(State.STARTED), started_at=NOW - 30.0, stalled_at=NOW - 10.0)
     problems = DaemonProblems(reset="x", store_damage="y", has_crashed=True, acknowledged_at=acknowledged_at)
     found = alarms(AlarmInput(state, NOW, problems))
-    assert {alarm.id for alarm in found if alarm.command == "hbmgr reload"} == left
+    assert {alarm.id for alarm in found if alarm.command == "hbmgr dismiss"} == left
 
 
 def test_peer_still_probing_its_services_is_not_reported_as_lacking_them():
