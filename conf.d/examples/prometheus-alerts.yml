@@ -78,11 +78,15 @@ groups:
           summary: "{{ $labels.instance }} has taken over services from another node"
           description: "On that node: hbmgr events SVC --explain"
 
+      # Each node counts the alarms of the whole cluster. What a daemon that has died wrote last does not count.
       - alert: OpensvcHbAlarm
-        expr: opensvc_hb_alarms > 0
+        expr: >-
+          max by (nodes) (
+            opensvc_hb_cluster_alarms and on (instance) (time() - opensvc_hb_written_timestamp_seconds < 45)
+          ) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: hbmgr status shows {{ $value }} alarms"
-          description: "Each says what to do. On that node: hbmgr status"
+          summary: "{{ $labels.nodes }}: hbmgr status shows {{ $value }} alarms"
+          description: "Each says what to do. On any node: hbmgr status"

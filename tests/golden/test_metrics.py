@@ -39,6 +39,24 @@ def test_metrics_after_takeover_match_golden_file(golden):
     golden(GOLDEN, text.replace(__version__, "VERSION"))
 
 
+def test_each_node_counts_the_alarms_as_the_first_line_of_the_status_does():
+    cluster = Cluster()
+    cluster.world.run(30)
+    cluster.world.kill("n1")
+    cluster.world.run(30)
+    status = document(cluster, "n2", DaemonProblems(has_crashed=True))
+    assert "2 alarms" in status["verdict"]["text"]
+    assert 'opensvc_hb_cluster_alarms{nodes="n1 n2"} 2' in metrics_text(status, NOW_S).splitlines()
+
+
+def test_copy_has_its_age_and_a_missing_copy_is_infinitely_old():
+    status = document(Cluster(), "n1", DaemonProblems())
+    status["services"]["web"]["copy_age_s"] = {"n2": 42.5, "n3": None}
+    lines = metrics_text(status, NOW_S).splitlines()
+    assert 'opensvc_hb_copy_age_seconds{service="web",node="n2"} 42.5' in lines
+    assert 'opensvc_hb_copy_age_seconds{service="web",node="n3"} +Inf' in lines
+
+
 def test_quotes_and_newlines_in_metric_labels_are_escaped():
     cluster = Cluster()
     status = document(cluster, "n1", DaemonProblems())

@@ -20,7 +20,7 @@ tests:
         values: "1x80"
       - series: 'opensvc_hb_takeovers_total{instance="n2"}'
         values: "0x80"
-      - series: 'opensvc_hb_alarms{instance="n2"}'
+      - series: 'opensvc_hb_cluster_alarms{instance="n2", nodes="n1 n2"}'
         values: "0x80"
     alert_rule_test:
       - {eval_time: 10m, alertname: OpensvcHbSilent, exp_alerts: []}
@@ -89,6 +89,26 @@ tests:
             exp_annotations:
               summary: "db runs on none of n1 n2"
               description: "On one of them: hbmgr status db"
+
+  - name: both nodes count the same two alarms, which are one alert
+    interval: 15s
+    input_series:
+      - series: 'opensvc_hb_written_timestamp_seconds{instance="n1"}'
+        values: "0+15x80"
+      - series: 'opensvc_hb_written_timestamp_seconds{instance="n2"}'
+        values: "0+15x80"
+      - series: 'opensvc_hb_cluster_alarms{instance="n1", nodes="n1 n2"}'
+        values: "2x80"
+      - series: 'opensvc_hb_cluster_alarms{instance="n2", nodes="n1 n2"}'
+        values: "2x80"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: OpensvcHbAlarm
+        exp_alerts:
+          - exp_labels: {severity: warning, nodes: n1 n2}
+            exp_annotations:
+              summary: "n1 n2: hbmgr status shows 2 alarms"
+              description: "Each says what to do. On any node: hbmgr status"
 
   - name: behind the page, n1 has no daemon, n2 is gone, and n3 says that a service is held
     interval: 15s

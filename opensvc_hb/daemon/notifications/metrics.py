@@ -9,9 +9,12 @@ Each node tells of its own instances only, so that sums over the nodes of a clus
 
 from __future__ import annotations
 
+import math
 from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb import __version__
+from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.headline import count_alarms
 from opensvc_hb.node.findings import LEVELS, WELL, findings_of, verdict_of
 from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStatus, runs_on
 
@@ -25,6 +28,7 @@ _METRIC_HELP = {
     "written_timestamp_seconds": "When this was written; old where the daemon is gone.",
     "started_timestamp_seconds": "When the daemon began.",
     "alarms": "Alarms that this node has found.",
+    "cluster_alarms": "Alarms of the cluster, one for each cause, as hbmgr status counts them.",
     "verdict": "1 for the level of the cluster's verdict, 0 for the other levels.",
     "findings": "Findings of all nodes, by severity.",
     "service_protection": "Whether the service would survive the death of its node, as a label.",
@@ -43,6 +47,7 @@ _METRIC_HELP = {
     "service_state": "The state of the service on this node.",
     "service_on_first_node": "Whether a service that runs on this node has this node first in its list.",
     "service_move": "The rule by which a service that runs on this node is about to move, or stays.",
+    "copy_age_seconds": "Age of the copy of a service's data on a spare node; +Inf if it has none.",
     "check_passes": "Whether a check of the service passes on this node.",
     "service_relation_holds": "Whether a relation to another service holds.",
     "notifications_total": "Events for the command of notify, by what became of them, "
@@ -96,7 +101,9 @@ def _verdict_samples(status: NodeStatus) -> dict[str, MetricSamples]:
         protections.append(({"service": name, "protection": service.get("protection", "unknown")}, 1))
         for node, readiness in service.get("readiness", {}).items():
             answers.append(({"service": name, "node": node}, readiness["answer"] == "ready"))
+    nodes = " ".join(sorted((status["node"], *status["peers"])))
     return {
+        "cluster_alarms": [({"nodes": nodes}, count_alarms(list(map(decode_status, findings_of(status)))))],
         "verdict": [({"level": level}, level == present_level) for level in LEVELS],
         "findings": [({"severity": level}, severities.count(level)) for level in LEVELS if level != WELL],
         "service_protection": protections,
@@ -129,6 +136,7 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
     on_first_node = []
     moves = []
     checks = []
+    copy_ages = []
     for name, service in services.items():
         labels = {"service": name, "nodes": " ".join(service["nodes"])}
         state = service["instances"][node]["state"]
@@ -147,6 +155,8 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
             moves.append(({"service": name, "rule": move["id"]}, 1))
         for rid, result in service.get("checks", {}).items():
             checks.append(({"service": name, "check": rid}, result == "up"))
+        for spare, age_s in service.get("copy_age_s", {}).items():
+            copy_ages.append(({"service": name, "node": spare}, math.inf if age_s is None else age_s))
     return {
         "service_running": running,
         "service_wanted": wanted,
@@ -155,6 +165,7 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
         "service_on_first_node": on_first_node,
         "service_move": moves,
         "check_passes": checks,
+        "copy_age_seconds": copy_ages,
     }
 
 
@@ -178,4 +189,6 @@ def _escape_label(value: str) -> str:
 
 
 def _number(value: float) -> str:
+    if value == math.inf:
+        return "+Inf"
     return str(int(value)) if value == int(value) else str(value)

@@ -17,9 +17,14 @@ _RISK_TEXTS = {
 }
 
 
+def count_alarms(findings: Sequence[Finding]) -> int:
+    """Return the one number of alarms that screens and metrics show: each cause counts once."""
+    return sum(entry.is_alarm for entry in make_entries(findings, ""))
+
+
 def headline(findings: Sequence[Finding]) -> str:
     """Return the line for one finding or more."""
-    alarm_count = sum(entry.is_alarm for entry in make_entries(findings, ""))
+    alarm_count = count_alarms(findings)
     if alarm_count:
         return "; ".join([*outage_texts(findings), count_text(alarm_count, "alarm"), *risk_texts(findings)])
     return f"no alarm, but {caveat_text(findings)}"
