@@ -30,6 +30,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     for node in lab.nodes:
         ssh.start(node)
     lab.start_daemons()
+    lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")
     assert n2.hbmgr("restart", "web").status == ExitCode.REFUSED
     lab.hand_over("web")
     lab.wait_states(n2, "web", {"n1": "STARTED", "n2": "STOPPED"})
@@ -46,7 +47,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     lab.wait(lambda: followed.exists() and "cluster | " in followed.read_text(), "the last line is shown")
     restart = n2.run(["env", "SUDO_USER=admin", "hbmgr", "restart", "web", "--reason", "new settings"])
     assert "restarted on n1" in restart.check().out
-    lab.wait(lambda: "start done" in followed.read_text(), "the restart is followed")
+    lab.wait(lambda: "stop done" in followed.read_text(), "the restart is followed")
     follower.signal(signal.SIGINT)
     lab.wait(lambda: n1.run(["pgrep", "-x", "tail"]).status == 1, "nothing is left of the follower")
 

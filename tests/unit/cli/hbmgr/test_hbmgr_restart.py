@@ -1,0 +1,58 @@
+"""`hbmgr restart` on the node that runs the service, with the real agent and a daemon's answers."""
+
+from argparse import Namespace
+
+import pytest
+
+from opensvc_hb.admin.errors import Refused
+from opensvc_hb.cli.hbmgr.commands import running_node
+from opensvc_hb.node.paths import Root
+
+HERE = {"n1": "STARTED", "n2": "STOPPED"}
+
+
+@pytest.fixture
+def restart(tmp_path, monkeypatch):
+    """Restart web while the daemon reports these states, one for each question; return the script's calls."""
+    root = Root(tmp_path)
+    root.etc.mkdir(parents=True)
+    calls = tmp_path / "calls"
+    script = tmp_path / "app"
+    script.write_text(f'#!/bin/sh\necho "$1" >>{calls}\n')
+    script.chmod(0o755)
+    head = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n"
+    monkeypatch.setenv("OSVC_NODENAME", "n1")
+    monkeypatch.setattr(running_node, "must_be_root", lambda: None)
+
+    def run(*states, has_app=True):
+        app = f"[app#1]\nscript = {script}\nstart = 10\nstop = 10\n"
+        (root.etc / "web.env").write_text(head + app * has_app)
+        answers = [{"service": "web", "nodes": nodes} for nodes in states]
+        monkeypatch.setattr(running_node, "query", lambda _root, _message: answers.pop(0) if answers else {})
+        running_node.COMMANDS["restart"].run(
+            Namespace(service="web", node=None, reason="", format="text"), root
+        )
+
+    run.calls = calls
+    return run
+
+
+def test_application_is_stopped_and_started(restart):
+    restart(HERE, HERE)
+    assert restart.calls.read_text().split() == ["stop", "start"]
+
+
+@pytest.mark.parametrize(
+    ("states", "has_app"),
+    [
+        ([{"n1": "STOPPED", "n2": "UNKNOWN"}], True),
+        ([{"n1": "STARTED", "n2": "STARTED"}], True),
+        ([HERE, {"n1": "STOPPED", "n2": "STARTING"}], True),
+        ([HERE, HERE], False),
+    ],
+    ids=["nowhere", "twice", "a switch had the lock first", "no application"],
+)
+def test_nothing_is_touched_unless_an_application_runs_on_this_node_alone(restart, states, has_app):
+    with pytest.raises(Refused, match="nothing was restarted"):
+        restart(*states, has_app=has_app)
+    assert not restart.calls.exists()
