@@ -557,6 +557,11 @@ def _restart_note(turn: Turn, instance: Instance) -> str:
 def _facts(turn: Turn, old_state: State, instance: Instance) -> Facts:
     """Return the journal facts of a state change; for a takeover they name the silent node."""
     new_state = instance.state
+    lease = turn.state.lease
+    if new_state is State.STOPPING and lease.is_expired and lease.renewed_at is not None:
+        return Facts(
+            before=old_state.name, after=new_state.name, seconds=round(turn.now - lease.renewed_at, 3)
+        )
     if new_state is State.STARTING:
         for node in turn.config.services[instance.service].nodes:
             peer = turn.peers.get(node)

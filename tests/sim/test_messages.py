@@ -254,3 +254,14 @@ def test_warning_waits_for_a_running_command_and_keeps_no_later_incident_open():
     cluster.warnings.clear()
     cluster.play("50")
     assert cluster.messages[3].title.endswith("OVER: all is well")
+
+
+@pytest.mark.parametrize("cut", [NO_NETWORK, "cut net deb1<>deb2; disk deb1 fails; mute deb1"])
+def test_message_counts_the_outage_from_the_loss_of_the_network_and_not_from_the_stop(cut):
+    cluster = Cluster(**SITES["replicated"])
+    cut_at = cluster.world.now
+    cluster.play(f"{cut}; 20; calm; 120")
+    [outage] = cluster._histories("deb1")["web"].outages
+    waited_s = outage.end.at_s - cut_at
+    told_s = float(re.search(r"for up to ([\d.]+) s", cluster.messages[-1].body)[1])
+    assert waited_s <= told_s <= waited_s + 4

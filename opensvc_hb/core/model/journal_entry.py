@@ -16,6 +16,7 @@ BOOTED = "booted"
 RESTARTED = "restarted"
 HEARD = "heard"
 REMOVED = "removed"  # a service has left the configuration of a node
+REVIVED = "revived"  # the manager of a resource has restarted it between two probes
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 FIRST_COPY = "copy"  # the kind of the entry at the end of a planned stop's first copy
 _STRING_FIELDS = ("node", "part", "before", "after", "who")
@@ -29,7 +30,8 @@ class Facts:
     part: str = ""  # the link, resource or action that the entry is about
     before: str = ""  # the previous state of the entry's subject: service, link, resource, node or daemon
     after: str = ""  # the new state
-    seconds: Optional[float] = None  # how long an action took, or a node or a link had been silent
+    # how long an action took, a node or a link had been silent, or a lease or a resource was unconfirmed
+    seconds: Optional[float] = None
     life: int = 0  # the incarnation of the daemon of `node`
     sent_at_s: Optional[float] = None  # the clock of `node` when it sent the heartbeat with this news
     who: str = ""  # who gave the order

@@ -20,6 +20,7 @@ from opensvc_hb.core.model.journal_entry import (
     HEARD,
     REMOVED,
     RESTARTED,
+    REVIVED,
     SILENT,
     Facts,
     JournalRecord,
@@ -246,6 +247,14 @@ class _ServiceTrack:
         if self.closed and self.closed[-1].node == node and self.states.get(node) == "STOPPING":
             self.closed[-1] = self.closed[-1]._replace(end=_exact_time(until_s))
 
+    def note_isolation(self, node: str, since_s: float, stopped_at_s: float) -> None:
+        """Record that a node had reached nobody before it stopped the service. Nor may its clients have."""
+        if self.closed and (self.closed[-1].node, self.closed[-1].end) == (node, _exact_time(stopped_at_s)):
+            run = self.closed[-1]
+            since_s = max(since_s, run.begin.at_s)
+            isolated = Moment(since_s, since_s, stopped_at_s)
+            self.closed[-1] = run._replace(down_since=min(run.down_since or isolated, isolated))
+
     def suspend_run(self, node: str, since_s: float) -> None:
         """Close the run on a silent node provisionally; `reopen_run` or `confirm_run_ended` settles it."""
         cause = Cause(f"{node} was silent", is_node_loss=True)
@@ -465,6 +474,8 @@ class HistoryBuilder:
         elif record.rule in _REFUSING_RULES and service.closed:  # the service stays up
             service.unsure_runs[node] = service.closed.pop()
         self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
+        if facts.after == "STOPPING" and facts.seconds is not None and not is_planned:
+            service.note_isolation(node, at_s - facts.seconds, at_s)
 
     def _on_peer_state(self, service: _ServiceTrack, observer: str, at_s: float, facts: Facts) -> None:
         """Record a state change on a node that only another node's journal reports."""
@@ -524,6 +535,11 @@ class HistoryBuilder:
         elif outage is not None and facts.after == "down" and record.rule != UPGRADE_RULE:
             failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
             open_outages[facts.part] = outage._replace(failures=failures)
+        elif outage is None and facts.after == REVIVED and facts.seconds is not None:
+            begin = Moment(at_s, at_s - facts.seconds, at_s)
+            node = record.node
+            outage = Outage(begin, _exact_time(at_s), node, node, Cause(record.text), resource=facts.part)
+            service.rid_outages.append(outage)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:
             cause = Cause(record.text, record.rule)
             outage = Outage(_exact_time(at_s), None, record.node, record.node, cause, resource=facts.part)

@@ -8,7 +8,15 @@ from datetime import timezone
 import pytest
 
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.core.model.journal_entry import BOOTED, FIRST_COPY, HEARD, SILENT, Facts, JournalRecord
+from opensvc_hb.core.model.journal_entry import (
+    BOOTED,
+    FIRST_COPY,
+    HEARD,
+    REVIVED,
+    SILENT,
+    Facts,
+    JournalRecord,
+)
 from opensvc_hb.core.reporting.history import histories
 from opensvc_hb.core.reporting.journal_merge import merge_journals, parse_wall_s
 
@@ -52,6 +60,18 @@ def test_first_copy_of_a_move_is_not_counted_as_outage():
     ]
     [outage] = histories([first, [change("n2", 53, "STARTING", "STARTED")]])["web"].outages
     assert outage.away_s(BEGAN + 60) == 3
+
+
+@pytest.mark.parametrize(("was_seen_down", "length_s"), [(False, (0, 10)), (True, (2, 2))])
+def test_crash_that_systemd_restarts_is_one_outage(was_seen_down, length_s):
+    records = [
+        change("n1", 10, "STARTING", "STARTED"),
+        *[entry("n1", 48, "monitor", Facts(part="app#1", after="down"), "web")] * was_seen_down,
+        entry("n1", 50, "monitor", Facts(part="app#1", after=REVIVED, seconds=10.0), "web"),
+        *[entry("n1", 50, "monitor", Facts(part="app#1", after="up"), "web")] * was_seen_down,
+    ]
+    [outage] = histories([records])["web"].outages
+    assert (outage.duration_range(0.0), outage.cause.is_planned) == (length_s, False)
 
 
 def test_refused_switch_is_not_counted_as_outage():

@@ -236,6 +236,13 @@ def test_restarts_of_the_manager_count_even_if_no_probe_finds_the_program_down(p
     assert node.verbs == verbs
 
 
+def test_restart_by_the_manager_between_two_probes_is_a_fact_for_the_history():
+    node = Node(APP)
+    for total in (0, 1):
+        node.see(UP, 5.0, manager_restarts=total)
+    assert [(each.facts.part, each.facts.after) for each in node.journal] == [("app#1", "revived")]
+
+
 def test_restart_is_left_to_a_manager_that_is_about_to_make_it():
     node = Node(APP, peer_state=State.STOPPED)
     for _ in range(5):
