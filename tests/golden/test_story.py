@@ -75,7 +75,7 @@ def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
 
 
 @pytest.mark.slow
-def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check):
+def test_explain_on_isolated_node_counts_outage_between_its_last_contact_and_its_stop(check):
     cluster = Cluster()
     cluster.world.run(30)
     hands = ScriptRunner(cluster.world)

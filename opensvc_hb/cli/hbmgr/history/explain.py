@@ -87,7 +87,8 @@ def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
         since_text = f"{local_moment(story.previous_since_s, zone):%Y-%m-%d %H:%M:%S}"
         lines.append(_wrap_line("    ", f"{outage.source} had it since {since_text}"))
     if not outage.begin.is_exact:
-        lines.append(_wrap_line("    ", f"{outage.cause.why} {clock_text(outage.begin, zone)}"))
+        event = outage.cause.why if outage.cause.is_node_loss else "its clients lost it"
+        lines.append(_wrap_line("    ", f"{event} {clock_text(outage.begin, zone)}"))
     lines += ["", _day_heading(local_moment(story.steps[0].at_s if story.steps else outage.begin.at_s, zone))]
     node_width = max((len(step.node) for step in story.steps), default=0)
     for step in story.steps:

@@ -44,7 +44,8 @@ def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     text = outage.cause.why
     if outage.is_takeover:
         text = f"{text}: taken over" if text else "taken over"
-    return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, time_zone)}"
+    is_unseen_loss = outage.cause.is_node_loss and not outage.begin.is_exact
+    return f"{text} {clock_text(outage.begin, time_zone)}" if text and is_unseen_loss else text
 
 
 def away_text(outage: Outage, now_s: float) -> str:

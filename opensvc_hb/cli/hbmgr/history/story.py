@@ -65,7 +65,8 @@ class Story(NamedTuple):
         """Return the document that `--format json` prints; times are seconds since 1970."""
         outage = self.outage
         (reason, rule) = self.why
-        is_exact = outage.end is not None and outage.begin.is_exact and outage.end.is_exact
+        has_begin = outage.begin.is_exact or not outage.cause.is_node_loss
+        has_length = has_begin and outage.end is not None and outage.end.is_exact
         return {
             "service": self.service,
             "from": outage.source,
@@ -77,7 +78,7 @@ class Story(NamedTuple):
             "state": self.state,
             "had_since": self.previous_since_s,
             "went_down": None if outage.begin.is_exact else [round(at_s, 3) for at_s in outage.begin[1:]],
-            "away_s": round(outage.away_s(0.0), 1) if is_exact else None,
+            "away_s": round(outage.away_s(0.0), 1) if has_length else None,
             "away_between": None
             if outage.end is None
             else [round(away_s, 1) for away_s in outage.duration_range(0.0)],
