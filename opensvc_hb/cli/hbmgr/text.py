@@ -1,4 +1,4 @@
-"""What hbmgr prints for people: within 80 columns, alarms first. Pure: documents in, text out."""
+"""What hbmgr prints for people: within 80 columns, alarms first. Documents in, text out."""
 
 from __future__ import annotations
 
@@ -189,7 +189,9 @@ def services_lines(
         all_nodes.update(service["nodes"])
     nodes = sorted(all_nodes)  # so that the columns are in the same order on every node
     if not nodes:
-        return ["this node has no service (with [hb#N] type = OpenHA); to add one: hbmgr add NAME"]
+        return [
+            for_caller("this node has no service (with [hb#N] type = OpenHA); to add one: hbmgr add NAME")
+        ]
     width = max([len(name) for name in document["services"]] + [8])
     width_by_node = {node: max(len(node), 12) for node in nodes}
     header_line = "  ".join(f"{node:<{width_by_node[node]}}" for node in nodes)

@@ -133,9 +133,11 @@ def line_with_sudo(line: str) -> str:
     """Return a line for the shell that does with sudo what `line` does for root."""
     if re.search(r"^cd |[<>*?`$()]", re.sub(r"'[^']*'", "", line)):  # the shell itself needs root's rights
         return f"sudo sh -c {shlex.quote(line)}"
-    return "sudo " + re.sub(
-        rf"{_QUOTED}|(&& |\| |; )", lambda match: f"{match[1]}sudo " if match[1] else match[0], line
-    )
+
+    def with_sudo(match: re.Match[str]) -> str:
+        return f"{match[1]}sudo " if match[1] else match[0]
+
+    return "sudo " + re.sub(rf"{_QUOTED}|(&& |\| |; )", with_sudo, line)
 
 
 def replace_commands(text: str, adapt: Callable[[list[str]], list[str]]) -> str:

@@ -17,10 +17,13 @@ from functools import partial
 from typing import Iterator
 
 from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import WIDTH, line_width, print_json, print_text, service_names
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict, guard_steps, read_context
+from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.finding.edge import line_with_sudo
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.printable import sanitize
 
@@ -81,7 +84,9 @@ def result_lines(guard: GuardStep, guard_result: GuardResult, took_s: float, wid
         text = f"{text} {time_note.replace(' ', _NO_BREAK)}"
     lines = _wrap(text, width, initial_indent=f"{guard_result.verdict.value:<{INDENT}}")
     for next_step in guard_result.next_steps:
-        step_text = next_step.replace(" ", _NO_BREAK) if _COMMAND_PATTERN.match(next_step) else next_step
+        step_text = for_caller(next_step)
+        if _COMMAND_PATTERN.match(next_step):
+            step_text = (line_with_sudo(next_step) if sudo_user() else next_step).replace(" ", _NO_BREAK)
         lines += _wrap(step_text, width, initial_indent=f"{'':<{INDENT - 4}}--> ")
     return [line.replace(_NO_BREAK, " ") for line in lines]
 

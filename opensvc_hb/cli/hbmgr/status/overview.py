@@ -1,4 +1,4 @@
-"""`hbmgr status`: the verdict, an entry for each cause, and where the services run. Pure."""
+"""`hbmgr status`: the verdict, an entry for each cause, and where the services run."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import sys
 from datetime import tzinfo
 from typing import Optional, Sequence
 
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.text import (
     brief_lines,
@@ -55,7 +56,7 @@ def cut_to_height(lines: list[str], height: int) -> list[str]:
     """Keep the first lines, so that the worst does not scroll away, and count the others."""
     if len(lines) <= height:
         return lines
-    return [*lines[: height - 1], f"... {len(lines) - height + 1} more lines: hbmgr status --all"]
+    return [*lines[: height - 1], for_caller(f"... {len(lines) - height + 1} more lines: hbmgr status --all")]
 
 
 def _unusual_lines(document: NodeStatus, entries: Sequence[Entry], zone: Optional[tzinfo]) -> list[str]:

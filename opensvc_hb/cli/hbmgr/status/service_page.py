@@ -1,10 +1,11 @@
-"""`hbmgr status SVC`: one service on one page, with its resources and what happened to it last. Pure."""
+"""`hbmgr status SVC`: one service on one page, with its resources and what happened to it last."""
 
 from __future__ import annotations
 
 from datetime import tzinfo
 from typing import Any, Mapping, Optional, Sequence
 
+from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.text import (
     MAX_COLS,
     colour_state,
@@ -30,7 +31,7 @@ def service_page(
     document = escape_document(document)
     lines = findings_lines(document, colours, in_detail=True) or ["no alarm of this service"]
     if document.get("other_alarms"):
-        lines.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
+        lines.append(for_caller(f"other alarms on this node: {document['other_alarms']}, see hbmgr status"))
     lines += ["", *services_lines(document, colours, zone)]
     for name, service in document["services"].items():
         lines += _resource_lines(name, cached_status.get(service["service"]), colours)
