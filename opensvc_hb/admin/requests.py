@@ -94,6 +94,7 @@ from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.parsing.printable import printable
 
 EARLIER_STEP_S = 60.0  # how long a request waits for an earlier command's step to finish
 
@@ -144,6 +145,8 @@ def answer_message(root: Root, node: str, message: Mapping[str, Any]) -> dict[st
 
 def answer_other_node(root: Root, node: str, message: Mapping[str, Any]) -> dict[str, Any]:
     """Answer a request that has come by ssh, when no earlier one about the same service runs any more."""
+    # The history is to name the person, and not the user by which the nodes log in.
+    os.environ["SUDO_USER"] = printable(str(message.get("caller") or "root"))
     service = str(message.get("service"))
     lock_name = f"{service if is_service_name(service) else 'hb'}.step"
     try:

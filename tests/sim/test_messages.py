@@ -263,5 +263,5 @@ def test_message_counts_the_outage_from_the_loss_of_the_network_and_not_from_the
     cluster.play(f"{cut}; 20; calm; 120")
     [outage] = cluster._histories("deb1")["web"].outages
     waited_s = outage.end.at_s - cut_at
-    told_s = float(re.search(r"for up to ([\d.]+) s", cluster.messages[-1].body)[1])
-    assert waited_s <= told_s <= waited_s + 4
+    reported_s = float(re.search(r"for up to ([\d.]+) s", cluster.messages[-1].body)[1])
+    assert waited_s <= reported_s <= waited_s + 4

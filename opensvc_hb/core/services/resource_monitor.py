@@ -22,7 +22,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAction
-from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.journal_entry import NO_FACTS, REVIVED, Facts
 from opensvc_hb.core.model.monitored_resources import (
     STABLE_S,
     WatchedResource,
@@ -126,7 +126,10 @@ def _count_manager_restarts(
         text = f"{resource.rid} has failed, and its manager has restarted it"
         attempt_text = _attempt_text(resource, len(record.restarts))
         reason = _LOOP_NOTE if record.series.is_loop else ""
-        turn.journal(instance.service, "action", f"{text}: restart {attempt_text}", reason)
+        # No probe may have seen it down. It has then failed at some time since the previous probe.
+        facts = Facts(part=resource.rid, after=REVIVED, seconds=turn.config.policies.monitor_interval_s)
+        facts = NO_FACTS if record.status is ProbeStatus.DOWN else facts
+        turn.journal(instance.service, "monitor", f"{text}: restart {attempt_text}", reason, facts=facts)
     if record.status is ProbeStatus.DOWN and record.cause is None:
         return record_manager_gave_up(record, turn.now)
     if len(record.restarts) <= resource.restart_count_max or not resource.moves:

@@ -1,4 +1,4 @@
-"""A person with sudo can paste each printed command, is told to use sudo, and is named in the history."""
+"""A person with sudo can paste each printed command, learns to use sudo, and is named in the history."""
 
 import os
 from types import SimpleNamespace
