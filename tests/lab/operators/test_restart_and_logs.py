@@ -43,7 +43,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     assert shown.out.startswith("cluster | ")
 
     followed = lab.workdir / "followed"
-    follower = n2.spawn(["hbmgr", "logs", "web", "-f", "-n", "1"], followed)
+    follower = n2.spawn(["env", "hbmgr", "logs", "web", "-f", "-n", "1"], followed)
     lab.wait(lambda: followed.exists() and "cluster | " in followed.read_text(), "the last line is shown")
     restart = n2.run(["env", "SUDO_USER=admin", "hbmgr", "restart", "web", "--reason", "new settings"])
     assert "restarted on n1" in restart.check().out
@@ -54,7 +54,7 @@ def test_restart_stays_in_place_without_a_failure_and_logs_follow_it(lab):
     lab.hold(lambda: n1.state("web") == "STARTED", 3.0, "web stays")
     assert [span.node for span in lab.spans("web")] == ["n1", "n1"]
     assert len(lab.living("web")) == 1
-    journal = n1.hbmgr("events").check().out
+    journal = " ".join(n1.hbmgr("events").check().out.split())
     assert "restart by admin" in journal
     assert "new settings" in journal
     assert "app#1 is down" not in journal
