@@ -54,7 +54,7 @@ from ._survey import Sources, Survey, has_option
 
 KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
 PASSES_MAX = 5
-REPEAT_S = 15.0  # a third or later pass begins only within this time
+REPEAT_S = 60.0  # a third or later pass begins only within this time
 FETCH_FILES = 200  # so many pass through /var at a time
 _SIZE_LINE = re.compile(rb"^size (\d+)$", re.MULTILINE)
 _FETCHING_ACTIONS = (AsideAction.ADD, AsideAction.RESTORE, AsideAction.REPLACE)
@@ -89,6 +89,7 @@ class DataCopy:
         self._records = self._files.records()
         self._survey = self._make_survey()
         self._unsent: set[bytes] = set()  # the files that have changed during the last pass
+        self._torn: list[bytes] = []  # the stores that this pass may have left unusable
         self._mounts = {context.node: self._own_mounts(), peer.node: self._records.mounts}
 
     def send(self, other_copies: Callable[[], Iterable[DataCopy]]) -> Optional[str]:
@@ -356,7 +357,7 @@ class DataCopy:
     # -- the transfer ---------------------------------------------------------------------------
 
     def _transfer(self, snapshots: Snapshots, kept: set[bytes]) -> Optional[str]:
-        """A pass is no snapshot, so it is repeated if files have changed meanwhile."""
+        """A pass is no snapshot, so it is repeated once if files have changed, and while a store is torn."""
         untouched = {*kept, *with_side_files([*snapshots.unchanged, *snapshots.failures])}
         if not self._survey.changed - untouched and not snapshots.made:
             return None
@@ -376,15 +377,23 @@ class DataCopy:
             summaries.append(transfer_summary(result) + vanished + backup_note)
             if kept or self._resource.is_last_copy:
                 break
-            self._survey = self._make_survey()
+            before, self._survey = self._survey.versions, self._make_survey()
             self._unsent = {*self._survey.doomed, *self._survey.absent}.difference(untouched, hidden)
-            if not self._unsent or (number > 0 and boottime() > repeat_until):
+            self._torn = self._torn_stores(before) if self._unsent else []
+            if not self._unsent or (number > 0 and (not self._torn or boottime() > repeat_until)):
                 break
         summary = "; then ".join(summaries)
         if snapshots.made:
             self._send_snapshots(snapshots)
             summary += f"; a snapshot of {files_text(snapshots.made)}"
         return summary + (f"; changed again since: {files_text(self._unsent)}" if self._unsent else "")
+
+    def _torn_stores(self, before: Mapping[bytes, Version]) -> list[bytes]:
+        stores = Stores(self._survey, {})
+        changed = {name for name, _ in before.items() ^ self._survey.versions.items()} | self._unsent
+        names = [name for name in changed if name.startswith(tuple(stores.folders))]
+        arrived = {name: file.version for name, file in self._files.describe(names).items()}
+        return stores.torn_folders(before, {name: arrived.get(name) for name in names})
 
     def _send_snapshots(self, snapshots: Snapshots) -> None:
         # If `src` names a database itself, rsync has deleted nothing next to it.
@@ -426,10 +435,8 @@ class DataCopy:
         if snapshots.failures:
             name, reason = min(snapshots.failures.items())
             yield CopyNote("copy-incomplete/sqlite", {"path": self._sources.path_of(name), "reason": reason})
-        stores = Stores(self._survey, {}).folders if self._unsent else ()
-        torn = [store for store in stores if any(name.startswith(store) for name in self._unsent)]
-        if torn:
-            yield CopyNote("copy-incomplete/changing", {"path": self._sources.path_of(min(torn))})
+        if self._torn:
+            yield CopyNote("copy-incomplete/changing", {"path": self._sources.path_of(self._torn[0])})
         accepted = self._resource.options["accept_databases"]
         for path in sorted(map(self._sources.path_of, self._survey.names_of(Database.OTHER)), key=len):
             if not any(fnmatch(path, pattern) for pattern in accepted):

@@ -6,6 +6,7 @@ from typing import Collection, Mapping, Optional
 
 from opensvc_hb.linux.storage.databases import OPEN_FOLDERS, Database, main_file, stores_among
 
+from ._listing import Version
 from ._survey import Survey
 
 
@@ -40,5 +41,30 @@ class Stores:
             return not name[len(folder) :].startswith(open_folders)
         return name.startswith(self._database_folders)
 
+    def torn_folders(
+        self, before: Mapping[bytes, Version], arrived: Mapping[bytes, Optional[Version]]
+    ) -> list[bytes]:
+        """Return the stores that a pass may have left unusable; `arrived` has each file that has changed."""
+        lacking = [name for name, version in arrived.items() if version is None and name in self._live]
+        lost_mails = _mails(arrived.keys() & before) - _mails([name for name in arrived if arrived[name]])
+        torn = []
+        for folder in self.folders:
+            names = [name for name in arrived if name.startswith(folder)]
+            if folder + b"HEAD" not in self._live:  # a mail that is renamed during a pass may be missed
+                is_torn = bool(lost_mails & _mails(set(names).intersection(lacking)))
+            else:  # a branch may have arrived without its objects, or a pack may have replaced them
+                objects = folder + b"objects/"
+                others = [name for name in names if name in before or not name.startswith(objects)]
+                has_moved = any(arrived[name] != before.get(name) for name in others)
+                has_lock = any(arrived[name] and name.endswith(b".lock") for name in names)
+                is_torn = has_lock or (has_moved and any(name.startswith(objects) for name in lacking))
+            torn += [folder] if is_torn else []
+        return sorted(torn)
+
     def _folder_of(self, name: bytes) -> Optional[bytes]:
         return max(filter(name.startswith, self.folders), key=len, default=None)
+
+
+def _mails(names: Collection[bytes]) -> set[bytes]:
+    """A mail keeps its name up to the colon, whatever its folder and its flags."""
+    return {name.rpartition(b"/")[2].partition(b":")[0] for name in names}

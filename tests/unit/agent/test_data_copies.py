@@ -277,21 +277,39 @@ def test_last_file_may_expire_if_the_other_node_can_keep_it(tmp_path, monkeypatc
     assert (pair.files("deb2") == {}, findings(pair, "deb1") == []) == (is_emptied, is_emptied)
 
 
-@pytest.mark.parametrize(("pushes", "expected"), [(2, []), (99, [("copy-incomplete", "changing")])])
-def test_pass_during_which_files_change_is_repeated_or_the_copy_warns(pair, monkeypatch, pushes, expected):
-    pair.write("deb1", {"git/HEAD": "", "git/refs/main": "0", "git/objects/0": "0"})
+@pytest.mark.parametrize("store", ["git", "mail"])
+@pytest.mark.parametrize(("tears", "passes"), [(0, 2), (3, 4), (9, 5)])
+def test_pass_is_repeated_once_and_while_it_tears_a_store_and_then_warns(
+    pair, monkeypatch, store, tears, passes
+):
+    pair.write("deb1", dict.fromkeys(("git/HEAD", "git/refs/main", "git/objects/0"), "0"))
+    pair.write("deb1", dict.fromkeys(("mail/tmp/x", "mail/cur/x", *(f"mail/new/{n}" for n in range(9))), "0"))
     rsync = _rsync.RsyncCopy.rsync
+    numbers = []
 
-    def push_during_pass(resource, *arguments):
-        result = rsync(resource, *arguments)
-        count = len(os.listdir(pair.data("deb1") / "git/objects"))
-        if count <= pushes:
-            pair.write("deb1", {f"git/objects/{count}": "1", "git/refs/main": str(count)})
+    def write_during_pass(resource, options, *route):
+        number = len(numbers)
+        numbers.append(number)
+        late = {"git": f"git/objects/new{number}", "mail": f"mail/cur/{number}:2,R"}[store]
+
+        def write():
+            if store == "git":
+                pair.write("deb1", {late: "1", "git/refs/main": f"commit {number}"})
+            else:
+                (pair.data("deb1") / f"mail/new/{number}").rename(pair.data("deb1") / late)
+
+        if number < tears:  # the pass has already listed the folder of the late file
+            write()
+            return rsync(resource, [*options, f"--exclude=/{late}"], *route)
+        result = rsync(resource, options, *route)
+        write()
         return result
 
-    monkeypatch.setattr(_rsync.RsyncCopy, "rsync", push_during_pass)
+    monkeypatch.setattr(_rsync.RsyncCopy, "rsync", write_during_pass)
     pair.copy("deb1")
-    assert (findings(pair, "deb1"), pair.files("deb1") == pair.files("deb2")) == (expected, not expected)
+    written = os.listdir(pair.data("deb1") / {"git": "git/objects", "mail": "mail/cur"}[store])
+    assert len(written) == 1 + passes
+    assert findings(pair, "deb1") == ([("copy-incomplete", "changing")] if tears > passes else [])
 
 
 @pytest.mark.parametrize(("section", "is_numeric"), [("", False), (CONTAINER, True)])
