@@ -99,7 +99,8 @@ class CopiesWeek(KernelWeek):
         status = owner.wait_for(owner.daemon_status, "its daemon answers")
         if not any(finding["id"] == NOTE for finding in findings_of(status)):
             return
-        files = owner.run(f"hbmgr sync {self.bed.service} --format json").json()["set_aside"]
+        listing = f"hbmgr sync {self.bed.service} --dry-run --format json"  # the judge repairs nothing
+        files = owner.run(listing).json()["set_aside"]
         for node in self.pair:
             paths = [file["kept"] for file in files if file["node"] == node.name and file["kept"]]
             writes = self._writes_in(node, "kept", paths) if paths else set()
