@@ -62,10 +62,13 @@ def follow_advice_until_well(week: BaseWeek) -> set[str]:
         statuses = {node: node.daemon_status() for node in week.pair}
         if any(map(_is_well, statuses.values())):
             return True
+        if not all(statuses.values()):  # the advice for a node that boots is to start it
+            first_seen_at.clear()
+            return False
         for node, status in statuses.items():
-            for advice in _advice_in(status, node)[:1] if status else ():
+            for advice in _advice_in(status, node)[:1]:
                 has_lasted = now_s() > first_seen_at.setdefault(advice, now_s()) + FADING_S
-                if has_lasted and advice not in typed and all(statuses.values()):
+                if has_lasted and advice not in typed:
                     typed.add(advice)
                     _type(week, node, advice)
                     return False

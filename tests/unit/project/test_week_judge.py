@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 
 import pytest
@@ -158,6 +159,28 @@ def test_wait_counts_from_the_end_of_an_outage_that_no_server_could_avoid(monkey
     site.longest_wait_s = lambda _client, since: 1200.0 - since
     monkeypatch.setattr(week_judge, "now_s", lambda: 1000.0)
     assert set(play(site, HARMLESS)) == faults
+
+
+@pytest.mark.parametrize("is_cured", [True, False])
+def test_restored_node_gets_each_command_once_and_the_status_must_then_be_well(monkeypatch, is_cured):
+    typed = []
+
+    class Restored(Node):
+        def daemon_status(self):
+            return {"verdict": {"text": "all is well" if typed and is_cured else "1 alarm"}}
+
+    def poll_three_times(condition, *_limits, **_pauses):
+        return any(condition() for _ in range(3))
+
+    site = Site()
+    site.pair = (Restored("n1"), Restored("n2"))
+    monkeypatch.setattr(advice, "FADING_S", -1.0)
+    monkeypatch.setattr(advice, "poll", poll_three_times)
+    monkeypatch.setattr(advice, "_advice_in", lambda _status, _node: [ADVICE])
+    monkeypatch.setattr(advice, "type_on", lambda _nodes, line: typed.append(line))
+    with contextlib.nullcontext() if is_cured else pytest.raises(LabError, match="no status says"):
+        assert advice.follow_advice_until_well(site) == {ADVICE.finding}
+    assert typed == [ADVICE.line]
 
 
 def _looks(*held_by_second):
