@@ -256,8 +256,8 @@ ALARMS = {
             "{subject} was restored from a snapshot or a backup, and has lost at least {lost}, so it starts "
             "nothing; boot a node with newer data, or let this backup count by hbmgr rejoin {subject} --keep",
             "{subject} was restored from a snapshot or a backup: it has lost at least {lost}.",
-            "It starts no service, and hears no node with newer data.",
-            "Boot such a node. If this backup is to count, run hbmgr rejoin {subject} --keep.",
+            "It starts no service with its old files and data.",
+            "Boot a node with newer data. If this backup is to count, run hbmgr rejoin {subject} --keep.",
         ),
     ),
     "removed-node-runs": Alarm(
