@@ -234,8 +234,15 @@ class DataCopy:
         if written:
             self._context.warning(f"{node} has set {files_text(written)} aside in {folder}")
         times = sorted(file.changed_at for file in theirs.values())
-        database = min(filter(None, map(stores.owner_of, written)), default=b"")
-        return AsideRecord(node, folder, times[:1] + times[-1:], database.decode(errors="replace"), changes)
+        owners = sorted(set(filter(None, map(stores.owner_of, written))))
+        database = max(owners, key=stores.databases.__contains__, default=b"").decode(errors="replace")
+        listed = (self._listing or NO_FILES).versions
+        older = [
+            name for name in written & listed.keys() if theirs[name].version.mtime_ns < listed[name].mtime_ns
+        ]
+        return AsideRecord(
+            node, folder, times[:1] + times[-1:], database, changes, [*map(os.fsdecode, older)]
+        )
 
     def _store_record(self, path: Path, record: AsideRecord) -> None:
         """This node may die before a person has read the note, so the other node gets the record too."""

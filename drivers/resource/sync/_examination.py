@@ -27,7 +27,7 @@ class OwnFiles:
     written: set[bytes] = field(default_factory=set)  # the service has written them there
     deleted: set[bytes] = field(default_factory=set)  # the service has deleted them there
     doubted: set[bytes] = field(default_factory=set)  # nothing shows that the files of this node count
-    foreign: set[bytes] = field(default_factory=set)  # a new node has brought them along
+    foreign: set[bytes] = field(default_factory=set)  # a new or restored node has brought them along
 
 
 @dataclass(frozen=True)
@@ -91,6 +91,10 @@ class Examination:
         elif self.is_due:
             written = {name for name in differing if self._is_written(name, theirs[name])}
             written -= self._equal_files(written, theirs)
+            if self._is_peer_restored() and not self.may_have_lost_files:
+                copied_ns = (self.copied_at or 0.0) * 10**9  # that stamp is from the other node's clock
+                old = {name for name in written if theirs[name].version.mtime_ns < copied_ns}
+                return OwnFiles(theirs, written - old, foreign=old)
             doubted = set(written) if self._is_this_node_new() else set()
             gone = (self._common or {}).keys() & survey.absent - theirs.keys()
             # SQLite's side files come and go by themselves, and no snapshot has them.
@@ -140,6 +144,15 @@ class Examination:
             raise ActionError("it has other files and no copy yet, and its daemon is not heard: start that")
         # The epoch may still be that of the former machine. Only a run whose files we lack makes a source.
         return self.writes.epoch == 0 or not self.writes.is_unsettled()
+
+    def _is_peer_restored(self) -> bool:
+        """Tell whether this node has had a copy from the other node that the latter does not remember."""
+        if self.listing is None or self.records.head is None:
+            return False
+        routes = [route for route in self.listing.head.counts if route.startswith(f"{self.peer.node} ")]
+        return any(
+            self.listing.head.counts[route] > self.records.head.counts.get(route, 0) for route in routes
+        )
 
     def _is_this_node_new(self) -> bool:
         is_blank = self.listing is None and self.copied_at is None

@@ -53,6 +53,7 @@ class AsideRecord(NamedTuple):
     times: Sequence[float]  # of the first and the last change, by that node's clock; empty without a file
     database: str  # a database, a git repository or a Maildir to which one of the files belongs; else ""
     changes: Mapping[bytes, Change]
+    older: Sequence[str] = ()  # the files that are older than in the last copy, as after a restore
 
     def encode(self) -> bytes:
         changes = {os.fsdecode(name): change for name, change in self.changes.items()}
@@ -61,12 +62,13 @@ class AsideRecord(NamedTuple):
     def files(self, path_of: Callable[[bytes], str]) -> dict[bytes, AsideFile]:
         """Return the changes that the running service lacks."""
         files = {}
+        older = set(map(os.fsencode, self.older))
         for name, change in self.changes.items():
             path = path_of(name)
             action = _ACTIONS[change][os.path.lexists(path)] if path else AsideAction.MANUAL
             kept = "" if change.is_deletion else f"{self.folder}/{os.fsdecode(name)}"
             if action is not None:
-                files[name] = AsideFile(action, path or os.fsdecode(name), self.node, kept)
+                files[name] = AsideFile(action, path or os.fsdecode(name), self.node, kept, name in older)
         return files
 
 
@@ -95,6 +97,7 @@ def note_of(records: Sequence[AsideRecord]) -> CopyNote:
     if not written:
         return CopyNote("copy-conflict/deleted", facts)
     first, last = _minute(min(times)), _minute(max(times))
+    database = max((record.database for record in records), key=lambda name: (bool(name), name[-1:] != "/"))
     facts.update(
         files=files_text(written),
         count=str(len(written)),
@@ -102,7 +105,8 @@ def note_of(records: Sequence[AsideRecord]) -> CopyNote:
         first=first,
         last=last,
         minutes=f"{first.removesuffix(' UTC')} to {last.removeprefix(first[:11])}",
-        database=max(record.database for record in records),
+        database=database,
+        kind="data store" if database.endswith(("/", ".")) else "database",
     )
     return CopyNote("copy-conflict", facts)
 

@@ -123,7 +123,7 @@ class SyncCommand:
         if self._session.is_dry_run or self._wanted.all:
             return found.files
         files = review.bring_back(found.files, self._wanted.bring_back)
-        if found.has_note and (self._wanted.dismiss or not files or review.may_end_note()):
+        if found.has_note and (self._wanted.dismiss or not files or review.may_end_note(files)):
             self._end_notes([service])
         return files
 

@@ -74,6 +74,9 @@ class Review:
             lines = [f"{self.service}: these changes were set aside, and the running service lacks them:"]
             for file in files[:LISTED_MAX]:
                 origin = f"from {file.node}:{file.kept}" if file.kept else f"deleted on {file.node}"
+                origin = (
+                    f"OLDER than the last copy, as after a restore; {origin}" if file.is_older else origin
+                )
                 lines.append(printable(f"  {file.action.value:8} {file.path}  ({origin})", LINE_CHARS_MAX))
             if len(files) > LISTED_MAX:
                 lines.append(f"  and {len(files) - LISTED_MAX} more; --format json lists all")
@@ -111,14 +114,16 @@ class Review:
             raise HbError(f"{printable(min(failed)[0])} was not brought back: {reasons}")
         return left
 
-    def may_end_note(self) -> bool:
+    def may_end_note(self, files: Sequence[AsideFile]) -> bool:
         operator = self.session.operator
         question = "End the note? The files stay where they were set aside."
         if operator.is_interactive and not self.session.has_consent and operator.confirm(question, False):
             return True
         command = f"hbmgr sync {self.service}"
-        self.session.report(
-            f"To add the new files: {command} --yes\nTo bring any change back: {command} --bring-back PATH\n"
-            f"To end the note: {command} --dismiss"
-        )
+        actions = {file.action for file in files}
+        if AsideAction.ADD in actions:
+            self.session.report(f"To add the new files: {command} --yes")
+        if actions - {AsideAction.ADD, AsideAction.MANUAL}:
+            self.session.report(f"To restore, replace or delete a file: {command} --bring-back PATH")
+        self.session.report(f"To end the note: {command} --dismiss")
         return False

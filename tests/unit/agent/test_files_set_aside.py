@@ -254,6 +254,22 @@ def test_restored_directory_of_the_old_node_rolls_nothing_back(make_pair, monkey
     take_over(pair)
     review(pair, monkeypatch, "--yes")
     assert pair.files("deb1") == pair.files("deb2") == {"edited": "today", "created": "today"}
+    files = pair.copy_from("deb2").resources()[0].files_set_aside()
+    assert [file.path for file in files if file.is_older] == [str(pair.data("deb2") / "edited")]
+
+
+def test_note_about_a_restored_machine_names_only_what_it_has_written_since_its_last_copy(make_pair):
+    pair = make_pair({"edited": "0", "deleted": "0"})
+    pair.write("deb1", {"edited": "last night"})
+    os.utime(pair.data("deb1") / "edited", (1, 1))
+    snapshot = shutil.copytree(pair.top / "deb1", pair.top / "snapshot", symlinks=True)
+    work_for_a_day(pair)
+    shutil.rmtree(pair.top / "deb1")
+    snapshot.rename(pair.top / "deb1")
+    pair.write("deb1", {"after the restore": "1"})
+    take_over(pair)
+    assert pair.listed("deb2") == {"after the restore": "add"}
+    assert pair.aside("deb1") == {("edited", "last night"), ("after the restore", "1")}
 
 
 def test_restored_spare_that_takes_over_before_a_copy_destroys_no_file_of_the_old_node(
