@@ -91,9 +91,8 @@ class Examination:
         elif self.is_due:
             written = {name for name in differing if self._is_written(name, theirs[name])}
             written -= self._equal_files(written, theirs)
-            if self._is_peer_restored() and not self.may_have_lost_files:
-                copied_ns = (self.copied_at or 0.0) * 10**9  # that stamp is from the other node's clock
-                old = {name for name in written if theirs[name].version.mtime_ns < copied_ns}
+            if self._is_peer_restored():
+                old = {name for name in written if self._is_superseded(name, theirs[name].version)}
                 return OwnFiles(theirs, written - old, foreign=old)
             doubted = set(written) if self._is_this_node_new() else set()
             gone = (self._common or {}).keys() & survey.absent - theirs.keys()
@@ -153,6 +152,14 @@ class Examination:
         return any(
             self.listing.head.counts[route] > self.records.head.counts.get(route, 0) for route in routes
         )
+
+    def _is_superseded(self, name: bytes, version: Version) -> bool:
+        """A restored node's file from before the last copy is no news, unless this node has lost it."""
+        listed = self.listing.versions.get(name) if self.listing else None
+        ours = self.survey.versions.get(name)
+        has_later = ours == listed or (ours is not None and ours.mtime_ns > version.mtime_ns)
+        is_old = version.mtime_ns < (self.copied_at or 0.0) * 10**9  # both times are from that node's clock
+        return is_old and (has_later or not self.may_have_lost_files)
 
     def _is_this_node_new(self) -> bool:
         is_blank = self.listing is None and self.copied_at is None

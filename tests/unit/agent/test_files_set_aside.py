@@ -258,10 +258,15 @@ def test_restored_directory_of_the_old_node_rolls_nothing_back(make_pair, monkey
     assert [file.path for file in files if file.is_older] == [str(pair.data("deb2") / "edited")]
 
 
-def test_note_about_a_restored_machine_names_only_what_it_has_written_since_its_last_copy(make_pair):
+@pytest.mark.parametrize("uptime_s", [0.0, 1e9])
+def test_note_about_a_restored_machine_names_only_its_writes_since_its_last_copy(
+    make_pair, monkeypatch, uptime_s
+):
+    monkeypatch.setattr(_data_copy, "uptime_s", lambda: uptime_s)
     pair = make_pair({"edited": "0", "deleted": "0"})
     pair.write("deb1", {"edited": "last night"})
-    os.utime(pair.data("deb1") / "edited", (1, 1))
+    for name in ("edited", "deleted"):
+        os.utime(pair.data("deb1") / name, (1, 1))
     snapshot = shutil.copytree(pair.top / "deb1", pair.top / "snapshot", symlinks=True)
     work_for_a_day(pair)
     shutil.rmtree(pair.top / "deb1")
@@ -269,7 +274,7 @@ def test_note_about_a_restored_machine_names_only_what_it_has_written_since_its_
     pair.write("deb1", {"after the restore": "1"})
     take_over(pair)
     assert pair.listed("deb2") == {"after the restore": "add"}
-    assert pair.aside("deb1") == {("edited", "last night"), ("after the restore", "1")}
+    assert pair.aside("deb1") == {("edited", "last night"), ("deleted", "0"), ("after the restore", "1")}
 
 
 def test_restored_spare_that_takes_over_before_a_copy_destroys_no_file_of_the_old_node(
