@@ -81,6 +81,7 @@ entries = st.builds(
     followers=st.sampled_from(["", "web shop"]),
     stops_children=st.booleans(),
     has_copies=st.booleans(),
+    copy_gaps=st.sampled_from(["", "n2=0 n3=86400"]),
     has_down_resource=st.booleans(),
     file_unsent_to=st.sampled_from(["", "n2 n3"]),
 )
@@ -97,6 +98,7 @@ hearings = st.builds(
     st.lists(heard, max_size=6).map(tuple),
     st.booleans(),
     st.booleans(),
+    run_time_s=numbers,
 )
 
 
@@ -118,6 +120,8 @@ def beats(draw):
         knows_targets=draw(st.booleans()),
         node_degraded=draw(st.booleans()),
         macs=draw(st.binary(max_size=96)),
+        run_time_s=draw(numbers),
+        is_restored=draw(st.booleans()),
         fence_turn=draw(st.none() | st.builds(FenceTurn, st.integers(0, 31), st.sampled_from([6.0, 66.125]))),
     )
 

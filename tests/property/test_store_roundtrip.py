@@ -35,6 +35,7 @@ INSTANCES = st.builds(
     moving_to=st.sampled_from(["", "n2"]),
     stops_children=st.booleans(),
     runs_on_good_replica=st.booleans(),
+    copy_gaps=st.dictionaries(NAMES, NUMBERS, max_size=2).map(lambda gaps: tuple(sorted(gaps.items()))),
 )
 PEERS = st.builds(
     StoredPeer,
@@ -42,12 +43,14 @@ PEERS = st.builds(
     st.floats(min_value=0, max_value=1e6),
     st.lists(NAMES, max_size=4).map(tuple),
     failed_to_stop=st.lists(NAMES, max_size=4).map(tuple),
+    run_time_s=NUMBERS,
 )
 RECORDS = st.builds(
     Stored,
     NUMBERS,
     st.dictionaries(NAMES, INSTANCES, max_size=6),
     st.dictionaries(NAMES, PEERS, max_size=3),
+    remembered_run_time_s=NUMBERS,
 )
 
 

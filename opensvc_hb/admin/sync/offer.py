@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.sync.entries import Scope, is_real_directory, owner_ids, read_entry
 from opensvc_hb.admin.sync.messages import Entry, FileType, Image, Offer
@@ -18,6 +19,7 @@ from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN, TREE_KIND
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
@@ -45,6 +47,8 @@ class MakeOffer(Request[Offer]):
     further_images: tuple[Image, ...] = ()
 
     def answer(self, root: Root, node: str) -> Offer:
+        if ask_daemon(root, {"request": "run-times"}).get("is_restored"):
+            raise Refused(f"it was restored, so it sends nothing; first: hbmgr rejoin {node}")
         return make_offer(root, node, self)
 
 

@@ -275,7 +275,12 @@ class RequestHandler:
         """Answer `{"request": "run-times"}`: the run time on our disk, and the highest known of each node."""
         remembered_s = {node: peer.run_time_s for node, peer in state.peers.items()}
         remembered_s[state.config.node] = state.run_time.announced_s
-        return {"ok": True, "own_s": state.run_time.own_s, "remembered_s": remembered_s}
+        return {
+            "ok": True,
+            "own_s": state.run_time.own_s,
+            "remembered_s": remembered_s,
+            "is_restored": state.run_time.is_restored,
+        }
 
     def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         services = {

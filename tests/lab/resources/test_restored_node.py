@@ -77,6 +77,8 @@ def test_restored_owner_waits_alone_and_rejoins_with_the_new_key_files_and_data(
     lab.wait_state("n2", "web", "STARTED")
     lab.wait(lambda: finding(n2, "node-restored"), "n2 shows it too")
     assert n2.hbmgr("switch", "web").status == 5
+    assert n2.hbmgr("sync", "web", "--fetch-from", "n1", "--yes").status == 5
+    assert (n2.root / "srv/conf/site").read_text() == "new\n"
     assert n1.hbmgr("rejoin", "n2", "--format", "json").json()["changed"] is False
 
     with (n2.root / "etc/opensvc/hb/hb.conf").open("a") as settings:

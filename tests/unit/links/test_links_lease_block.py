@@ -26,7 +26,7 @@ NEXT_KEY = ClusterKey(2, b"n" * 32)
 
 @pytest.mark.parametrize("claims", ["", NODES[1], "n" * 127])
 def test_lease_block_survives_encode_and_decode(claims):
-    block = make_lease(5, write_count=2**64 - 1, longest_timeout_s=0.3, claimed_node=claims)
+    block = make_lease(5, write_count=2**64 - 1, longest_timeout_s=0.3, claimed_node=claims, run_time_s=10**9)
     data = SEAL.encode(block, DATAGRAM)
     assert len(data) == BLOCK_BYTES
     assert SEAL.decode(data, DATAGRAM) == block
