@@ -109,6 +109,8 @@ class DataCopy:
         examination = self._examine()
         not_older = partial(resource.files_not_older, self._flags, self._sources.paths, self._destination)
         own_files = examination.own_files(self._is_source_lost(examination), not_older)
+        for path, record in self._aside_records().items() if examination.is_due else ():
+            self._files.share_record(path.name, record.encode())  # a restored node has lost some
         kept, record_path = self._settle(examination, own_files)
         self._writes.note_examined(kept, kept & own_files.doubted, examination.is_due)
         if record_path is not None and resource.settlement is Settlement.THEIRS:
@@ -244,6 +246,11 @@ class DataCopy:
             node, folder, times[:1] + times[-1:], database, changes, [*map(os.fsdecode, older)]
         )
 
+    def _aside_records(self) -> dict[Path, AsideRecord]:
+        """Return the records of this section that this node shares with the other one."""
+        records = read_records(self._context.var, self._context.svcname, self._resource.rid)
+        return {path: record for path, record in records.items() if path.parent == self._work.parent}
+
     def _store_record(self, path: Path, record: AsideRecord) -> None:
         """This node may die before a person has read the note, so the other node gets the record too."""
         self._files.share_record(path.name, record.encode())
@@ -268,14 +275,12 @@ class DataCopy:
         return bool(stores.databases or stores.folders)
 
     def _bring_back(self, is_wanted: Callable[[AsideFile], bool], only: Optional[Path] = None) -> None:
-        """If several records have a file, the newest one counts."""
+        """If several records have a file, the newest one counts, and the file leaves all of them."""
         backup = Path(self._context.var, "replaced", f"{self._name}.own", f"{self._moment}-replaced")
         live = LiveFiles(self._work / "arrivals", backup)
         done: set[bytes] = set()
-        for path, record in read_records(
-            self._context.var, self._context.svcname, self._resource.rid
-        ).items():
-            if only not in (None, path) or path.parent != self._work.parent:
+        for path, record in self._aside_records().items():
+            if only not in (None, path):
                 continue
             files = record.files(self._sources.path_of)
             wanted = [name for name in files.keys() - done if is_wanted(files[name])]
@@ -285,10 +290,10 @@ class DataCopy:
                 version = self._survey.versions.get(name)
                 if files[name].action is AsideAction.DELETE and version is not None:
                     done.update([name] if live.remove(*self._place_of(name), version) else ())
-            if not wanted:
+            if done.isdisjoint(files):
                 continue
             self._flush()
-            left = {name: record.changes[name] for name in files.keys() - done.intersection(wanted)}
+            left = {name: record.changes[name] for name in files.keys() - done}
             self._store_record(path, record._replace(changes=left))
         if done:
             kept = f"; the versions that were here are in {backup}" if backup.exists() else ""

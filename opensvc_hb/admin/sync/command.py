@@ -123,7 +123,11 @@ class SyncCommand:
         if self._session.is_dry_run or self._wanted.all:
             return found.files
         files = review.bring_back(found.files, self._wanted.bring_back)
-        if found.has_note and (self._wanted.dismiss or not files or review.may_end_note(files)):
+        others = [] if found.has_note else review.nodes_with_note()
+        for node in others:
+            self._session.report(f"{service}: only {node} has a note, because a node was away or restored")
+        is_settled = found.has_note and not files
+        if is_settled or self._wanted.dismiss or ((files or others) and review.may_end_note(files)):
             self._end_notes([service])
         return files
 

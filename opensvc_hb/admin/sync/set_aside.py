@@ -69,6 +69,10 @@ class Review:
     def find(self) -> SetAsideFiles:
         return self.session.nodes.send(self.running_node, ListSetAside(self.service))
 
+    def nodes_with_note(self) -> list[str]:
+        request = ListSetAside(self.service)
+        return [node for node in self.spare_nodes if self.session.nodes.send(node, request).has_note]
+
     def show(self, files: Sequence[AsideFile]) -> None:
         if files:
             lines = [f"{self.service}: these changes were set aside, and the running service lacks them:"]

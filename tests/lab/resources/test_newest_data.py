@@ -32,7 +32,7 @@ def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_n
     site.boot(n2)
     site.expect(n1, "a both c")
     assert (places(lab), files(n2)) == (["n2"], "a both c")
-    lab.wait(lambda: "has set aside" in " ".join(alarms(n2)), "the changes of n1 are named")
+    lab.wait(lambda: "set aside" in " ".join(alarms(n2)), "the changes of n1 are named")
     listed = json.loads(n1.hbmgr("sync", "web", "--format", "json").check().out)["set_aside"]
     assert {"/srv/up/b": "add", "/srv/up/both": "replace"}.items() <= {
         file["path"]: file["action"] for file in listed
@@ -41,7 +41,7 @@ def test_uploads_outlast_a_takeover_a_blackout_a_crash_without_a_network_and_a_n
     n1.hbmgr("sync", "web", "--yes", "--dismiss").check()
     assert (files(n1), files(n2)) == ("a b both c", "a b both c")
     assert (n2.root / "srv/up/both").read_text() == "2\n"
-    lab.wait(lambda: "has set aside" not in " ".join([*alarms(n1), *alarms(n2)]), "the note has ended")
+    lab.wait(lambda: "set aside" not in " ".join([*alarms(n1), *alarms(n2)]), "the note has ended")
 
     lab.cut("n2", "eth1")
     n2.shell(f"touch /srv/up/d; {lab.script_of('web')} stop").check()

@@ -156,6 +156,19 @@ def test_proposal_adds_the_new_files_and_each_other_change_needs_its_own_answer(
     assert findings(pair, "deb1") == findings(pair, "deb2") == []
 
 
+def test_later_of_two_versions_comes_back_and_a_repeated_command_changes_nothing(make_pair, monkeypatch):
+    pair = make_pair({"log": "0"})
+    for node, text in (("deb1", "earlier"), ("deb2", "later")):
+        pair.write(node, {"log": text})
+        for path in pair.sites[node].root.var.glob("sync/*/*.aside-*"):
+            path.unlink()  # as by a restore
+        take_over(pair, other(node))
+    assert pair.notes("deb1")["copy-conflict"] == pair.notes("deb2")["copy-conflict"]
+    for _ in range(2):
+        review(pair, monkeypatch, "--bring-back", "/", node="deb1")
+        assert (pair.files("deb1"), findings(pair, "deb1")) == ({"log": "later"}, [])
+
+
 def test_bringing_back_follows_no_link_and_spares_a_file_that_is_open_for_writing(make_pair, monkeypatch):
     pair = make_pair({"log": "0"})
     pair.write("deb1", {"folder/new": "1", "log": "01"})

@@ -71,10 +71,10 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "{peer} has set aside {files} in {folder}. Changes: {count}, from {minutes}<. A {kind} is "
+            "{peer} set aside {files} in {folder}. Changes: {count}, from {minutes}<. A {kind} is "
             "among them: {database}><. It had also deleted {deleted}>. The running service lacks these "
             "changes; to list them:",
-            "{peer} has set aside its changes of {service} from {minutes}.",
+            "{peer} set aside changes of {service} from {minutes}.",
             "Files that the service lacks: {count}<, also of the {kind} {database}>.",
             "To list them, bring them back, or end this note:",
         ),
