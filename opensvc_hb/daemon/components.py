@@ -131,10 +131,7 @@ class Components:
         self._create_holding_watchers(loaded.config.node, action_env)
         self._create_actors(loaded, action_env)
         self._create_reloader(loaded)
-        # The core learns of a copy by the next status, and keeps a spare from starting until then.
-        self._frequent_copies = FrequentCopies(
-            self.board, partial(start_sender, action_env), self._status_cache.probe_next
-        )
+        self._frequent_copies = FrequentCopies(self.board, partial(start_sender, action_env))
         self._version_workers = self._create_version_workers(action_env)
         self._create_control(loaded.config.node, access_rights)
         self._workers = self._list_workers()

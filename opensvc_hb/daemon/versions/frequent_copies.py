@@ -92,11 +92,9 @@ class FrequentCopies(ServiceFollower):
         self,
         published: PublishedState,
         start: Callable[[Sequence[str]], subprocess.Popen[bytes]],
-        on_first_copy: Callable[[str], None],  # gets the svcname when a node that was away has its copy
         clock: Callable[[], float] = boottime,
     ) -> None:
         super().__init__("copies")
-        self._on_first_copy = on_first_copy
         self._published = published
         self._start = start
         self._clock = clock
@@ -155,10 +153,8 @@ class FrequentCopies(ServiceFollower):
         except ValueError:  # the timer sends all copies of this service, or its file cannot be read
             interval_s = math.inf
         if job.occasion is not None and (process.returncode == 0 or interval_s == math.inf):
-            earlier = self.compared.get(svcname, {})
-            self.compared = {**self.compared, svcname: {**earlier, **job.occasion.incarnations}}
-            if self.compared[svcname] != earlier:
-                self._on_first_copy(svcname)
+            compared = {**self.compared.get(svcname, {}), **job.occasion.incarnations}
+            self.compared = {**self.compared, svcname: compared}
         if process.returncode == 0:
             job.retry_s = None
         else:

@@ -19,8 +19,7 @@ class Scene:
         self.now = 0.0
         self.calls = []
         self.output = b"60.0\n"
-        self.first_copies = []
-        self.worker = FrequentCopies(self, self._start, self.first_copies.append, lambda: self.now)
+        self.worker = FrequentCopies(self, self._start, lambda: self.now)
 
     def _start(self, words):
         self.calls.append(words)
@@ -69,15 +68,6 @@ def test_copy_counts_as_current_only_from_a_complete_pass_until_its_node_is_away
         scene.state = node(liveness=liveness)
         scene.worker.step()
         assert scene.worker.compared == {"svc1": {}}
-
-
-def test_only_the_first_complete_copy_to_a_node_asks_for_a_status():
-    scene = Scene(node())
-    scene.copy(1, status=1)
-    assert scene.first_copies == []
-    scene.copy(1)
-    scene.copy(1)
-    assert scene.first_copies == ["svc1"]
 
 
 @pytest.mark.parametrize(("state", "limit_s"), [(State.STOPPED, 1.0), (State.STARTED, 0.0)])
