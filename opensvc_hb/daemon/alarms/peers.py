@@ -280,10 +280,15 @@ def restored_node_alarms(inputs: AlarmInput) -> Iterator[Finding]:
         return
     node = state.config.node
     lost = duration_text(state.run_time.lost_s)
-    if any(peer.liveness is Liveness.ALIVE and not peer.is_restored for peer in state.peers.values()):
+    if any(map(_may_have_newer_data, state.peers.values())):
         yield Finding.of("node-restored", ERROR, command("hbmgr", "rejoin", node), subject=node, lost=lost)
     else:
         yield Finding.of("node-restored/no-source", ERROR, subject=node, lost=lost)
+
+
+def _may_have_newer_data(peer: Peer) -> bool:
+    is_booting = peer.name_queries.last_at is not None  # it sends no heartbeats yet
+    return is_booting or (peer.liveness is Liveness.ALIVE and not peer.is_restored)
 
 
 def takeovers(inputs: AlarmInput) -> Iterator[Finding]:
