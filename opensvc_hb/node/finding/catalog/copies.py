@@ -68,7 +68,7 @@ ALARMS = {
     "copy-conflict": Alarm(
         Level([WARNING], remark="lasts until `hbmgr sync` ends it"),
         Traits(Urgency.GRAVE_PAST, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
-        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=[""]),
         Case(
             "",
             "{peer} set aside {files} in {folder}. Changes: {count}, from {minutes}<. A {kind} is "

@@ -9,7 +9,7 @@ from opensvc_hb.node.finding.catalog import ALARMS
 from opensvc_hb.node.finding.causes import Causes, degraded_node
 from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.finding.entries import make_entries
-from opensvc_hb.node.finding.record import ERROR, WARNING, Finding
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 
 DATA_IN_DANGER = [
     "service-twice",
@@ -144,6 +144,14 @@ def test_screen_shows_a_double_run_first_and_then_the_outages():
     worst_first = ["service-twice", "service-down", "resource-failed", "clients-not-accepted", "disk-full"]
     findings = [found(alarm_id, service=alarm_id) for alarm_id in reversed(worst_first)]
     assert [entry.roots[0].id for entry in make_entries(findings, "n1")] == worst_first
+
+
+def test_note_that_both_nodes_report_has_one_command_for_any_node():
+    """Typed on both nodes at once, one sync ends the other."""
+    fix = command("hbmgr", "sync", "web")
+    notes = [found("copy-conflict", node=node)._replace(fix=fix) for node in ("n1", "n2")]
+    [entry] = make_entries(notes, "n1")
+    assert list(map(str, entry.remedies)) == ["hbmgr sync web"]
 
 
 def test_alarm_of_a_later_release_is_a_lasting_risk():
