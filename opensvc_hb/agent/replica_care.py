@@ -1,16 +1,18 @@
 """Which comparison, verification or repair is due for a replica? Begins it.
 
-Runs in: a thread of `agent/disk_watch`, at each poll of `agent/replica_watch`.
+Runs in: a thread of `agent/disk_watch`, at each poll of `agent/replica_watch`. A slow root disk must not
+delay that poll, so each note of the file system's progress has a thread of its own.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
+import threading
 from typing import Optional
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.storage.drbd import DrbdStatus
+from opensvc_hb.linux.storage.drbd import UP_TO_DATE, DrbdStatus
 from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
 from opensvc_hb.linux.storage.drbd_verification import (
     DAY_S,
@@ -25,6 +27,41 @@ from opensvc_hb.linux.storage.drbd_verification import (
 PRIMARY_REPAIRS_AFTER_S = 3.0
 SECONDARY_REPAIRS_AFTER_S = 15.0
 VERIFY_RETRY_S = 3600.0
+NOTE_EVERY_S = 5.0
+
+
+class _Progress:
+    """Notes how far the mounted file system has got: by its journal once, then by the kernel's count."""
+
+    def __init__(self, history: ReplicaHistory) -> None:
+        self._history = history
+        self._note_at = -math.inf
+        self.thread: Optional[threading.Thread] = None
+        # Only that thread changes these two.
+        self._commits: Optional[int] = None
+        self._offset: Optional[int] = None  # the transaction number when the count was 0
+
+    def follow(self, state: DrbdStatus, now: float) -> None:
+        if state.is_peer_primary or state.volumes[0].disk == "Inconsistent":
+            self._history.forget_progress()  # the peer's data count, even if they are older
+        if now >= self._note_at and (self.thread is None or not self.thread.is_alive()):
+            self._note_at = now + NOTE_EVERY_S
+            commits = self._history.commits(state) if state.volumes[0].disk == UP_TO_DATE else None
+            if commits != self._commits:
+                self.thread = threading.Thread(target=self._note, args=(state, commits), daemon=True)
+                self.thread.start()
+
+    def _note(self, state: DrbdStatus, commits: Optional[int]) -> None:
+        is_same_mount = commits is not None and self._commits is not None and commits > self._commits
+        self._commits = commits
+        if not is_same_mount or self._offset is None:
+            self._offset = None
+            with contextlib.suppress(HbError):
+                number = None if commits is None else self._history.next_transaction()
+                commits = self._history.commits(state)
+                self._offset = None if number is None or commits is None else number - commits
+        if self._offset is not None and commits is not None:
+            self._history.note_progress(self._offset + commits)
 
 
 class ReplicaCare:
@@ -33,6 +70,7 @@ class ReplicaCare:
     def __init__(self, history: ReplicaHistory, verify_days: int) -> None:
         self._history = history
         self._verify_days = verify_days
+        self.progress = _Progress(history)
         self._is_parting_noted = False
         self._is_source = False  # whether DRBD has taken this attachment's data for the newer ones
         self._is_verifying = False
@@ -47,6 +85,7 @@ class ReplicaCare:
         with contextlib.suppress(HbError, OSError):  # the next poll tries again, and the doubt lasts
             doubt = self._history.doubt(state)
             self._history.note(state, doubt)
+            self.progress.follow(state, now)
             self._follow_verification(state)
             if doubt is not Doubt.NONE:
                 self._compare(state, doubt, may_yield)

@@ -98,6 +98,21 @@ class Replicated(ReplicatedService):
         assert int(lines[-1]) >= last, f"{last} was confirmed, {lines[-1]} is the last line"
         assert lines == [str(number) for number in range(1, len(lines) + 1)]
 
+    def first_confirmed_after_boot(self, node):
+        """The application goes on from the last line that it finds."""
+
+        def numbers():
+            console = node.console.read_text(errors="replace")
+            return re.findall(r"confirmed (\d+)", console[self._console_length[node] :])
+
+        return int(wait(numbers, STATE_LIMIT_S, f"{node.name} writes")[0])
+
+    def boot_both(self):
+        self._console_length = {
+            node: len(node.console.read_text(errors="replace")) for node in self.bed.nodes
+        }
+        self.bed.boot()
+
     def snapshot(self, node, disk=None):
         """Copy a node's disk, by default its data volume, as a provider does while the machine runs."""
         path = self.bed.workdir / f"snapshot-{len(list(self.bed.workdir.glob('snapshot-*')))}"
@@ -347,6 +362,23 @@ def test_clean_snapshot_is_compared_and_service_returns_after_both_lose_power(cl
     tell("both have lost power, and the service is back")
 
 
+def test_last_owners_restored_volume_loses_after_both_lose_power(cluster, bed, tell):
+    deb1 = bed.deb1
+    snapshot = cluster.snapshot(deb1)
+    cluster.writes(deb1, 60)
+    for node in bed.nodes:
+        node.kill()
+    last = cluster.confirmed(deb1)
+    copy_disk(snapshot, deb1.disks[0])
+    cluster.boot_both()
+    active = wait(
+        lambda: [node for node in bed.nodes if node.state(WEB) == "STARTED"], STATE_LIMIT_S, "it runs"
+    )[0]
+    assert cluster.first_confirmed_after_boot(active) > last
+    assert cluster.differing_blocks(active) == 0
+    tell(f"{active.name} goes on after line {last}")
+
+
 def recipe(heading):
     """Return the blocks of commands below a heading of the manual, each as pairs of prompt and line."""
     blocks = excerpt(f"3-run/drbd.md#{heading}").split("\n\n")
@@ -386,6 +418,7 @@ def test_recipes_bring_the_data_of_one_backup_back(cluster, bed, tell):
     cluster.write_file(deb1, "yesterday")
     snapshot = cluster.snapshot(deb1)
     cluster.write_file(deb1, "today")
+    cluster.writes(deb1, 40)  # the root disk has noted a later transaction by then
     before, after = recipe("bring-yesterdays-data-back")
     cluster.type_lines(before)
     copy_disk(snapshot, deb1.disks[0])

@@ -191,7 +191,8 @@ class DiskDrbd(Resource):
         drbd_status = self.look()
         if drbd_status is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
-            yield Finding(f"{self.absent}; {remedy}", keyword="res")
+            if occasion is Occasion.CHECK:  # the daemon's watcher reports this too, and sees its end at once
+                yield Finding(f"{self.absent}; {remedy}", keyword="res")
             return
         try:
             if any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):

@@ -11,6 +11,9 @@ set before it is attached. Those bits survive a power cut, and the next resync c
 
 A replica that was attached in another way than by `attach` is in doubt too.
 
+If both replicas are in doubt, the last owner's counts. So the owner notes on its root disk how far the
+replica's ext4 has got. A replica that is behind that note has gone back, and is marked as unusable.
+
 Source: DRBD 8.4, drbd_uuid_compare in drbd_receiver.c; drbd-utils, m_set_uuid in drbdmeta.c.
 """
 
@@ -30,6 +33,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import DrbdStatus, parse, status_argv
+from opensvc_hb.linux.storage.ext4_journal import commits_since_mount, is_before, next_transaction
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 
 COMMAND_TIMEOUT_S = 60.0
@@ -41,6 +45,7 @@ _IDENTIFIERS = re.compile(
 # Sets the flag for a full resync. Also clears the flags of a primary that has crashed: by those, DRBD would
 # copy from the snapshot of a primary to a newer secondary.
 _MARK = "::::::0:0:1::0"
+_MARK_UNUSABLE = "::::0:0:0:0:1:0:0"  # DRBD then calls the replica Inconsistent, and never copies from it
 
 
 class Doubt(enum.Enum):
@@ -64,6 +69,7 @@ class ReplicaHistory:
         self._examined = Path(runtime, f"{name}.examined")  # the attachment, and its doubt
         self._due = self.folder / "due"  # carries `Doubt.UNMARKED` to the next attachment
         self._parted = self.folder / "parted"  # the generations in which the replica was idle and apart
+        self._reached = self.folder / "reached"  # a transaction number that the replica's ext4 has reached
 
     def _status(self) -> Optional[DrbdStatus]:
         return parse(self._run(status_argv(self.name), COMMAND_TIMEOUT_S).stdout)
@@ -117,10 +123,13 @@ class ReplicaHistory:
             return Doubt.UNMARKED
         was_in_use = any("1" in volume.group("primary", "connected", "full", "crashed") for volume in volumes)
         self.keep(self._parted, _generations(volumes))
-        if not was_in_use and not self._due.exists():
+        has_gone_back = self._has_gone_back()
+        if not was_in_use and not has_gone_back and not self._due.exists():
             return Doubt.NONE
         for drbdmeta in drbdmetas:
-            self.run_ok([*drbdmeta, "set-gi", _MARK, "--force"])
+            self.run_ok([*drbdmeta, "set-gi", _MARK_UNUSABLE if has_gone_back else _MARK, "--force"])
+        if has_gone_back:
+            self.forget_progress()  # a person may now force this replica into use
         return Doubt.MARKED
 
     def _attachment(self, status: Optional[DrbdStatus]) -> str:
@@ -164,6 +173,28 @@ class ReplicaHistory:
         """Have DRBD compare all blocks of connected replicas; it refuses while another resync begins."""
         self.drbdadm("invalidate-remote" if is_source else "invalidate")
         self.note(status, Doubt.MARKED)
+
+    # -- the file system's progress ---------------------------------------------------------------
+
+    def next_transaction(self) -> Optional[int]:
+        """Read the backing device of the first volume, which answers even while DRBD suspends writes."""
+        devices = self.drbdadm("sh-ll-dev").split()
+        return next_transaction(devices[0], self._run) if devices else None
+
+    def commits(self, status: DrbdStatus) -> Optional[int]:
+        return commits_since_mount(f"drbd{status.volumes[0].minor}", self._top)
+
+    def note_progress(self, number: int) -> None:
+        self.keep(self._reached, str(number))
+
+    def forget_progress(self) -> None:
+        with contextlib.suppress(OSError):
+            remove_file(self._reached)
+
+    def _has_gone_back(self) -> bool:
+        known = text_of(self._reached)
+        number = self.next_transaction() if known.isdecimal() else None
+        return number is not None and is_before(number, int(known))
 
     # -- the generation ---------------------------------------------------------------------------
 

@@ -25,7 +25,7 @@ ABSENT = (10, "", "web: No such resource\n")
 ALL_MARKED = {"out_of_sync": 196508}
 RECONNECT = ["drbdadm disconnect web", "drbdadm connect web"]
 CLEAN = "1:1:0:0:0:0:0"
-QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust")
+QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust", "sh-ll-dev", "logdump")
 
 
 class Node:
@@ -38,7 +38,7 @@ class Node:
         self.next_answers = []
         self.generation = 0xA0
         self.flags = CLEAN
-        self.dump = ""
+        self.dump = self.journal = ""
         self.may_yield = self.is_held = False
         self._changes = []
         self._links = 0
@@ -58,6 +58,8 @@ class Node:
             "get-gi": f"{self.generation:016X}{':0000000000000000' * 3}:{self.flags}\n",
             "--dry-run": f"{DRBDMETA} apply-al\n",
             "dump": self.dump,
+            "sh-ll-dev": "/dev/sdb\n",
+            "logdump": self.journal,
         }
         return CommandResult(tuple(argv), 0, "".join(outputs.get(word, "") for word in argv), "")
 
@@ -81,6 +83,9 @@ class Node:
             self.now += 1
             report = json.loads(self._check()[1])
         return report
+
+    def wait_for_note(self):
+        self._check._cares[0].progress.thread.join()
 
     def changes(self):
         changes, self._changes = self._changes, []
@@ -123,6 +128,37 @@ def test_clean_reboot_costs_no_comparison(node):
     node.generation += 16
     assert node.poll(says(peer_role="Primary"))["lacks"] == ""
     assert node.changes() == []
+
+
+def journal(last, end="No magic number at block 9: end of journal."):
+    commit = f"Found expected sequence {last}, type 2 (commit block) at block 8"
+    return f"Journal starts at block 1, transaction 2\n{commit}\n{end}\n"
+
+
+@pytest.mark.parametrize(
+    ("found", "later_answer", "is_unusable"),
+    [
+        pytest.param(journal(120), says("Primary"), True, id="restored"),
+        pytest.param("Journal starts at block 0, transaction 121\n", says(), True, id="restored and clean"),
+        pytest.param(journal(139), says("Primary"), False, id="one transaction is no proof"),
+        pytest.param(journal(150), says("Primary"), False, id="power cut"),
+        pytest.param(journal(120, end=""), says("Primary"), False, id="truncated output"),
+        pytest.param(journal(120), says(peer_role="Primary"), False, id="the peer has written since"),
+    ],
+)
+def test_replica_behind_the_owners_note_is_marked_as_unusable(node, found, later_answer, is_unusable):
+    node.attach_by_hand(says("Primary"))
+    info = Path(node.disk.top, "proc/fs/jbd2/drbd0-8/info")
+    info.parent.mkdir(parents=True)
+    node.journal = journal(100)
+    for commits in (10, 50):
+        info.write_text(f"{commits} transactions (9 requested), each up to 2048 blocks\n")
+        node.poll(says("Primary"), 5)
+        node.wait_for_note()
+    node.poll(later_answer)
+    node.journal = found
+    node.boot("1:1:1:1:0:0:0")
+    assert node.changes() == [f"{DRBDMETA} set-gi ::::0:0:0:0:1:0:0 --force" if is_unusable else MARK]
 
 
 def test_metadata_of_unknown_form_are_not_trusted(node):
@@ -277,3 +313,10 @@ def test_command_verifies_at_once_and_waits_for_the_repair(node, monkeypatch):
 def test_command_fails_if_the_verification_or_the_repair_does_not_end(node, monkeypatch, last_answer, words):
     with pytest.raises(ActionError, match=words):
         verify(node, monkeypatch, says(), says(replication="VerifyS"), last_answer)
+
+
+def test_absent_resource_is_left_to_the_watcher_unless_a_person_asks(node):
+    def is_reported(occasion):
+        return any("replica attach" in finding.text for finding in node.disk.findings(occasion))
+
+    assert (is_reported(Occasion.ROUND), is_reported(Occasion.CHECK)) == (False, True)
