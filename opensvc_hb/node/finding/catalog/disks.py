@@ -116,7 +116,7 @@ ALARMS = {
             "it could not start here: {reason}; DRBD keeps trying to reach {peer}; if that lasts, see why:",
             "DRBD on {node} does not reach {peer}, so its replica of {service} may be old.",
             "{node} cannot take over.",
-            "DRBD keeps trying. If this lasts, see why:",
+            "If its log says 'Unrelated data', see docs/3-run/drbd.md. The log:",
         ),
         Case(
             "disk",
