@@ -111,7 +111,10 @@ class Replicated(ReplicatedService):
         self._console_length = {
             node: len(node.console.read_text(errors="replace")) for node in self.bed.nodes
         }
-        self.bed.boot()
+        for node in self.bed.nodes:
+            node.power_on()
+        for node in self.bed.nodes:
+            node.wait_booted()
 
     def snapshot(self, node, disk=None):
         """Copy a node's disk, by default its data volume, as a provider does while the machine runs."""
@@ -152,6 +155,7 @@ class Replicated(ReplicatedService):
                     self.wait_fit(node)
                 if line.startswith("hbmgr rejoin n2"):
                     node.wait_state(WEB, "STARTED")
+                line = re.sub(r"(hbmgr (on|off)) web", rf"\1 {WEB}", line)
                 line = re.sub(r"\bn([12])\b", r"deb\1.opensvc.com", line.replace("rejoin", "rejoin --yes"))
                 node.run(line, STATE_LIMIT_S).check()
 
@@ -356,7 +360,7 @@ def test_clean_snapshot_is_compared_and_service_returns_after_both_lose_power(cl
     for node in bed.nodes:
         node.kill()
     last = cluster.confirmed(active)
-    bed.boot()
+    cluster.boot_both()
     cluster.has_all(active, last)
     assert cluster.differing_blocks(active) == 0
     tell("both have lost power, and the service is back")
