@@ -247,11 +247,11 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     deb1.run("drbdadm pause-sync web").check()
     deb2.power_on()
     deb2.wait_booted()
-    cluster.wait_unfit(deb2, "% are copied", seen_by=deb1)
+    cluster.wait_unfit(deb2, "% are done", seen_by=deb1)
     refused = deb1.run(f"hbmgr switch {WEB}")
     tell(f"deb2 gets what it lacks, and a switch is refused: {refused.err}")
     assert refused.status != 0
-    assert "not whole yet" in refused.err
+    assert "all blocks are compared" in refused.err
     cluster.writes(deb1)
     deb1.run("drbdadm resume-sync web").check()
     cluster.wait_fit(deb2)
