@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.sim.invariants import checker
 from opensvc_hb.sim.invariants.evaluations import MISSED_EVALUATION
-from opensvc_hb.sim.invariants.needless import NEEDLESS_STOP
+from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET, NEEDLESS_STOP
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import run_trial
 from tests.sim.mutants import MUTANTS, applied
@@ -44,6 +44,31 @@ def test_service_that_no_turn_evaluates_is_found_without_the_invariant_of_its_ru
 @pytest.mark.parametrize(("seed", "number"), [(11538243840, 7), (11538243860, 2)])
 def test_standby_that_was_refused_does_not_return_after_a_restart(seed, number):
     assert run_trial(Profile.CONFIRMED, seed, number).violation is None
+
+
+def test_node_that_was_resumed_from_a_young_snapshot_does_not_catch_up():
+    assert run_trial(Profile.RESTORED, 934784127410, 2, nodes=2).violation is None
+
+
+@pytest.mark.xfail(
+    reason="a peer that leaves right after a stall of both nodes", raises=KnownFaultSeen, strict=True
+)
+def test_owner_keeps_its_services_if_its_peer_leaves_after_a_common_stall():
+    expect_no_fault(run_trial(Profile.WEEK, 934784127456, 1, nodes=2), NEEDLESS_STOP)
+
+
+@pytest.mark.xfail(
+    reason="a link that returns after a lease has expired on the peer", raises=KnownFaultSeen, strict=True
+)
+def test_services_are_evaluated_as_soon_as_a_link_returns():
+    expect_no_fault(run_trial(Profile.LOSSY, 934784127484, 1, nodes=2), MISSED_EVALUATION)
+
+
+@pytest.mark.xfail(
+    reason="a start on a node that one peer of two does not hear", raises=KnownFaultSeen, strict=True
+)
+def test_node_that_cannot_write_its_area_is_not_reset_after_its_start():
+    expect_no_fault(run_trial(Profile.LEVELS, 934784127501, 0, nodes=3), NEEDLESS_RESET)
 
 
 @pytest.mark.xfail(

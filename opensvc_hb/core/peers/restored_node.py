@@ -27,7 +27,9 @@ def initial_run_time(event: DaemonStarted) -> RunTime:
 def next_run_time_s(state: NodeState) -> Optional[int]:
     """Return the run time that the daemon writes after a further step; None if it writes none."""
     was_answered = state.last_write is not None or any(peer.ack.sequence for peer in state.peers.values())
-    if state.run_time.is_restored or not was_answered:
+    # A node that was resumed from a snapshot has old answers. While it listens, its peers refuse its beats.
+    is_listening = state.dup_check is not None
+    if state.run_time.is_restored or is_listening or not was_answered:
         return None
     return state.run_time.announced_s + RUN_TIME_STEP_S
 
