@@ -448,7 +448,8 @@ def test_recipes_bring_the_data_of_one_backup_back(cluster, bed, tell):
         node.power_on()
         node.wait_booted()
         node.wait_for(
-            lambda node=node: "rejoin" in node.run("hbmgr status").out, "it knows that it was restored"
+            lambda node=node: f"{node.name} was restored" in node.run("hbmgr status").out,
+            "it knows that it was restored",
         )
         cluster.type_lines(lines)
     deb1.wait_state(WEB, "STARTED")
