@@ -57,9 +57,9 @@ def demo_on_terminal(workdir: Path) -> str:
 
 
 def output_of(command_line: str, transcript: str) -> str:
-    """Return what follows a command line, up to the next one."""
+    """Return what follows a command line, up to the next one, or to the next step."""
     assert f"\n{command_line}\n" in transcript
-    return re.split(r"(?m)^n\d# ", transcript.partition(f"\n{command_line}\n")[2])[0]
+    return re.split(r"(?m)^n\d# |^\[\d/\d\] ", transcript.partition(f"\n{command_line}\n")[2])[0]
 
 
 def svcmon_cell(column: str, table: str) -> str:
@@ -92,7 +92,7 @@ def test_demo_shows_heartbeat_status_before_and_after_takeover_on_two_screens(wo
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_interrupted_demo_ends_its_nodes(workdir, signum):
     with start_demo(workdir) as demo:
-        assert any("hb.openha" in line for line in demo.stdout)
+        assert any("n1# svcmon" in line for line in demo.stdout)
         demo.send_signal(signum)
         _output, errors = demo.communicate(timeout=LIMIT_S)
     assert (demo.returncode, "was interrupted" in errors) == (1, True)

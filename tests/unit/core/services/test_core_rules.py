@@ -147,6 +147,7 @@ def test_every_decision_rule_is_reachable():
         "peer_first",
         "config_mismatch",
         "standby",
+        "restored",
     ]
     others = {rule.id for rule in RULES if any(getattr(rule.when, name) for name in varied)}
     assert {rule.id for _, rule in whole_product()} == {rule.id for rule in RULES} - others
