@@ -22,7 +22,7 @@ from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.containers.docker_api import EngineDownError
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 
 DOCKER_ACTION = "docker"
 DOCKER_TYPE = "container.docker"
@@ -75,7 +75,7 @@ def handlers(
                 return _run_docker_client(argv)
             exec_program(argv[0], list(argv))
         except OSError as error:
-            install_hint = f"{install_command('docker-cli', 'docker-ce-cli')}, or set docker_exe"
+            install_hint = f"{install_command('docker-cli')}, or set docker_exe"
             sys.stderr.write(f"{argv[0]}: {error.strerror}: {install_hint}\n")
             return EXIT_NOT_FOUND
         return int(ExitCode.DONE)

@@ -20,7 +20,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.helpers import missing_helper_errors
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, Result, run, script_output
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
 
@@ -28,7 +28,7 @@ METADATA_LIMIT_S = 20.0
 OFFLINE_TEST_TIMEOUT_S = 5.0
 AGENT_DIRS = ("/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin")
 RESERVED = frozenset({"action", "help", "version", "debug", "debug_file", "verbose", "verbose_level"})
-INSTALL_HINT = install_command("fence-agents", "fence-agents-all")
+INSTALL_HINT = install_command("fence-agents")
 _NEEDED_ACTIONS = frozenset({"off", "status"})
 # The agent options that limit the steps of a power-off. The last entry is for the final status query.
 _TIMEOUT_OPTIONS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from typing import Mapping
 
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 
 _TRUE_WORDS = frozenset({"1", "true", "yes", "on"})
 
@@ -24,7 +24,6 @@ _HELPER_PACKAGES = {
     "telnet_path": "telnet",
     "sudo_path": "sudo",
 }
-_RED_HAT_PACKAGES = {"snmp": "net-snmp-utils", "openssh-client": "openssh-clients"}
 
 
 def missing_helper_errors(options: Mapping[str, str]) -> list[str]:
@@ -37,6 +36,5 @@ def missing_helper_errors(options: Mapping[str, str]) -> list[str]:
     for parameter, package in _HELPER_PACKAGES.items():
         path = options.get(parameter, "")
         if path.startswith("/") and is_helper_used.get(parameter, True) and not os.access(path, os.X_OK):
-            install_hint = install_command(package, _RED_HAT_PACKAGES.get(package, ""))
-            missing_programs.setdefault(package, f"it needs {path}: {install_hint}")
+            missing_programs.setdefault(package, f"it needs {path}: {install_command(package)}")
     return list(missing_programs.values())

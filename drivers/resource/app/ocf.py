@@ -27,7 +27,7 @@ from opensvc_hb.agent.resource import (
     seconds,
 )
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 
 from .._commands import os_errors_as
 from .._findings import findings_of

@@ -9,7 +9,7 @@ from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 
 from .._findings import findings_of
 from ._container_spec import ContainerSpec
@@ -22,7 +22,7 @@ def daemon_findings(
     context: ResourceContext, daemon: Optional[PrivateDaemon], client: str
 ) -> Iterator[Finding]:
     if not program_path(client):
-        remedy = f"{install_command('docker-cli', 'docker-ce-cli')}, or set docker_exe"
+        remedy = f"{install_command('docker-cli')}, or set docker_exe"
         cause = f"docker's client {client} is not found, no container can be made: {remedy}"
         yield Finding(cause, severity=Severity.UNKNOWN)
     if daemon is None:

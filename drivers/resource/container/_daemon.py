@@ -27,7 +27,7 @@ from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
 from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder, try_lock
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -123,12 +123,12 @@ class PrivateDaemon:
         except ActionError as error:
             return Finding(str(error))
         if not program_path(self.program):
-            remedy = install_command("docker.io", "docker-ce")
+            remedy = install_command("docker.io")
             return Finding(f"docker executable not found: {remedy}, or set dockerd_exe")
         if not program_path(CONTAINERD):
-            return Finding("containerd executable not found", install_command("containerd", "containerd.io"))
+            return Finding("containerd executable not found", install_command("containerd"))
         if uses_packet_filter and not program_path("iptables"):
-            return Finding("iptables executable not found", install_command("iptables", "iptables-nft"))
+            return Finding("iptables executable not found", install_command("iptables"))
         if uses_packet_filter and not os.access(network.PACKET_FILTER, os.X_OK):
             return Finding(f"{network.PACKET_FILTER} cannot be run", f"chmod 755 {network.PACKET_FILTER}")
         return None

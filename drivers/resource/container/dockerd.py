@@ -34,7 +34,8 @@ from opensvc_hb.linux.containers.stored_containers import stored_containers
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ReportedState
-from opensvc_hb.linux.managers.package_manager import busy_packager, install_command
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_ties import stopped_with
@@ -179,7 +180,7 @@ class DockerHost(ExternallyManagedResource):
         if state == "masked":
             return Finding(f"{DOCKER_UNIT} is masked on this node", f"systemctl unmask {DOCKER_UNIT}")
         if state != "loaded":
-            return Finding(f"this node has no {DOCKER_UNIT}", install_command("docker.io", "docker-ce"))
+            return Finding(f"this node has no {DOCKER_UNIT}", install_command("docker.io"))
         folders = self.managed.folders
         settings = (DAEMON_JSON, "/etc/containerd/config.toml")
         for folder, settings_file in zip(folders.all, settings):

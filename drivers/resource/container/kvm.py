@@ -50,7 +50,7 @@ from opensvc_hb.linux.managers.libvirt_files import (
     firmware_files,
     machine_processes,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import Process
 
 from .._external_manager import ExternallyManagedResource, reply_without_manager
@@ -305,7 +305,7 @@ class KvmMachine(ExternallyManagedResource):
         if shutil.which("virsh"):
             yield from findings_of(Severity.ERROR, [self._libvirt_error()])
         else:
-            fix = install_command("libvirt-clients libvirt-daemon-system", "libvirt")
+            fix = install_command("libvirt-clients libvirt-daemon-system")
             yield Finding("virsh is not on this node", fix)
 
     def _libvirt_error(self) -> str:

@@ -45,7 +45,7 @@ from opensvc_hb.linux.managers.external_manager import (
     ManagerReply,
     ReportedState,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.table import Process
 

@@ -28,7 +28,7 @@ from opensvc_hb.agent.resource import (
     integer,
     scoped,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import (
     QUERY_TIMEOUT_S,

@@ -29,7 +29,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.device_use import is_claimed
 
 from .._commands import require_ok, run_ok, run_retrying

@@ -29,7 +29,7 @@ from opensvc_hb.agent.resource import (
     Status,
     TimedOutError,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
 from opensvc_hb.linux.storage.lockouts import Lockout, LockoutRecord
@@ -46,7 +46,7 @@ from ._write_probe import refuses_write
 
 NO_DISK_LABEL = "preserv 0 scsi disk"
 SG_PERSIST = "sg_persist"
-NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils", "sg3_utils"))
+NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils"))
 OLD_PORT_TEXT = "a former connection of this node (initiator port)"
 RESTART_TIP = "stop and start the service"
 STAYS_TEXT = "the reservation stays, and a start elsewhere takes it over"
@@ -345,7 +345,7 @@ class DiskScsireserv(Resource):
 
     def _multipath_findings(self, maps: Sequence[ScsiDisk]) -> list[Finding]:
         if not self._has_tool("mpathpersist"):
-            fix = install_command("multipath-tools", "device-mapper-multipath")
+            fix = install_command("multipath-tools")
             return [Finding("mpathpersist is not installed", fix)]
         try:
             config_dump = self.context.run(["multipath", "-t"], MULTIPATH_TIMEOUT_S)

@@ -30,7 +30,7 @@ from opensvc_hb.agent.resource import (
     ToolMissingError,
     scoped,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage import lvm
 from opensvc_hb.linux.storage.disks import (

@@ -26,7 +26,7 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.disk_names import distinct_disks
 
 from .._commands import require_ok, run_logged, run_retrying
@@ -94,7 +94,7 @@ class DiskZpool(Resource):
         if not occasion.is_thorough:
             return
         if not is_installed("zpool"):
-            remedy = f"{install_command('zfs-dkms zfsutils-linux', 'zfs')}, from contrib or from OpenZFS"
+            remedy = f"{install_command('zfs-dkms zfsutils-linux')}, from contrib or from OpenZFS"
             yield Finding(f"zpool is not installed: {remedy}", keyword="type")
             return
         if not self._state():

@@ -29,7 +29,7 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage import mounts as mount_table
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.disks import mounted_disk
@@ -143,8 +143,8 @@ class FileSystem(Resource):
     # How long a process that keeps the mount busy has to exit after each signal.
     grace_s: ClassVar[float] = 5.0
     is_shared: ClassVar[bool] = False  # True if others may legitimately mount the same source elsewhere
-    # The programs that a mount needs, each with its package on Debian and on Red Hat.
-    required_programs: ClassVar[tuple[tuple[str, str, str], ...]] = ()
+    # The programs that a mount needs, each with its package on Debian.
+    required_programs: ClassVar[tuple[tuple[str, str], ...]] = ()
     _pending_start: Optional[Callable[[], None]] = None  # waits for a mount that is under way
 
     @property
@@ -215,9 +215,9 @@ class FileSystem(Resource):
         yield from super().findings(occasion)
         if not occasion.is_thorough:
             return
-        for program, *packages in self.required_programs:
+        for program, package in self.required_programs:
             if not is_installed(program):
-                yield Finding(f"{program} is not installed", install_command(*packages), keyword="type")
+                yield Finding(f"{program} is not installed", install_command(package), keyword="type")
         if not self._kernel_supports():
             cause = f"this kernel has no file system {self.type_to_mount()}: install its module"
             yield Finding(cause, "", Severity.UNKNOWN, "type")

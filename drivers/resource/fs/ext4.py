@@ -21,7 +21,7 @@ FSCK_FAIL_CODES = (4, 5, 6, 7, 36, 37)  # errors remain: an operator must review
 class FsExt(DeviceFileSystem):
     """An ext file system is checked by `e2fsck -p` if its journal is not enough."""
 
-    required_programs: ClassVar[tuple[tuple[str, str, str], ...]] = (("e2fsck", "e2fsprogs", "e2fsprogs"),)
+    required_programs: ClassVar[tuple[tuple[str, str], ...]] = (("e2fsck", "e2fsprogs"),)
     types: ClassVar[tuple[str, ...]] = ("ext4", "ext3", "ext2")
     keywords = fs_keywords(types, parse_device)
 

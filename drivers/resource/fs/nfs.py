@@ -17,7 +17,7 @@ class FsNfs(NetworkFileSystem):
     keywords = fs_keywords(
         types, regex_converter(".*:.*", "is no directory of a server: write HOST:/PATH"), names=Names.HOST
     )
-    required_programs = (("mount.nfs", "nfs-common", "nfs-utils"),)
+    required_programs = (("mount.nfs", "nfs-common"),)
 
     def is_own(self, mount: Mount) -> bool:
         """Tell whether a mount has our path and our server, by name or by address."""

@@ -17,7 +17,7 @@ from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import unescaped
 
 from .._commands import os_errors_as
@@ -60,7 +60,7 @@ _INT_OPTS = frozenset({"fsid", "anonuid", "anongid"})
 
 
 def not_installed() -> Finding:
-    fix = install_command("nfs-kernel-server", "nfs-utils")
+    fix = install_command("nfs-kernel-server")
     return Finding("exportfs is not installed", fix, keyword="type")
 
 

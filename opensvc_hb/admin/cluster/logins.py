@@ -30,7 +30,7 @@ from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.node.atomic_file import remove_file, replace_file

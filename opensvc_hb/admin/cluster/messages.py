@@ -23,7 +23,7 @@ from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.daemon.incidents.wording import cluster_label
 from opensvc_hb.errors import HbError, WrongInvocation
 from opensvc_hb.linux import apprise
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, targets_of, url_path
 from opensvc_hb.node.paths import Root

@@ -180,7 +180,7 @@ def _install_steps(login: Login, facts: WitnessFacts) -> list[Step]:
     # The package would take over a unit of that name.
     has_foreign_unit = "etcd" not in facts.parts and "etcd.service" in facts.parts
     if has_foreign_unit or "apt-get" not in facts.parts:
-        remedy = "put etcd and etcdctl 3.4 or newer into /usr/local/bin there"
+        remedy = "put etcd and etcdctl 3.4 or newer into /usr/local/bin there; see docs/2-setup/witness.md"
         raise Refused(f"{login.host}: {' and '.join(packages)} cannot be installed by apt: {remedy}")
     text = f"on {login.host}, install {' and '.join(packages)}"
     if "etcd" not in facts.parts:

@@ -29,7 +29,7 @@ from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import DRBD_MODULE, install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.drbd import (
     DISK_UNKNOWN,
@@ -219,7 +219,7 @@ def _obstacle() -> Optional[str]:
     if shutil.which("drbdadm", path=SYSTEM_PATH) is None:
         return f"DRBD's tools are missing: {install_command('drbd-utils')}"
     if not _MODULE.exists() and not stdout_of("modinfo", "--field", "filename", "drbd"):
-        remedy = "install a kernel that has it; on Ubuntu try linux-image-generic"
+        remedy = f"{install_command(DRBD_MODULE)}; if that installs a kernel, boot it"
         return f"the kernel lacks the module drbd: {remedy}"
     if not stdout_of("systemctl", "cat", "drbd@.target"):
         return "DRBD's tools lack the unit drbd@.target: install a newer drbd-utils"

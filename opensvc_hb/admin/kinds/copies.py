@@ -16,7 +16,7 @@ from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.agent.config.sync_schedule import source_mark_name
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.databases import Database, database_of
 from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root

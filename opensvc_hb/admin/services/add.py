@@ -72,7 +72,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
 from opensvc_hb.agent.service.mount_points import MountPoints
 from opensvc_hb.errors import WrongInvocation
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
 from opensvc_hb.node.installed_agent import choose_agent
 

@@ -29,7 +29,7 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.safe_paths import made_directory, pinned
 from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.last_equal import LastEqual, remember

@@ -24,7 +24,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.private_engine import PrivateEngine, option_value
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, container_notes
@@ -183,17 +183,15 @@ class OwnEngineContainer(AgentContainer):
     def _program_findings(self) -> Iterator[DriverFinding]:
         arguments = self.engine.arguments.split()
         if _first_found(self.engine.clients) is None:
-            yield DriverFinding(
-                "docker's client is not found", install_command("docker-cli", "docker-ce-cli")
-            )
+            yield DriverFinding("docker's client is not found", install_command("docker-cli"))
         if _first_found(("containerd", "docker-containerd")) is None:
-            yield DriverFinding("containerd is not found", install_command("containerd", "containerd.io"))
+            yield DriverFinding("containerd is not found", install_command("containerd"))
         if set(arguments).isdisjoint(_WITHOUT_IPTABLES) and find_program("iptables") is None:
-            fix = install_command("iptables", "iptables-nft")
+            fix = install_command("iptables")
             yield DriverFinding("iptables is not found, which docker needs by default", fix, Severity.UNKNOWN)
         daemon = _first_found(self.engine.daemons)
         if daemon is None:
-            yield DriverFinding("dockerd is not found", install_command("docker.io", "docker-ce"))
+            yield DriverFinding("dockerd is not found", install_command("docker.io"))
             return
         refusal = argument_error(daemon, arguments, self.context.run)
         if refusal:

@@ -13,7 +13,7 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
-from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 
 DRIVER_PY = "resHbOpenHA.py"  # the driver of agents 1.5 to 1.8 that a link to ours replaces
@@ -61,7 +61,7 @@ def pings_addresses(agent: InstalledAgent) -> bool:
 def _address_tool_findings(agent: InstalledAgent) -> Iterator[DriverFinding]:
     if not pings_addresses(agent):
         return
-    fixes = {"ping": install_command("iputils-ping", "iputils")}
+    fixes = {"ping": install_command("iputils-ping")}
     if agent.family is Family.V1:
         fixes["ifconfig"] = install_command("net-tools")
     for tool, fix in fixes.items():

@@ -1,8 +1,8 @@
-"""The node's package manager: is it at work, and which command installs a package?
+"""Is the node's package manager at work?
 
 A program that it has stopped may be half installed, and must not be started. dpkg and rpm lock a file for as
 long as they change anything. The lock is asked for, never taken: neither would wait for us.
-Runs in: any thread. Source: dpkg(1), lock-frontend; rpm, lib/rpmlock.c; os-release(5).
+Runs in: any thread. Source: dpkg(1), lock-frontend; rpm, lib/rpmlock.c.
 """
 
 from __future__ import annotations
@@ -10,30 +10,15 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import re
 import struct
 from pathlib import Path
 from typing import Mapping, Sequence
-
-from opensvc_hb.linux.kernel_files import text_of
 
 LOCKS: Mapping[str, Sequence[str]] = {
     "dpkg": ("/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"),
     "rpm": ("/var/lib/rpm/.rpm.lock",),
 }
 _FLOCK_FORMAT = "hhqqi4x"  # `struct flock`: kind, whence, start, length, process
-
-
-def install_command(package: str, red_hat: str = "") -> str:
-    """Return the remedy for a missing package, by its name on Debian 13 and, if that differs, on Red Hat."""
-    os_release = text_of("/etc/os-release") or text_of("/usr/lib/os-release")
-    os_fields = dict(re.findall(r"""^(\w+)=["']?([^"'\n]*)""", os_release, re.MULTILINE))
-    os_ids = {os_fields.get("ID"), *os_fields.get("ID_LIKE", "").split()}
-    if os_ids & {"rhel", "fedora"}:
-        return f"dnf install {red_hat or package}"
-    if package == "docker-cli" and ("ubuntu" in os_ids or os_fields.get("VERSION_ID") in ("11", "12")):
-        package = "docker.io"  # there the engine's package has the client
-    return f"apt install {package}" if os_ids & {"debian", "ubuntu"} else f"install {package} (Debian's name)"
 
 
 def busy_packager() -> str:

@@ -25,7 +25,8 @@ _FINAL_COMMAND = (
 _AGENT_COMMAND = r"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail /var/log/opensvc/\S*)"
 # The beginning of a command for root inside a text, and what stands before a command that is to be typed.
 _ROOT_COMMAND = (
-    r"(?:hbmgr [a-z]|svcmgr -s |journalctl -|(?:apt|dnf) install "
+    r"(?:hbmgr [a-z]|svcmgr -s |journalctl -|(?:apt|dnf) install |dnf config-manager "
+    r"|subscription-manager repos "
     r"|systemctl (?:(?:re)?start|stop|enable|disable|unmask|edit|daemon-reload)\b)"
 )
 _BEFORE_COMMAND = r"(?:: |  |&& |\b(?:[Rr]un|[Ss]ee|then|or|with|by) )"
