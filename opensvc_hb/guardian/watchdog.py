@@ -1,8 +1,9 @@
 """Does the watchdog device reset a hung node before the other node takes over?
 
 A device resets the machine if it is not fed within its timeout. Drivers refuse some timeouts and round
-others, so the guardian reads back the granted value. The last feed is timed so that the device fires when the
-lease is T old, unless the guarded services are gone by then or the lease was renewed.
+others, so the guardian reads back the granted value; `watchdog_drivers` turns that into the real time. The
+last feed is timed so that the device fires when the lease is T old, unless the guarded services are gone by
+then or the lease was renewed. The device of an unknown driver is fed by its granted time, without a promise.
 
 softdog may count the pause of a virtual machine, and takes any number of seconds. So each feed gives it all
 the time until the takeover, and a shorter pause resets nothing.
@@ -30,7 +31,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.guardian.watchdog_drivers import DRIVERS, SOFTDOG_IDENTITY, Driver
+from opensvc_hb.linux.kernel_files import names_in, text_of
 
 # The watchdog's timeout must be at most this fraction of the heartbeat timeout to protect against a hang.
 # With a longer one, feeding would have to stop while the lease may still be renewed.
@@ -40,7 +42,6 @@ _FEEDS_PER_DEVICE_TIME = 4
 _TIMEOUT_MAX_S = 60
 _IDLE_TIMEOUT_S = 600  # for a device that does not stop: it must outlast a pause, and the end of a shutdown
 _AT_ONCE = 0.0  # a time of the clock that is always past
-SOFTDOG_IDENTITY = "Software Watchdog"
 _WATCHDOG_INFO = struct.Struct("II32s")  # options, firmware version, identity
 _WDIOC_GETSUPPORT = 0x80285700
 _WDIOC_SETOPTIONS = 0x80045704
@@ -49,8 +50,6 @@ _WDIOC_SETTIMEOUT = 0xC0045706
 _WDIOC_GETTIMEOUT = 0x80045707
 _MAGIC_CLOSE = b"V"
 _LEGACY_DEV_NUMBER = (10, 130)  # major and minor of /dev/watchdog, an alias of the first device
-# The shortest times of drivers that do not show theirs in sysfs. Intel's needs four ticks of 0.6 s.
-_UNDECLARED_MINIMA_S = {"iTCO_wdt": 3}
 _NOWAYOUT_TEXT = (
     "nowayout is set, so it would reset the node as soon as its services have stopped: "
     "load its driver with nowayout=0"
@@ -65,11 +64,22 @@ class Facts(NamedTuple):
     min_timeout_s: int = 0
     identity: str = ""
     accepted_s: int = 0  # the time in force while a program has the device open; 0 if closed or unknown
+    pretimeout_s: int = 0
+    is_only_softdog: bool = False  # softdog is loaded, and the node has no other device
 
     @property
-    def shortest_s(self) -> int:
-        """The shortest time that the device is known to accept; 0 if that is unknown."""
-        return self.min_timeout_s or _UNDECLARED_MINIMA_S.get(self.identity, 0)
+    def driver_name(self) -> str:
+        """The identity, even of a softdog whose kernel shows none; "" if it is unknown."""
+        return self.identity or (SOFTDOG_IDENTITY if self.is_only_softdog else "")
+
+    @property
+    def driver(self) -> Driver:
+        """The driver's row, completed by what the kernel shows. An unknown driver is taken at its word."""
+        row = DRIVERS.get(self.driver_name, Driver())
+        return row._replace(
+            shortest_s=max(row.shortest_s, self.min_timeout_s),
+            pretimeout_s=max(row.pretimeout_s, self.pretimeout_s),
+        )
 
 
 def device_number(path: str) -> Optional[tuple[int, int]]:
@@ -101,6 +111,9 @@ def read_facts(
         min_timeout_s=seconds("min_timeout"),
         identity=attr("identity"),
         accepted_s=seconds("timeout") if attr("state") == "active" else 0,
+        pretimeout_s=seconds("pretimeout"),
+        is_only_softdog=list(names_in(f"{sysfs}/class/watchdog")) == ["watchdog0"]
+        and Path(sysfs, "module/softdog").exists(),
     )
 
 
@@ -156,7 +169,7 @@ class Watchdog:
         self._device_ops = device
         self._watchdog_fd: Optional[int] = None
         self._heartbeat_timeout_s = 0.0
-        self._device_timeout_s = 0
+        self._device_timeout_s = 0.0  # the longest real time from a feed to the reset
         self._period_s = 0.0
         self._is_softdog = False
         self._takeover_at: Optional[float] = None  # as the last call of `feed` has given it
@@ -184,16 +197,20 @@ class Watchdog:
         try:
             if self._watchdog_fd is None:
                 self._watchdog_fd = self._device_ops.open(self.path)
-            self._device_timeout_s = self._negotiate_timeout(_wanted_s(timeout_s))
+            device_info = device_info._replace(identity=self._device_ops.identity(self._watchdog_fd))
+            driver = device_info.driver
+            granted_s = self._negotiate_timeout(_wanted_s(timeout_s, driver))
         except OSError:
             self.close()
             raise
-        self._is_softdog = self._device_ops.identity(self._watchdog_fd) == SOFTDOG_IDENTITY
+        self._is_softdog = device_info.driver_name == SOFTDOG_IDENTITY
+        self._device_timeout_s = granted_s * driver.real_s_per_s
         self._heartbeat_timeout_s = timeout_s
-        self._period_s = min(self._device_timeout_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
+        earliest_s = granted_s - driver.pretimeout_s if granted_s > driver.pretimeout_s else granted_s
+        self._period_s = min(earliest_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
         self.feed_at = now
         self.feed(now, now + self._device_timeout_s)  # the next feed knows the lease
-        return _protection_message(self.path, self._device_timeout_s, timeout_s, self._is_softdog)
+        return _protection_message(self.path, self._device_timeout_s, timeout_s, device_info.driver_name)
 
     def adopt(self) -> None:
         """Open a device that an earlier guardian has left running, in order to stop or to feed it."""
@@ -278,47 +295,68 @@ def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str
         return (f"watchdog = {path}: there is no such device: {remedy}",)
     if device_info.nowayout:
         return (f"watchdog = {path}: not used: {_NOWAYOUT_TEXT}",)
-    is_softdog = device_info.identity == SOFTDOG_IDENTITY
-    message = _protection_message(path, _device_time_s(device_info, timeout_s), timeout_s, is_softdog)
+    device_s = _device_time_s(device_info, timeout_s)
+    message = _protection_message(path, device_s, timeout_s, device_info.driver_name)
     if device_info.accepted_s or device_info.min_timeout_s or message.alarm:
         return (message.text,)
     return (f"{message.text}; if it takes that: guardian.log says what it granted",)
 
 
 def resets_in_time(path: str, timeout_s: float, device_info: Facts) -> bool:
-    """Tell whether the device resets a node that hangs before the other node takes over."""
+    """Tell whether the device is known to reset a node that hangs before the other node takes over."""
+    return device_info.driver_name in DRIVERS and fits_timeout(path, timeout_s, device_info)
+
+
+def fits_timeout(path: str, timeout_s: float, device_info: Facts) -> bool:
+    """Tell whether the device is usable, and is not known to be too slow."""
     is_usable = bool(path) and device_info.exists and not device_info.nowayout
     return is_usable and _fires_before_takeover(_device_time_s(device_info, timeout_s), timeout_s)
 
 
-def needed_timeout_s(device_s: int) -> int:
-    """Return the shortest heartbeat timeout that a device with this time protects."""
-    return math.ceil(max(1, device_s) / TIMEOUT_RATIO)
+def needed_timeout_s(driver: Driver) -> int:
+    """Return the shortest heartbeat timeout that a device of this driver protects."""
+    return _timeout_for(driver.shortest_s * driver.real_s_per_s)
 
 
-def _wanted_s(timeout_s: float) -> int:
-    return max(1, math.floor(TIMEOUT_RATIO * timeout_s))
+def _timeout_for(device_s: float) -> int:
+    return math.ceil(device_s / TIMEOUT_RATIO)
 
 
-def _device_time_s(device_info: Facts, timeout_s: float) -> int:
-    """Return the time that an open device has accepted; for a closed one, the time that is to be expected."""
-    if device_info.identity == SOFTDOG_IDENTITY:  # its time changes with each feed
-        return _wanted_s(timeout_s)
-    return device_info.accepted_s or max(_wanted_s(timeout_s), device_info.shortest_s)
+def _wanted_s(timeout_s: float, driver: Driver) -> int:
+    """Return the time to ask a driver for. If it has a pretimeout, that time turns the pretimeout off."""
+    fitting_s = max(1, math.floor(TIMEOUT_RATIO * timeout_s / driver.real_s_per_s))
+    return min(fitting_s, driver.pretimeout_s or fitting_s)
+
+
+def _device_time_s(device_info: Facts, timeout_s: float) -> float:
+    """Return the real time of an open device; for a closed one, the time that is to be expected."""
+    driver = device_info.driver
+    expected_s = max(_wanted_s(timeout_s, driver), driver.shortest_s)
+    if device_info.driver_name == SOFTDOG_IDENTITY:  # its time changes with each feed
+        return expected_s
+    return (device_info.accepted_s or expected_s) * driver.real_s_per_s
 
 
 def _fires_before_takeover(device_timeout_s: float, timeout_s: float) -> bool:
     return device_timeout_s <= TIMEOUT_RATIO * timeout_s
 
 
-def _protection_message(path: str, device_s: int, timeout_s: float, is_softdog: bool) -> Message:
-    if _fires_before_takeover(device_s, timeout_s):
-        protection_text = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
-        wait_text = "for the rest of the timeout" if is_softdog else f"{device_s} s"
-        return Message(f"the watchdog {path} waits {wait_text}: {protection_text}", alarm=False)
-    min_timeout_s = needed_timeout_s(device_s)
-    return Message(
-        f"the watchdog {path} waits {device_s} s, too long for a timeout of {timeout_s:g} s: the other node "
-        f"takes over before one that hangs is reset; run hbmgr setup --timeout {min_timeout_s}",
-        alarm=True,
-    )
+def _protection_message(path: str, device_s: float, timeout_s: float, driver_name: str) -> Message:
+    wait_text = f"{round(device_s, 1):g} s"
+    if not _fires_before_takeover(device_s, timeout_s):
+        return Message(
+            f"the watchdog {path} waits {wait_text}, too long for a timeout of {timeout_s:g} s: the other "
+            f"node takes over before one that hangs is reset; run hbmgr setup --timeout "
+            f"{_timeout_for(device_s)}",
+            alarm=True,
+        )
+    if driver_name not in DRIVERS:
+        return Message(
+            f"the watchdog {path} grants {wait_text}, but the real time of {driver_name or 'its driver'} is "
+            "unknown: a node that hangs may be reset only after the other has taken over",
+            alarm=False,
+        )
+    if driver_name == SOFTDOG_IDENTITY:
+        wait_text = "for the rest of the timeout"
+    protection_text = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
+    return Message(f"the watchdog {path} waits {wait_text}: {protection_text}", alarm=False)

@@ -4,6 +4,8 @@ import errno
 
 from opensvc_hb.guardian.watchdog import Facts, WatchdogDevice
 
+PLAIN = Facts(identity="SP5100 TCO timer")  # a known driver whose real time is the granted one
+
 
 class FakeWatchdog:
     """One device. Nothing of it is this machine's.
@@ -17,7 +19,7 @@ class FakeWatchdog:
     A test moves its clock, `now`.
     """
 
-    def __init__(self, least_s=1, most_s=600, step_s=1, fixed_s=0, facts=Facts()):  # noqa: B008  # frozen
+    def __init__(self, least_s=1, most_s=600, step_s=1, fixed_s=0, facts=PLAIN):
         self.least_s, self.most_s, self.step_s, self.fixed_s = least_s, most_s, step_s, fixed_s
         self.is_taken = False
         self.has_hidden_nowayout = False

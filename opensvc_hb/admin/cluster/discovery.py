@@ -46,7 +46,7 @@ def free_watchdog(root: Root, settings: Settings) -> Optional[FoundWatchdog]:
         return SOFTDOG
     if not facts.exists:
         return None
-    return FoundWatchdog(facts.identity or device, needed_timeout_s(facts.shortest_s))
+    return FoundWatchdog(facts.driver_name or device, needed_timeout_s(facts.driver))
 
 
 def watchdog_use(root: Root, settings: Settings) -> Optional[str]:

@@ -14,7 +14,8 @@ from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
 from opensvc_hb.admin.nodes.request import Request
-from opensvc_hb.guardian.watchdog import SOFTDOG_IDENTITY, Facts, read_facts
+from opensvc_hb.guardian.watchdog import Facts, read_facts
+from opensvc_hb.guardian.watchdog_drivers import SOFTDOG_IDENTITY
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root

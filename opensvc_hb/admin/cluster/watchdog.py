@@ -13,12 +13,14 @@ from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
 from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.guardian.watchdog_drivers import DRIVERS
 
 _BENEFIT = "A watchdog resets a node that hangs, which could otherwise run a service twice."
 _SOFTDOG_LIMIT = "softdog is a timer of the kernel, so it does not help if the kernel itself stops."
 _VIRTUAL_LIMIT = (
     "If a virtual machine is paused, a watchdog helps only if the machine's clock counts the pause."
 )
+_UNKNOWN_LIMIT = "The real time of {} is unknown, so its reset may come after the takeover."
 _LATER = "hbmgr setup --watchdog"
 
 
@@ -65,6 +67,8 @@ def describe_watchdogs(nodes: Sequence[SetupFacts]) -> str:
     lines = [_BENEFIT, f"Each node can use one ({names})."]
     if any(facts.watchdog == SOFTDOG for facts in nodes):
         lines.append(_SOFTDOG_LIMIT)
+    identities = {facts.watchdog.identity for facts in nodes if facts.watchdog}
+    lines += map(_UNKNOWN_LIMIT.format, sorted(identities - {SOFTDOG.identity, *DRIVERS}))
     if any(facts.is_virtual for facts in nodes):
         lines.append(_VIRTUAL_LIMIT)
     return "\n".join(lines)

@@ -19,7 +19,7 @@ from opensvc_hb.daemon.configuration.write_guards import unprotected_disks
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
-from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.guardian.watchdog import fits_timeout, read_facts, watchdog_notes
 from opensvc_hb.guardian.watchdog_holder import foreign_use
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding, command
@@ -116,9 +116,7 @@ def watchdog_findings(settings: Settings, config: Config) -> Iterator[Finding]:
     [reason] = watchdog_notes(device, config.longest_timeout_s, facts)
     other_use = foreign_use(device, facts)
     reason = other_use or reason
-    if len(config.nodes) < 2 or (
-        other_use is None and resets_in_time(device, config.longest_timeout_s, facts)
-    ):
+    if len(config.nodes) < 2 or (other_use is None and fits_timeout(device, config.longest_timeout_s, facts)):
         yield Finding.of("advice/watchdog", ADVICE, subject="watchdog", reason=reason)
     else:
         yield Finding.of("needs-repair/watchdog", WARNING, subject="watchdog", reason=reason).as_advisory()

@@ -5,14 +5,16 @@ import pytest
 from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.watchdog import (
-    SOFTDOG_IDENTITY,
     Facts,
     Watchdog,
+    fits_timeout,
+    needed_timeout_s,
     read_facts,
     resets_in_time,
     watchdog_notes,
 )
-from tests.unit.fake_watchdog import FakeWatchdog
+from opensvc_hb.guardian.watchdog_drivers import SOFTDOG_IDENTITY
+from tests.unit.fake_watchdog import PLAIN, FakeWatchdog
 
 PATH = "/dev/watchdog9"
 
@@ -106,8 +108,10 @@ def test_watchdog_is_identified_by_device_number(tmp_path):
     [
         (Facts(exists=False), "there is no such device"),
         (Facts(nowayout=True), "not used: nowayout is set"),
-        (Facts(min_timeout_s=1), "waits 5 s: a node that hangs is reset before the other takes over (10 s)"),
-        (Facts(), "guardian.log says what it granted"),
+        (PLAIN, "waits 5 s: a node that hangs is reset before the other takes over (10 s)"),
+        (PLAIN, "guardian.log says what it granted"),
+        (Facts(identity="acme"), "grants 5 s, but the real time of acme is unknown"),
+        (Facts(), "the real time of its driver is unknown"),
         (Facts(min_timeout_s=30), "hbmgr setup --timeout 60"),
     ],
 )
@@ -128,12 +132,66 @@ def test_time_of_a_device_counts_as_accepted_only_while_it_is_open(tmp_path):
         assert read_facts("a", str(tmp_path), lambda _path: (10, 130)).accepted_s == accepted_s
 
 
-@pytest.mark.parametrize("facts", [Facts(identity="iTCO_wdt"), Facts(identity="another", accepted_s=3)])
-def test_check_agrees_with_the_guardian_about_a_device_that_hides_its_minimum(facts):
+@pytest.mark.parametrize(
+    ("facts", "waits_s"), [(Facts(identity="iTCO_wdt"), 6), (PLAIN._replace(accepted_s=3), 3)]
+)
+def test_check_agrees_with_the_guardian_about_a_device_that_hides_its_minimum(facts, waits_s):
     (note,) = watchdog_notes(PATH, 5.0, facts)
-    assert "waits 3 s, too long for a timeout of 5 s" in note
-    assert not resets_in_time(PATH, 5.0, facts)
-    assert resets_in_time(PATH, 6.0, facts)
+    assert f"waits {waits_s} s, too long for a timeout of 5 s" in note
+    assert not resets_in_time(PATH, 2 * waits_s - 0.1, facts)
+    assert resets_in_time(PATH, 2 * waits_s, facts)
+
+
+class TwiceCounting(FakeWatchdog):
+    """Intel's chip resets the node at its second expiry."""
+
+    @property
+    def left_s(self):
+        return self.fed_at + 2 * self.waits_s - self.now
+
+
+@pytest.mark.parametrize("timeout_s", [12.0, 15.0, 60.0])
+def test_watchdog_that_counts_twice_resets_the_node_just_before_the_takeover(timeout_s):
+    facts = Facts(identity="iTCO_wdt")
+    reset_at = life(TwiceCounting(3, facts=facts), lambda now: min(now, 20.0) + timeout_s, 90.0, timeout_s)
+    assert 0.94 * timeout_s <= reset_at - 20.0 <= timeout_s + 0.01
+    assert needed_timeout_s(facts.driver) == 12
+
+
+class EarlyPanicking(FakeWatchdog):
+    """The kernel panics 9 s before the granted time, unless that time is 9 s or less."""
+
+    @property
+    def left_s(self):
+        return super().left_s - (9 if self.waits_s > 9 else 0)
+
+
+@pytest.mark.parametrize(
+    "facts", [Facts(identity="HPE iLO2+ HW Watchdog Timer"), Facts(identity="acme", pretimeout_s=9)]
+)
+@pytest.mark.parametrize("timeout_s", [15.0, 20.0, 30.0])
+def test_pretimeout_does_not_panic_a_node_before_its_time(facts, timeout_s):
+    reset_at = life(EarlyPanicking(facts=facts), lambda now: min(now, 20.0) + timeout_s, 60.0, timeout_s)
+    assert 0.94 * timeout_s <= reset_at - 20.0 <= timeout_s + 0.01
+
+
+def test_watchdog_of_an_unknown_driver_is_used_without_a_promise():
+    facts = Facts(identity="acme")
+    message = Watchdog(PATH, FakeWatchdog(facts=facts).device).open(10.0, 0.0)
+    assert "may be reset only after" in message.text
+    assert not message.alarm
+    assert fits_timeout(PATH, 10.0, facts)
+    assert not resets_in_time(PATH, 10.0, facts)
+
+
+def test_softdog_is_known_without_an_identity_if_it_is_the_only_device(tmp_path):
+    def driver_name_with(folder):
+        (tmp_path / folder).mkdir(parents=True)
+        return read_facts("a", str(tmp_path), lambda _path: (10, 130)).driver_name
+
+    assert driver_name_with("class/watchdog/watchdog0") == ""
+    assert driver_name_with("module/softdog") == SOFTDOG_IDENTITY
+    assert driver_name_with("class/watchdog/watchdog1") == ""
 
 
 @pytest.mark.parametrize("timeout_s", [2.0, 5.0, 15.0, 60.0])

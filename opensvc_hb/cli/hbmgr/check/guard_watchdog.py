@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Callable, Optional
 
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
-from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.guardian.watchdog import Facts, fits_timeout, read_facts, watchdog_notes
 from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
 from opensvc_hb.node.paths import Root
 
@@ -29,7 +29,7 @@ def check_watchdog(
     if holder_process is not None and not holder_process.is_guardian:
         return LeaseCheck(False, holder_process.problem(device), (holder_process.remedy,))
     [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
-    if not resets_in_time(device, timeout_s, device_facts):
+    if not fits_timeout(device, timeout_s, device_facts):
         return LeaseCheck(False, watchdog_note, ("see docs/1-plan/how-it-works.md",))
     if holder_process is None and runs_here:
         problem = f"services run here, and the guardian does not have {device} open"
