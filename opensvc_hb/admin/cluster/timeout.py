@@ -49,8 +49,8 @@ def propose_timeout(
         proposed_s = VIRTUAL_TIMEOUT_S
         finding = (
             f"A snapshot or a move pauses a virtual machine ({', '.join(virtual_nodes)}). The services "
-            f"survive a pause of {_pause_s(cluster.timeout_s):.1f} s with a timeout of "
-            f"{cluster.timeout_s:g} s, and of {_pause_s(proposed_s):.1f} s with {proposed_s:g} s."
+            f"survive a pause of {survived_pause_s(cluster.timeout_s):.1f} s with a timeout of "
+            f"{cluster.timeout_s:g} s, and of {survived_pause_s(proposed_s):.1f} s with {proposed_s:g} s."
         )
     else:
         return cluster
@@ -77,14 +77,16 @@ def _is_on_iscsi(disk: str) -> bool:
 def _network_loss_text(timeout_s: float) -> str:
     return (
         "a node stops its services if it loses the network. They survive a loss "
-        f"of {_network_loss_s(timeout_s):.1f} s with a timeout of {timeout_s:g} s, "
-        f"and of {_network_loss_s(NETWORK_TIMEOUT_S):.1f} s with {NETWORK_TIMEOUT_S:g} s."
+        f"of {survived_loss_s(timeout_s):.1f} s with a timeout of {timeout_s:g} s, "
+        f"and of {survived_loss_s(NETWORK_TIMEOUT_S):.1f} s with {NETWORK_TIMEOUT_S:g} s."
     )
 
 
-def _network_loss_s(timeout_s: float) -> float:
+def survived_loss_s(timeout_s: float) -> float:
+    """Return the longest loss of all links that never ends a lease."""
     return END_SHARE * timeout_s - _BEATS_AROUND_A_LOSS * beat_interval_for([timeout_s])
 
 
-def _pause_s(timeout_s: float) -> float:
+def survived_pause_s(timeout_s: float) -> float:
+    """Return the longest pause of a connected node that never ends its lease."""
     return END_SHARE * timeout_s - beat_interval_for([timeout_s])
