@@ -103,8 +103,8 @@ class _Start:
 
 
 def applies(failure: Failure, scene: Spec) -> bool:
-    """Tell whether the scene has the component that this failure breaks."""
-    if failure in (Failure.LEASE_DISK, Failure.NODE_ISOLATED):
+    """Tell whether the scene has the component that this failure needs. A watchdog needs a lease."""
+    if failure in (Failure.LEASE_DISK, Failure.NODE_ISOLATED, Failure.WATCHED_HANG):
         return "dio" in scene.links or "etcd" in scene.links
     return failure is not Failure.DEVICE or scene.fence_s > 0
 

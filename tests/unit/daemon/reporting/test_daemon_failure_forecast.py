@@ -14,7 +14,7 @@ from opensvc_hb.daemon.advice.failure_forecast import ProtectedGroup, forecast
 from opensvc_hb.daemon.advice.settings import safety_notes
 from opensvc_hb.fencing.device import Device, can_report_power
 from opensvc_hb.sim.scenarios.cluster_spec import NODES
-from tests.safety_table import SET_UPS, fate
+from tests.safety_table import SET_UPS, applies, fate
 
 SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
 WITH_DISK = replace(SHORT, links="net:5,net:5,dio:5")
@@ -65,6 +65,9 @@ def test_failure_outcomes_in_safety_documentation_match_output_of_check_command(
     for name, scene in SET_UPS.items():
         page = pages[name]
         for watched, shown in ((False, Failure.HANG), (True, Failure.WATCHED_HANG)):
+            if not applies(shown, scene):
+                assert shown.value not in page
+                continue
             cases = forecast(scene.config(NODES[0]), has_watchdog=watched).cases
             predicted = {
                 (shown if c.failure is Failure.HANG else c.failure).value: c.fate.text for c in cases
