@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import textwrap
+import time
 from pathlib import Path
 
 import pytest
@@ -21,10 +22,12 @@ from tests.lab.docker_node import FOREVER, DockerNodes, write_image
 from tests.lab.programs import node_devices
 from tests.lab.ssh_node import SshNodes
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent, pytest.mark.timeout(900)]
 
 PAGE = excerpt("2-setup/openha.md#two-docker-services-with-openhas-commands")
 LIMIT_S = 180.0
+SERVICES = ("registry", "workers")
+EVERYTHING, NOTHING = (2, 2, 3), (0, 0, 0)  # results of `holdings`
 LOOKS = ("ez_svc_status", "print status", "hbmgr check")
 STEP = re.compile(r"(?m)^(\S.*)\n\n((?: {4}.*\n\n?)+)")  # the last line of a paragraph, and its block
 COMMAND = re.compile(r"(?m)^(n1|n2|both)# (.*)\n((?:(?!\w+# ).+\n)*)")
@@ -148,7 +151,17 @@ def holdings(node):
     return len(addresses), len(mounts), len(namespaces)
 
 
-def test_two_docker_services_survive_a_cable_and_a_power_cut(workdir, needs_root, request):
+def cut_power(lab, active, spare):
+    """Return when the spare has both services."""
+    assert (holdings(active), holdings(spare)) == (EVERYTHING, NOTHING)
+    began_s = time.monotonic()
+    active.kill()
+    lab.wait(lambda: set(map(spare.state, SERVICES)) == {"STARTED"}, f"{spare.name} has both", LIMIT_S)
+    print(f"MEASURED {spare.name} has taken over after {time.monotonic() - began_s:.0f} s")
+    assert holdings(spare) == EVERYTHING
+
+
+def test_two_docker_services_survive_a_cable_and_a_power_cut_of_each_node(workdir, needs_root, request):
     with PageLab(workdir, Path(REAL or workdir / "no-agent")) as lab:
         request.node.stash[LABS] = lab
         n1, n2 = lab.nodes
@@ -157,18 +170,22 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut(workdir, needs_root
             if sentence.startswith("Pull the cable"):
                 healthy = reader.run(n1, "svcmon").out
                 lab.cut("n2", "eth2")
-            elif "cut the power" in sentence:
-                assert (holdings(n1), holdings(n2)) == ((2, 2, 3), (0, 0, 0))
+            elif "cut the power of n1" in sentence:
                 degraded = reader.run(n1, "svcmon").out
                 lab.heal("n2", "eth2")
-                n1.kill()
-            elif sentence.startswith("Boot n1"):
-                assert holdings(n2) == (2, 2, 3)
+                cut_power(lab, n1, n2)
+            elif "cut the power of n2" in sentence:
                 if REAL:
                     n2.run(["grep", "-r", "has found 192.0.2.25 free", "/var/log/opensvc"]).check()
-                lab.boot("n1")
-                reader.run(n1, "$EZ/ezha start").check()  # these nodes have no systemd, which would do that
+                cut_power(lab, n2, n1)
+            elif boot := re.match(r"Boot (n\d)", sentence):
+                lab.boot(boot[1])
+                # These nodes have no systemd, which would start the daemon.
+                reader.run(lab.node(boot[1]), "$EZ/ezha start").check()
             reader.follow(sentence, textwrap.dedent(block))
-        assert (holdings(n1), holdings(n2)) == ((2, 2, 3), (0, 0, 0))
+        assert (holdings(n1), holdings(n2)) == (NOTHING, EVERYTHING)
+        changes = [event["text"] for node in lab.nodes for event in node.events("--last", "1000")]
+        assert "STARTING -> STARTED" in changes
+        assert [change for change in changes if "START_FAILED" in change] == []
         if reader.agent != "2.1":  # its sync#i0 always warns here
             assert (healthy.count("warn"), degraded.count("warn")) == (0, 2)
