@@ -45,24 +45,34 @@ class Stores:
         self, before: Mapping[bytes, Version], arrived: Mapping[bytes, Optional[Version]]
     ) -> list[bytes]:
         """Return the stores that a pass may have left unusable; `arrived` has each file that has changed."""
-        lacking = [name for name, version in arrived.items() if version is None and name in self._live]
+        lacking = {name for name, version in arrived.items() if version is None and name in self._live}
         lost_mails = _mails(arrived.keys() & before) - _mails([name for name in arrived if arrived[name]])
-        torn = []
-        for folder in self.folders:
-            names = [name for name in arrived if name.startswith(folder)]
-            if folder + b"HEAD" not in self._live:  # a mail that is renamed during a pass may be missed
-                is_torn = bool(lost_mails & _mails(set(names).intersection(lacking)))
-            else:  # a branch may have arrived without its objects, or a pack may have replaced them
-                objects = folder + b"objects/"
-                others = [name for name in names if name in before or not name.startswith(objects)]
-                has_moved = any(arrived[name] != before.get(name) for name in others)
-                has_lock = any(arrived[name] and name.endswith(b".lock") for name in names)
-                is_torn = has_lock or (has_moved and any(name.startswith(objects) for name in lacking))
-            torn += [folder] if is_torn else []
-        return sorted(torn)
+
+        def is_torn(folder: bytes) -> bool:
+            changed = {name: version for name, version in arrived.items() if name.startswith(folder)}
+            if folder + b"HEAD" in self._live:
+                return _is_repository_torn(folder, before, changed, lacking)
+            # A mail that is renamed during a pass may be missed.
+            return bool(lost_mails & _mails(changed.keys() & lacking))
+
+        return sorted(filter(is_torn, self.folders))
 
     def _folder_of(self, name: bytes) -> Optional[bytes]:
         return max(filter(name.startswith, self.folders), key=len, default=None)
+
+
+def _is_repository_torn(
+    folder: bytes,
+    before: Mapping[bytes, Version],
+    changed: Mapping[bytes, Optional[Version]],
+    lacking: Collection[bytes],
+) -> bool:
+    """A branch may have arrived without its objects, or a pack may have replaced them."""
+    objects = folder + b"objects/"
+    others = [name for name in changed if name in before or not name.startswith(objects)]
+    has_moved = any(changed[name] != before.get(name) for name in others)
+    has_lock = any(version and name.endswith(b".lock") for name, version in changed.items())
+    return has_lock or (has_moved and any(name.startswith(objects) for name in lacking))
 
 
 def _mails(names: Collection[bytes]) -> set[bytes]:

@@ -27,6 +27,19 @@ class Settled:
 
 
 @dataclass(frozen=True)
+class Choice:
+    """Which of the changes that were set aside a person wants back."""
+
+    adds_new_files: bool = False
+    paths: tuple[str, ...] = ()  # the files and directories in which each change is wanted
+
+    def includes(self, file: AsideFile) -> bool:
+        if file.action is AsideAction.MANUAL:
+            return False
+        return (self.adds_new_files and file.action is AsideAction.ADD) or is_below(file.path, self.paths)
+
+
+@dataclass(frozen=True)
 class SettleData(Request[Settled]):
     """Copy a running service's data to one node; without a settlement only if that node may have others."""
 
@@ -36,18 +49,17 @@ class SettleData(Request[Settled]):
     node: str
     settlement: Optional[Settlement] = None
     wait_s: float = 0.0  # for that node's daemon, which tells whether it has run the service
-    adds_new_files: bool = False  # of those that were set aside
-    bring_back: tuple[str, ...] = ()  # the files and directories in which each change is wanted back
+    bring_back: Optional[Choice] = None
 
     def answer(self, root: Root, node: str) -> Settled:
         copy = copy_to(root, node, self.service, [self.node])
         resources = copy.resources()
-        is_ordered = self.settlement or self.adds_new_files or self.bring_back
+        is_ordered = self.settlement or self.bring_back
         if not any(is_ordered or resource.is_unsettled(self.node) for resource in resources):
             return Settled()
         loader = Loader(root, node)
         wait_until(lambda: _is_heard(loader, self.service, self.node), self.wait_s)
-        is_equal = copy.settle(self.settlement or Settlement.MERGE, self._is_wanted_back)
+        is_equal = copy.settle(self.settlement or Settlement.MERGE, (self.bring_back or Choice()).includes)
         lines = []
         for resource in resources:
             for note in resource.notes():
@@ -61,11 +73,6 @@ class SettleData(Request[Settled]):
             log_file = root.log / f"{self.service}.log"
             lines.append(f"{self.service}: the copy to {self.node} has failed: see {log_file} on {node}")
         return Settled(is_equal, tuple(lines))
-
-    def _is_wanted_back(self, file: AsideFile) -> bool:
-        return (self.adds_new_files and file.action is AsideAction.ADD) or is_below(
-            file.path, self.bring_back
-        )
 
 
 def copy_to(root: Root, node: str, svcname: str, receivers: Sequence[str]) -> MoveCopy:

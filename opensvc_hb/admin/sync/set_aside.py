@@ -7,7 +7,7 @@ from typing import Sequence
 
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.data import SettleData, copy_to
+from opensvc_hb.admin.sync.data import Choice, SettleData, copy_to
 from opensvc_hb.agent.resource import AsideAction, AsideFile
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.data_paths import is_below
@@ -58,6 +58,14 @@ class EndNote(Request[None]):
 
 
 @dataclass(frozen=True)
+class BroughtBack:
+    """The result of a review."""
+
+    left: Sequence[AsideFile]
+    equal_nodes: Sequence[str] = ()  # the spare nodes that have got the running node's data meanwhile
+
+
+@dataclass(frozen=True)
 class Review:
     """The files of one running service."""
 
@@ -86,37 +94,59 @@ class Review:
                 lines.append(f"  and {len(files) - LISTED_MAX} more; --format json lists all")
             self.session.report("\n".join(lines))
 
-    def bring_back(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> Sequence[AsideFile]:
-        """Act on the options, or else on the answers; return the changes that are left."""
+    def bring_back(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> BroughtBack:
+        """Raises HbError if a change is wanted back, and is still left."""
+        choice = self._choose(files, named_paths)
+        wanted = [file for file in files if choice.includes(file)]
+        if not wanted:
+            return BroughtBack(files)
+        equal_nodes = self._settle(choice)
+        left = self.find().files
+        self._report_result(wanted, left)
+        return BroughtBack(left, equal_nodes)
+
+    def _choose(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> Choice:
+        """Take the options, or else ask."""
         movable = [file for file in files if file.action is not AsideAction.MANUAL]
         for path in named_paths:
             if not any(is_below(file.path, [path]) for file in movable):
                 self.session.report(f"{self.service}: nothing can be brought back at {path}")
+        if self.session.has_consent or named_paths or not self.session.operator.is_interactive:
+            return Choice(self.session.has_consent, tuple(named_paths))
+        return self._ask(movable)
+
+    def _ask(self, movable: Sequence[AsideFile]) -> Choice:
+        confirm = self.session.operator.confirm
         new = [file for file in movable if file.action is AsideAction.ADD]
         others = [file for file in movable if file.action is not AsideAction.ADD]
-        operator = self.session.operator
-        adds = self.session.has_consent
-        paths = list(named_paths)
-        if operator.is_interactive and not (adds or paths):
-            adds = bool(new) and operator.confirm(f"Add the new files ({len(new)}) to {self.service}?")
-            for file in others if len(others) <= QUESTIONS_MAX else ():
-                question = f"{file.action.value.capitalize()} {printable(file.path)}?"
-                paths += [file.path] if operator.confirm(question, default=False) else []
-        wanted = {*(new if adds else ()), *(file for file in movable if is_below(file.path, paths))}
-        if not wanted:
-            return files
+        adds_new_files = bool(new) and confirm(f"Add the new files ({len(new)}) to {self.service}?")
+        paths = []
+        for file in others if len(others) <= QUESTIONS_MAX else ():
+            if confirm(f"{file.action.value.capitalize()} {printable(file.path)}?", default=False):
+                paths.append(file.path)
+        return Choice(adds_new_files, tuple(paths))
+
+    def _settle(self, choice: Choice) -> list[str]:
+        """Return the spare nodes that have the running node's data afterwards."""
+        equal_nodes = []
         for node in self.spare_nodes:
-            request = SettleData(self.service, node, adds_new_files=adds, bring_back=tuple(paths))
-            for line in self.session.nodes.send(self.running_node, request).lines:
+            request = SettleData(self.service, node, bring_back=choice)
+            settled = self.session.nodes.send(self.running_node, request)
+            for line in settled.lines:
                 self.session.report(line)
-        left = self.find().files
+            if settled.is_equal:
+                equal_nodes.append(node)
+        return equal_nodes
+
+    def _report_result(self, wanted: Sequence[AsideFile], left: Sequence[AsideFile]) -> None:
         failed = {(file.path, file.kept) for file in wanted} & {(file.path, file.kept) for file in left}
-        operator.changed = operator.changed or len(failed) < len(wanted)
+        if len(failed) < len(wanted):
+            self.session.operator.changed = True
         self.session.report(f"{self.service}: changes brought back: {len(wanted) - len(failed)}")
         if failed:
+            path, _kept = min(failed)
             reasons = "a program writes to it, its directory is a link, or the other node does not answer"
-            raise HbError(f"{printable(min(failed)[0])} was not brought back: {reasons}")
-        return left
+            raise HbError(f"{printable(path)} was not brought back: {reasons}")
 
     def may_end_note(self, files: Sequence[AsideFile]) -> bool:
         operator = self.session.operator

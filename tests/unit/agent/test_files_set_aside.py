@@ -75,7 +75,7 @@ def review(pair, monkeypatch, *words, answers=None, node="deb2"):
     terminal.is_interactive = answers is not None
     monkeypatch.setattr(sys, "stdin", io.StringIO(answers))
     files = Review(terminal.session(pair.sites[node].root, nodes_of(pair)), "svc", node, [other(node)])
-    files.bring_back(files.find().files, options.bring_back)
+    return files.bring_back(files.find().files, options.bring_back)
 
 
 def diverge(pair):
@@ -164,8 +164,8 @@ def test_later_of_two_versions_comes_back_and_a_repeated_command_changes_nothing
             path.unlink()  # as by a restore
         take_over(pair, other(node))
     assert pair.notes("deb1")["copy-conflict"] == pair.notes("deb2")["copy-conflict"]
-    for _ in range(2):
-        review(pair, monkeypatch, "--bring-back", "/", node="deb1")
+    for equal_nodes in (["deb2"], []):
+        assert list(review(pair, monkeypatch, "--bring-back", "/", node="deb1").equal_nodes) == equal_nodes
         assert (pair.files("deb1"), findings(pair, "deb1")) == ({"log": "later"}, [])
 
 
