@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import math
+import queue
 import threading
-from typing import Optional
+from typing import NamedTuple, Optional
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.drbd import UP_TO_DATE, DrbdStatus
@@ -30,38 +31,53 @@ VERIFY_RETRY_S = 3600.0
 NOTE_EVERY_S = 5.0
 
 
+class _Reading(NamedTuple):
+    """How far the mounted file system had got at the last note."""
+
+    commits: Optional[int] = None  # the kernel's count since the mount
+    offset: Optional[int] = None  # the transaction number when that count was 0
+
+
 class _Progress:
     """Notes how far the mounted file system has got: by its journal once, then by the kernel's count."""
 
     def __init__(self, history: ReplicaHistory) -> None:
         self._history = history
         self._note_at = -math.inf
+        self._last = _Reading()
+        self._readings: queue.SimpleQueue[_Reading] = queue.SimpleQueue()
         self.thread: Optional[threading.Thread] = None
-        # Only that thread changes these two.
-        self._commits: Optional[int] = None
-        self._offset: Optional[int] = None  # the transaction number when the count was 0
 
     def follow(self, state: DrbdStatus, now: float) -> None:
         if state.is_peer_primary or state.volumes[0].disk == "Inconsistent":
             self._history.forget_progress()  # the peer's data count, even if they are older
-        if now >= self._note_at and (self.thread is None or not self.thread.is_alive()):
-            self._note_at = now + NOTE_EVERY_S
-            commits = self._history.commits(state) if state.volumes[0].disk == UP_TO_DATE else None
-            if commits != self._commits:
-                self.thread = threading.Thread(target=self._note, args=(state, commits), daemon=True)
-                self.thread.start()
+        if now < self._note_at or (self.thread is not None and self.thread.is_alive()):
+            return
+        self._note_at = now + NOTE_EVERY_S
+        with contextlib.suppress(queue.Empty):
+            self._last = self._readings.get_nowait()
+        commits = self._history.commits(state) if state.volumes[0].disk == UP_TO_DATE else None
+        if commits != self._last.commits:
+            self.thread = threading.Thread(target=self._note, args=(state, self._last, commits), daemon=True)
+            self.thread.start()
 
-    def _note(self, state: DrbdStatus, commits: Optional[int]) -> None:
-        is_same_mount = commits is not None and self._commits is not None and commits > self._commits
-        self._commits = commits
-        if not is_same_mount or self._offset is None:
-            self._offset = None
-            with contextlib.suppress(HbError):
-                number = None if commits is None else self._history.next_transaction()
-                commits = self._history.commits(state)
-                self._offset = None if number is None or commits is None else number - commits
-        if self._offset is not None and commits is not None:
-            self._history.note_progress(self._offset + commits)
+    def _note(self, state: DrbdStatus, last: _Reading, commits: Optional[int]) -> None:
+        is_same_mount = commits is not None and last.commits is not None and commits > last.commits
+        offset = last.offset if is_same_mount else None
+        if offset is None and commits is not None:
+            offset = self._read_offset(state)
+        self._readings.put(_Reading(commits, offset))
+        if offset is not None and commits is not None:
+            self._history.note_progress(offset + commits)
+
+    def _read_offset(self, state: DrbdStatus) -> Optional[int]:
+        """The count is read after the journal, so that a commit in between cannot overstate the progress."""
+        try:
+            number = self._history.next_transaction()
+            commits = self._history.commits(state)
+        except HbError:
+            return None
+        return None if number is None or commits is None else number - commits
 
 
 class ReplicaCare:

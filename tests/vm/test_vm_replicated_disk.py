@@ -407,12 +407,13 @@ def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
     for node in bed.nodes:
         node.run(f"sed -i '/^res = web/a verify_days = 30' /etc/opensvc/{WEB}.env; hbmgr reload").check()
     verified = "/var/lib/opensvc/hb/replicas/web/verified"
-    deb1.run(f"echo 1 0 >{verified}").check()
+    long_ago = '{"at": 1, "repaired_kib": 0}'
+    deb1.write(File.of(verified, long_ago))
     deb1.wait_for(lambda: "20480k" in deb1.run("drbdsetup show web").out, "a slow verification runs")
     assert cluster.why_not(deb2) == ""
     for node in bed.nodes:
         node.wait_for(lambda node=node: "20480k" not in node.run("drbdsetup show web").out, "it has ended")
-    deb1.wait_for(lambda: deb1.read(verified) != "1 0\n", "its end is noted")
+    deb1.wait_for(lambda: deb1.read(verified) != long_ago, "its end is noted")
     tell("the monthly verification has run")
 
 

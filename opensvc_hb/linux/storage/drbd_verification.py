@@ -6,6 +6,7 @@ Its schedule outlasts boots, so it follows the wall clock; it permits nothing.
 
 from __future__ import annotations
 
+import json
 import time
 from typing import NamedTuple, Optional
 
@@ -31,12 +32,15 @@ class Verified(NamedTuple):
 
 
 def last_verified(history: ReplicaHistory) -> Optional[Verified]:
-    words = text_of(history.folder / _FILE).split()
-    return Verified(*map(int, words)) if len(words) == 2 and all(map(str.isdecimal, words)) else None
+    try:
+        stored = json.loads(text_of(history.folder / _FILE))
+        return Verified(int(stored["at"]), int(stored["repaired_kib"]))
+    except (ValueError, KeyError, TypeError):
+        return None
 
 
 def note_verified(history: ReplicaHistory, repaired_kib: int) -> None:
-    history.keep(history.folder / _FILE, f"{time.time():.0f} {repaired_kib}")
+    history.keep(history.folder / _FILE, json.dumps(Verified(round(time.time()), repaired_kib)._asdict()))
 
 
 def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: bool) -> None:
