@@ -4,6 +4,7 @@
 |---|---|
 | the daemon | `client` (what the event loop calls), `supervisor` (finds, starts and replaces the guardian) |
 | the guardian process | `process`, `loop`, `server`; to act: `measures`, `freezer`, `stops`, `reset` |
+| the same, after a kill | `address_removal` |
 | the same, to see what is left | `observer`, `service_remains`, `queries` |
 | a child of the guardian | `release`, `unmounting` |
 

@@ -6,9 +6,11 @@ daemon then takes the reports from the file. A disk that hangs must not delay th
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import json
 import os
+import select
 import selectors
 import time
 from collections import deque
@@ -24,6 +26,7 @@ LOG_BYTES_MAX = 1 << 20
 BATCH_DELAY_S = 0.25  # how long a line that is not urgent waits to be batched with others
 UNREAD_REPORTS_MAX = 200
 _QUEUED_LINES_MAX = 2000
+_WRITER_PRIORITY = 2  # above killed processes and releases, which could starve a writer until the reset
 
 
 class UnreadReport(NamedTuple):
@@ -102,6 +105,25 @@ class Log:
         if self._has_work and self._clock() >= self._flush_at and not self._is_writing():
             self._start_writer()
 
+    def write_through(self, until: float) -> None:
+        """Wait until all queued lines are on the disk, but not beyond `until`."""
+        while self._clock() < until:
+            self.flush()
+            if self._writer_pidfd < 0:
+                return
+            if select.select([self._writer_pidfd], [], [], max(0.0, until - self._clock()))[0]:
+                self._on_writer_exit()
+
+    def append_in_thread(self, text: str) -> None:
+        """In a child of the guardian: write one line, without waiting for the disk."""
+
+        def append() -> None:
+            with contextlib.suppress(OSError):
+                self._append_lines([(self._clock(), text)], 0)
+
+        with contextlib.suppress(RuntimeError):  # there is no room for a thread
+            _thread.start_new_thread(append, ())  # a Thread's start would wait until it runs
+
     def close(self) -> None:
         """Start a writer for the remaining lines, before this process exits."""
         if self._has_work:
@@ -125,7 +147,7 @@ class Log:
         except OSError:
             self._lost_count = lost_count + len(lines)  # the fork failed: the next flush logs the lost lines
             return
-        realtime.make_urgent(self._writer_pid)  # otherwise a release could starve it until the reset
+        realtime.make_urgent(self._writer_pid, _WRITER_PRIORITY)
         try:
             self._writer_pidfd = os.pidfd_open(self._writer_pid)
             self._selector.register(self._writer_pidfd, selectors.EVENT_READ, self._on_writer_exit)

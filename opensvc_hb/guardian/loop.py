@@ -20,7 +20,7 @@ import socket
 import time
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Callable, Optional, Sequence
+from typing import AbstractSet, Callable, Optional, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level, proven_stopped
@@ -69,6 +69,7 @@ class GuardianDependencies:
     was_proven_stopped: Callable[[str], bool]  # tells whether an earlier guardian recorded a clean stop
     runtime: str  # the directory of the files that do not outlive a boot
     release_holdings: Callable[[Release], bool]  # runs in a child; returns True if nothing is left
+    remove_addresses: Callable[[AbstractSet[str]], Sequence[str]]  # returns the errors
     replicas: SuspendedReplicas = field(default_factory=SuspendedReplicas)
 
 
@@ -100,12 +101,15 @@ class GuardianLoop:
             dependencies.replicas,
         )
         self._resetter = dependencies.resetter
-        self._hang_reset_timer = HungGuardianReset(dependencies.resetter, clock)
+        self._hang_reset_timer = HungGuardianReset(
+            dependencies.resetter, clock, dependencies.log.append_in_thread
+        )
         self._log = dependencies.log
         self._measures = Measures(
             self._scanner,
             dependencies.make_stops,
             dependencies.release_holdings,
+            dependencies.remove_addresses,
             lambda: self._memory,
             self._report,
         )
@@ -128,6 +132,7 @@ class GuardianLoop:
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
         self._wait_scan_at = 0.0  # when the services that wait for their replicas are next scanned
+        self._release_scan_at = 0.0  # before this time, no scan interrupts a release
         self._notice = ResetNotice(
             dependencies.log.write, partial(self._report, alarm=True), dependencies.resetter.refusal
         )
@@ -250,6 +255,11 @@ class GuardianLoop:
         """Scan, then stop, kill or reset as the schedule decides; return when the next scan is due."""
         if self._may_skip_scan(order, now):
             return now + _WAIT_POLL_S
+        is_releasing = self._measures.releases.busy and order.at(KILL_SHARE) <= now < order.at(
+            schedule.ABORT_SHARE
+        )
+        if is_releasing and now < self._release_scan_at:  # each line of the log wakes the loop, too
+            return self._release_scan_at
         observations: dict[str, schedule.Observation] = {}
         if now >= order.at(STOP_SHARE):
             self._accept_earlier_stops()
@@ -282,7 +292,8 @@ class GuardianLoop:
         has_children = self._measures.stops.busy or self._measures.releases.busy
         if next_at is not None and has_children:  # the end of each one wakes the loop
             rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
-            return max(next_at, min(rested_at, order.next_deadline(now)))
+            self._release_scan_at = min(rested_at, order.next_deadline(now))
+            return max(next_at, self._release_scan_at)
         return next_at
 
     def _report_waits(self, names: tuple[str, ...]) -> None:
@@ -351,6 +362,8 @@ class GuardianLoop:
         if not active_holdings:
             return  # everything has stopped since the last scan
         reason_text = reset_reason(order, active_holdings, now)
+        self._notice.log_final(reason_text)
+        self._log.write_through(until=order.at(schedule.DEVICE_ANSWER_SHARE))
         reset_outcome = self._resetter.reset(f"{reason_text}: reset")
         self._report(action.services, f"{reason_text}: {reset_outcome}", alarm=True)
 

@@ -8,17 +8,17 @@ Runs in: the guardian process.
 from __future__ import annotations
 
 from functools import partial
-from typing import Callable, Mapping, Optional, Protocol, Sequence
+from typing import AbstractSet, Callable, Mapping, Optional, Protocol, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level
-from opensvc_hb.guardian.release import Release, worth_releasing
+from opensvc_hb.guardian.release import Release, storage_among
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.guardian.wire import Know
 from opensvc_hb.linux.tracking.holdings import describe
 from opensvc_hb.linux.tracking.started_flag import revoke_ticket
-from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 KILL_RETRY_S = 0.005
 # How often a stop is retried after a failed reset. A stop action ends sooner only if its service is killed.
@@ -36,17 +36,20 @@ class Measures:
     """The stops, kills and releases that are under way, and those that have succeeded."""
 
     # `release_holdings` runs in a child, and returns True if nothing is left.
+    # `remove_addresses` returns its errors.
     def __init__(
         self,
         scanner: LeftoverScanner,
         make_stops: Callable[[Callable[[StopResult], None]], Stops],
         release_holdings: Callable[[Release], bool],
+        remove_addresses: Callable[[AbstractSet[str]], Sequence[str]],
         memory: Callable[[], schedule.GuardianMemory],
         report: Report,
     ) -> None:
         self._scanner = scanner
         self._clock = scanner.clock
         self._release_holdings = release_holdings
+        self._remove_addresses = remove_addresses
         self._memory = memory
         self._report = report
         self.stops = make_stops(self._on_stop_finished)
@@ -57,8 +60,8 @@ class Measures:
         self.kill_queue: dict[str, schedule.KillInstance] = {}
         self._kill_deadline = 0.0
         self._released: set[str] = set()  # services whose release has succeeded
-        self._late_releases: set[str] = set()  # services whose last release may only remove addresses
-        self._storage_releases: set[str] = set()  # services whose last release has more than addresses
+        self._deferred_releases: set[str] = set()  # services whose storage could not be written at their kill
+        self._closing: set[str] = set()  # killed services whose processes may still close their connections
         self._stop_retry_at = 0.0
         self._release_retry_at: dict[str, float] = {}  # by service
 
@@ -83,7 +86,8 @@ class Measures:
         self.clean_stops &= services
         self.revoked_starts &= services
         self._released &= services
-        self._late_releases &= services
+        self._deferred_releases &= services
+        self._closing &= services
         for service in self.kill_queue.keys() - services:
             del self.kill_queue[service]
         self.stops.drop_queued_stops(services)
@@ -107,7 +111,10 @@ class Measures:
                 self.stops.add(action.service, action.svcname, limit_s, action.grace_s)
         if to_kill:
             text = f"not ended {age_s:.1f} s of {order.timeout_s:g} s after the last renewal: the guardian "
-            self._report(tuple(to_kill), f"{text}kills the processes of {describe(to_kill)}", alarm=True)
+            cause = ", whose writes DRBD has suspended" if now < order.at(KILL_SHARE) else ""
+            self._report(
+                tuple(to_kill), f"{text}kills the processes of {describe(to_kill)}{cause}", alarm=True
+            )
             self.stops.drop_queued_stops({name for name, _ in order.services} - to_kill.keys())
             self.kill_queue.update(to_kill)
             self._kill_deadline = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
@@ -126,23 +133,48 @@ class Measures:
         return revoked
 
     def _kill_queued(self, order: GuardOrder, now: float) -> None:
-        """Kill the services' processes until none is left, then end their other resources."""
+        """Kill the services' processes until none is left, then end their other resources.
+
+        The addresses wait for one turn at most. In that time the killed processes close their connections.
+        """
+        self._drop_addresses(order.among(self._closing))
+        self._closing.clear()
         survivors = self._scanner.kill(frozenset(action.svcname for action in self.kill_queue.values()))
+        to_release = []
         for service, action in list(self.kill_queue.items()):
+            is_visible = not self._scanner.invisible_parts(action.svcname)
+            remains = schedule.Observation(was_stopped=service in self.clean_stops, is_tracked=is_visible)
             left = survivors.get(action.svcname, ())
             if left and self._will_wait(service, action.svcname):
-                left = ()  # they may not exit until the writes go on, and the addresses must go in time
+                left = ()  # they may not exit until the writes go on
             if left and now < self._kill_deadline:
+                if schedule.can_release(remains):
+                    self._closing.add(service)
                 continue
             if left:
                 self._report((service,), f"{describe(left)} of {service} survived SIGKILL so far", alarm=True)
             del self.kill_queue[service]
-            is_visible = not self._scanner.invisible_parts(action.svcname)
-            remains = schedule.Observation(was_stopped=service in self.clean_stops, is_tracked=is_visible)
             if schedule.can_release(remains):
-                self._begin_release(service, action.svcname, order.at(schedule.RESET_SHARE))
+                to_release.append((service, action.svcname))
             elif action.then_stops:
                 self.stops.add(service, action.svcname, _STOP_RETRY_S)
+        self._drop_addresses(to_release)
+        for service, svcname in to_release:
+            self._begin_release(service, svcname, order.at(schedule.RESET_SHARE))
+
+    def _drop_addresses(self, services: Sequence[tuple[str, str]]) -> None:
+        """Remove those addresses of these services that are still here."""
+        owners = {address: service for service, svcname in services for address in self._addresses(svcname)}
+        held = self._scanner.holdings.still_held(owners)
+        if not held:
+            return
+        errors = self._remove_addresses({address.name for address in held})
+        names = tuple(dict.fromkeys(owners[address] for address in held))
+        text = "; ".join([f"the guardian removes {describe(held)}", *errors])
+        self._report(names, text, alarm=bool(errors))
+
+    def _addresses(self, svcname: str) -> list[Holding]:
+        return [each for each in self._scanner.holdings_of(svcname) if each.kind is HoldingKind.ADDRESS]
 
     def kill_newcomers(self, order: GuardOrder, observations: Mapping[str, schedule.Observation]) -> None:
         """Kill what has appeared since the kill, such as the ExecStop= that systemd runs for a dead unit."""
@@ -168,8 +200,8 @@ class Measures:
         """Let nothing run of the services that wait for a replica; release those whose writes go on."""
         waiting = self._memory().waiting
         deadline = order.at(schedule.RESET_SHARE)
-        for service, svcname in order.among(self._late_releases.difference(waiting)):
-            # The writes may go on while the addresses are being removed, before the wait has begun.
+        for service, svcname in order.among(self._deferred_releases.difference(waiting)):
+            # The writes may go on just after the kill, before the wait has begun.
             is_killed = self._memory().level_of(service) >= Level.KILLED
             if is_killed and now < deadline and not self._will_wait(service, svcname):
                 self._begin_release(service, svcname, deadline)
@@ -186,18 +218,16 @@ class Measures:
             return
         left_s = deadline - self._clock()
         # On a suspended replica the release would hang, and drop the unsynced data for nothing.
-        may_write = left_s > 0 and not self._will_wait(service, svcname)
-        holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write)
-        self._late_releases.discard(service)
-        if not may_write:
-            self._late_releases.add(service)
-            holdings = self._scanner.holdings.still_held(holdings)
-        self._storage_releases.discard(service)
-        if any(holding.kind is not HoldingKind.ADDRESS for holding in holdings):
-            self._storage_releases.add(service)
+        if left_s <= 0 or self._will_wait(service, svcname):
+            self._deferred_releases.add(service)
+            return
+        self._deferred_releases.discard(service)
+        holdings = storage_among(self._scanner.holdings_of(svcname))
+        # If an address has stayed, the release fails, and the service's own stop gets its turn.
+        holdings += self._scanner.holdings.still_held(self._addresses(svcname))
         if holdings:
             release = partial(self._release_holdings, Release(svcname, holdings, deadline))
-            self.releases.add_release(service, svcname, _STOP_RETRY_S + max(0.0, left_s), release)
+            self.releases.add_release(service, svcname, _STOP_RETRY_S + left_s, release)
 
     def _will_wait(self, service: str, svcname: str) -> bool:
         order = self._memory().order
@@ -210,11 +240,8 @@ class Measures:
         self._scanner.devices.note_end_of_job(job.svcname)
         details = f": {job.last_line}" if job.last_line else ""
         if job.status == 0:
-            parts = "addresses"
-            if job.service not in self._late_releases:
-                parts = "resources"
-                self._released.add(job.service)
-            text = f"the guardian has released the {parts} of {job.service} in {job.took_s:.2f} s"
+            self._released.add(job.service)
+            text = f"the guardian has released the resources of {job.service} in {job.took_s:.2f} s"
             self._report((job.service,), f"{text}{details}")
             return
         text = f"the guardian could not release the resources of {job.service} in {job.took_s:.1f} s"
@@ -230,9 +257,10 @@ class Measures:
             return
         self._stop_retry_at = now + _STOP_RETRY_S
         for service, svcname in still_running:
-            holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write=True)
+            holdings = storage_among(self._scanner.holdings_of(svcname))
             has_cache = any(holding.kind in (HoldingKind.DEVICE, HoldingKind.POOL) for holding in holdings)
             if has_cache and not self._shutdowns.is_stopping(service):
+                self._drop_addresses([(service, svcname)])
                 job = partial(self._release_holdings, Release(svcname, holdings, now, only_shuts_down=True))
                 self._shutdowns.add_release(service, svcname, _STOP_RETRY_S, job)
             # A program that only its stop ends does more harm than an unmount, and the shutdown may hang.
@@ -266,8 +294,4 @@ class Measures:
 
     def has_job(self, service: str) -> bool:
         """Tell whether a child of the guardian may still change what the nodes share."""
-        return self.is_releasing(service) or self.stops.is_stopping(service)
-
-    def is_releasing(self, service: str) -> bool:
-        """Tell whether a release runs that may write to a disk."""
-        return self.releases.is_stopping(service) and service in self._storage_releases
+        return self.releases.is_stopping(service) or self.stops.is_stopping(service)

@@ -46,6 +46,12 @@ class ResetNotice:
             self._reported_order = order
             self.report(tuple(leftovers), f"{RESET_NOTICE}: {reason}")
 
+    def log_final(self, reason: str) -> None:
+        """Log the reason as it is at the moment of the reset."""
+        if not self.refusal():
+            self._is_notice_logged = True
+            self.log(f"{RESET_WARNING} now: {reason}")
+
     def cancel(self, reason: str) -> None:
         if self._is_notice_logged:
             self._is_notice_logged = False

@@ -14,7 +14,6 @@ from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, GuardOrder, Leve
 from opensvc_hb.guardian.devices import HELD_RETRY_S
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
-from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 class Observer:
@@ -68,6 +67,11 @@ class Observer:
         self._awaiting_answers.clear()
         self._fading.clear()
         observations = {}
+        for service, svcname in order.among(set(order.may_wait)):
+            if self._is_stop_in_vain(service, svcname):  # a scan would only delay the kill
+                observations[service] = schedule.Observation(
+                    has_holdings=True, is_tracked=True, cannot_write=True
+                )
         for service, svcname in to_scan.items():
             observations[service] = self._note_scan(service, scans[svcname], order, now)
         return observations
@@ -92,16 +96,17 @@ class Observer:
         harmless_names = proven_stopped(memory, observations).union(memory.waiting)
         return {service for service, _ in order.services} - harmless_names
 
+    def _is_stop_in_vain(self, service: str, svcname: str) -> bool:
+        """Tell whether a service cannot write, is not killed yet, and needs no stop after its kill."""
+        if self._memory().level_of(service) >= Level.KILLED:
+            return False
+        return self._scanner.has_suspended_storage(svcname) and not self._scanner.invisible_parts(svcname)
+
     def _is_fading(self, service: str, scan: Leftovers) -> bool:
-        """Tell whether all that is left is a resumed daemon's late stop, or addresses that are going."""
+        """Tell whether all that is left is a resumed daemon's late stop."""
         if self._memory().level_of(service) is not Level.ABORTED or self._measures.has_job(service):
             return False
-        if not scan.active:
-            return scan.has_stop_action
-        are_addresses = all(
-            isinstance(item, Holding) and item.kind is HoldingKind.ADDRESS for item in scan.active
-        )
-        return are_addresses and self._measures.releases.is_stopping(service)
+        return scan.has_stop_action and not scan.active
 
     def _is_scan_due(self, service: str, order: GuardOrder, now: float) -> bool:
         if service in self._measures.kill_queue:
@@ -128,7 +133,7 @@ class Observer:
         leftovers = list(scan.active)
         if now >= order.at(schedule.ABORT_SHARE):
             leftovers += scan.unanswered + unlisted
-            if self._measures.is_releasing(service):
+            if self._measures.releases.is_stopping(service):
                 leftovers.append("an unfinished release")
             elif is_busy and not leftovers:
                 leftovers.append("an unfinished stop")

@@ -21,6 +21,7 @@ from typing import Optional, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.client import with_address
+from opensvc_hb.guardian.address_removal import remove_addresses
 from opensvc_hb.guardian.installation import installation_id
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
@@ -102,6 +103,7 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
         was_proven_stopped=lambda svcname: was_proven_stopped(root, svcname),
         runtime=run_dir,
         release_holdings=lambda release: release_holdings(release, run_dir),
+        remove_addresses=lambda names: remove_addresses(names, run_dir),
     )
 
 

@@ -1,4 +1,4 @@
-"""How does the guardian release the addresses, mounts and disks of a service that it has killed?
+"""How does the guardian release the mounts and disks of a service that it has killed?
 
 The service's own stop is a Python program that takes longer to start than the lease has left. So a fork of
 the guardian, which has all its code loaded, asks the kernel directly. A hung disk blocks only that child.
@@ -16,7 +16,6 @@ Runs in: a child of the guardian. Its last line of output goes into the guardian
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import time
 from dataclasses import dataclass
@@ -26,16 +25,6 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 from opensvc_hb.errors import ActionError
 from opensvc_hb.guardian.unmounting import Unmounting
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import write_to
-from opensvc_hb.linux.network import netlink
-from opensvc_hb.linux.network.addresses import (
-    InterfaceAddress,
-    NetState,
-    all_records,
-    has_secondaries,
-    read_network,
-)
-from opensvc_hb.linux.network.node_address import node_address_reason
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
@@ -68,10 +57,9 @@ class Release(NamedTuple):
     only_shuts_down: bool = False  # whether the file systems are to drop their cached data, and stay mounted
 
 
-def worth_releasing(holdings: Sequence[Holding], may_write: bool) -> tuple[Holding, ...]:
-    """Return the holdings that a release removes; an address can be removed at any time."""
-    kinds = (HoldingKind.ADDRESS, *_STORAGE_KINDS) if may_write else (HoldingKind.ADDRESS,)
-    return tuple(holding for holding in holdings if holding.kind in kinds)
+def storage_among(holdings: Sequence[Holding]) -> tuple[Holding, ...]:
+    """Return the holdings that a release removes."""
+    return tuple(holding for holding in holdings if holding.kind in _STORAGE_KINDS)
 
 
 def release_holdings(release: Release, runtime: str) -> bool:
@@ -113,7 +101,6 @@ class Releaser:
 
     def release_all(self) -> list[str]:
         """Return what is left, with the reasons."""
-        self._remove_addresses()
         if not self._may_write():
             return self._still_held()
         queues = Queues(self.runtime, self.run, self.notes.append, self.sys_path)
@@ -124,7 +111,6 @@ class Releaser:
 
     def shut_down(self) -> list[str]:
         """Return the storage whose stop would still write its cached data."""
-        self._remove_addresses()
         pools = self.node.still_held(each for each in self._holdings if each.kind is HoldingKind.POOL)
         return [*self._unmounting().shut_down(), *map(str, pools)]
 
@@ -152,40 +138,6 @@ class Releaser:
     def _still_held(self) -> list[str]:
         listed = [holding for holding in self._holdings if holding.kind.endangers]
         return [str(holding) for holding in self.node.still_held(listed)]
-
-    # -- addresses ------------------------------------------------------------------------------------
-
-    def _remove_addresses(self) -> None:
-        names = names_of(self._holdings, HoldingKind.ADDRESS)
-        if not names:
-            return
-        network = read_network()
-        for entry in self._entries_of(names, network):
-            try:
-                _delete_address(network, entry)
-            except OSError as error:
-                self.notes.append(f"address {entry}: {error.strerror}")
-
-    def _entries_of(self, names: Sequence[str], network: NetState) -> Iterator[InterfaceAddress]:
-        """Yield the service's addresses; never the node's own, which a service's file may name by mistake."""
-        records = [record for record in all_records(self.runtime) if record.is_active]
-        recorded = {str(record) for record in records}
-        wanted = {name.partition(" on ")[0] for name in names}
-        wanted |= {
-            str(record.address) for record in records if f"{record.name} on {record.interface}" in names
-        }
-        for entry in network.addresses:
-            address = str(entry.address)
-            is_named = str(entry) in names or address in names
-            if address not in wanted or not (
-                is_named or str(entry) in recorded or network.is_advertised(entry)
-            ):
-                continue
-            node_name = socket.gethostname()
-            if str(entry) in recorded or not node_address_reason(
-                entry, network, node_name, Path("/etc/hosts"), was_started=False
-            ):
-                yield entry
 
     # -- file systems and disks -----------------------------------------------------------------------
 
@@ -245,13 +197,3 @@ class Releaser:
             return
         if result.status != 0:
             self._errors.append(f"{argv[0]}: {' '.join(result.error_text.split())}")
-
-
-def _delete_address(network: NetState, entry: InterfaceAddress) -> None:
-    interface = network.interface(entry.interface)
-    if interface is None:
-        return
-    if has_secondaries(network, entry):  # otherwise the kernel would delete them, too
-        write_to(f"/proc/sys/net/ipv4/conf/{interface.name}/promote_secondaries", b"1\n")
-    family = socket.AF_INET if entry.address.version == 4 else socket.AF_INET6
-    netlink.delete_address(interface.index, family, entry.address.packed, entry.prefix_length)

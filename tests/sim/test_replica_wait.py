@@ -78,18 +78,23 @@ GIVEN_UP = {
 
 
 @pytest.fixture(
-    params=[pytest.param((), id="today"), pytest.param(("deb2",), marks=pytest.mark.nightly, id="0.6.0")]
+    params=[
+        pytest.param(None, id="today"),
+        pytest.param(RELEASE_0_6, marks=pytest.mark.nightly, id="0.6.0"),
+        pytest.param(LAST, marks=pytest.mark.nightly, id="0.7.0"),
+    ]
 )
 def released(request):
+    """The release of deb2; None for today's."""
     if request.param:
         request.getfixturevalue("released_cores")
     return request.param
 
 
-def world_after(text, released=()):
+def world_after(text, release=None, scene=SCENE):
     rows = (row.strip().split(maxsplit=1) for row in (BEGIN + text).splitlines() if row.strip())
     schedule = sorted((ScriptLine(float(at), line) for at, line in rows), key=lambda each: each.at)
-    world, starts = play(parse_spec(SCENE.split()), schedule, released, 15, RELEASE_0_6)
+    world, starts = play(parse_spec(scene.split()), schedule, ("deb2",) if release else (), 15, release)
     assert {len(nodes) for nodes in starts} == {1}
     return world
 
@@ -122,6 +127,13 @@ def test_node_is_reset_if_the_wait_cannot_help(case):
 def test_guardian_that_does_not_wait_resets_the_node():
     with broken(guardian_schedule._waiting_services, "remains.is_suspended and", "False and"):
         assert world_after(AWAY_FOR_ALL + ALL_IS_BACK).resets_count == 1
+
+
+def test_slow_node_is_not_reset_because_it_spends_no_time_on_a_stop(released):
+    slow = SCENE.replace("kill_s=0.05", "kill_s=0.9")
+    assert world_after(AWAY_FOR_ALL + ALL_IS_BACK, released, slow).resets_count == 0
+    with broken(guardian_schedule._is_kill_due, "seen.cannot_write and", "False and"):
+        assert world_after(AWAY_FOR_ALL + ALL_IS_BACK, released, slow).resets_count == 1
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,8 @@ ALARM_PREFIX = "alarm: "  # begins a resource's message that raises an alarm, wh
 RESET_NOTICE = "this node is about to be reset"  # begins the guardian's report to the daemon
 RESET_WARNING = "this node will be reset"  # begins the earlier line in the guardian's log
 RESET_CANCELLED = "the node is not reset"  # ends a later line, if the reset was not needed
+# As the last line of the guardian's log, this shows that the node was reset.
+RESET_IF_HUNG = "the guardian has not finished its check: unless it does so now, the node is reset"
 DRILL_REASON = "hbmgr drill"  # the reason that a drill gives for its moves
 RETRY_REASON = "hbmgr retry"  # begins the reason of a target that `retry` has given again
 
@@ -67,6 +69,10 @@ def announced_reset(text: str, phrase: str) -> Optional[str]:
 def ends_announced_reset(text: str) -> bool:
     """Tell whether a line of the guardian's log cancels a reset, or is the first one of a later guardian."""
     return RESET_CANCELLED in text or (text.startswith("the guardian of ") and " begins, process " in text)
+
+
+def warns_of_hung_guardian(line: str) -> bool:
+    return line.endswith(RESET_IF_HUNG)
 
 
 def with_writer_named(reason: str, node: str) -> str:

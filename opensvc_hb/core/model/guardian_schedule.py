@@ -13,7 +13,8 @@ If the guardian has slept through the end of the lease, the machine was stalled.
 services for a moment, in which the daemon may prove that nobody has taken over (`core/lease/stall.py`).
 
 If only storage on a suspended replica is left, the guardian waits instead of resetting the node, for as long
-as the daemon's order permits that (`core/lease/replica_wait.py`).
+as the daemon's order permits that (`core/lease/replica_wait.py`). No stop can succeed on such a replica, so
+the guardian kills that service as early as it would otherwise stop it.
 
 Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
 """
@@ -34,7 +35,8 @@ KILL_SHARE = 0.75  # the guardian kills what is left, and releases the mounts, a
 NOTICE_SHARE = 0.85
 ABORT_SHARE = 0.87  # the guardian kills stop actions that still run, so they cannot disturb the peer
 RESET_SHARE = 0.9  # the guardian resets the node unless all services are proven stopped
-DEVICE_ANSWER_SHARE = 0.94  # until then the reset waits, if only the answer about a device is missing
+# Until then the reset waits for its line in the log, or if only the answer about a device is missing.
+DEVICE_ANSWER_SHARE = 0.94
 # In case the guardian hangs: the node is reset unless the guardian has reported by then that all is stopped.
 HUNG_RESET_SHARE = 0.95
 
@@ -75,6 +77,7 @@ class Observation(NamedTuple):
     is_tracked: bool = False
     # whether all that is left is storage on suspended replicas, and killed processes that wait for it
     is_suspended: bool = False
+    cannot_write: bool = False  # whether all its storage is on suspended replicas, whatever else is left
 
 
 @dataclass(frozen=True)
@@ -244,7 +247,7 @@ def next_actions(
             levels[service] = Level.ABORTED
             killed_at.setdefault(service, now)
             actions.append(KillInstance(service, svcname))
-        elif now >= order.at(KILL_SHARE) and level < Level.KILLED and not _in_stop(level, seen.get(service)):
+        elif level < Level.KILLED and _is_kill_due(order, service, level, seen.get(service), now):
             levels[service] = Level.KILLED
             killed_at[service] = now
             actions.append(KillInstance(service, svcname, then_stops=True))
@@ -323,6 +326,14 @@ def _stop_cleanly(
         if service not in order.ending
     )
     return replace(memory, levels={stop.service: Level.STOPPED for stop in stops}), stops, deadline
+
+
+def _is_kill_due(
+    order: GuardOrder, service: str, level: Level, seen: Optional[Observation], now: float
+) -> bool:
+    if seen is not None and seen.cannot_write and can_release(seen) and service in order.may_wait:
+        return True
+    return now >= order.at(KILL_SHARE) and not _in_stop(level, seen)
 
 
 def _in_stop(escalation: Level, seen: Optional[Observation]) -> bool:

@@ -11,7 +11,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Optional
 
-from opensvc_hb.core.model.edge import RESET_NOTICE, RESET_WARNING, announced_reset, ends_announced_reset
+from opensvc_hb.core.model.edge import (
+    RESET_NOTICE,
+    RESET_WARNING,
+    announced_reset,
+    ends_announced_reset,
+    warns_of_hung_guardian,
+)
 from opensvc_hb.core.model.events import GuardianActed
 from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE
 from opensvc_hb.core.model.journal_entry import BOOTED
@@ -43,6 +49,8 @@ def _reset_in_journal(journal_path: Path, timeout_s: float) -> Optional[str]:
 def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
     """Return when and why the guardian reset the node, according to its log; None if it did not."""
     lines = [line.decode(errors="replace").rstrip("\n") for line in tail_lines(guardian_log)]
+    if lines and warns_of_hung_guardian(lines[-1]):
+        return f"{lines[-1][:_TIMESTAMP_LENGTH]}: the guardian had not finished its check in time"
     for line in reversed(lines):
         text = line[_TIMESTAMP_LENGTH + 1 :]
         reason = announced_reset(text, RESET_WARNING)

@@ -60,10 +60,10 @@ def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
     return _try_request("real-time priority", f"{priority}, round robin", set_scheduling)
 
 
-def make_urgent(thread_id: int) -> None:
+def make_urgent(thread_id: int, priority: int = 1) -> None:
     """Let a short-lived thread, and all that it starts, run before each ordinary one, if that is granted."""
     with contextlib.suppress(OSError):
-        os.sched_setscheduler(thread_id, os.SCHED_RR, os.sched_param(1))
+        os.sched_setscheduler(thread_id, os.SCHED_RR, os.sched_param(priority))
 
 
 def make_process_urgent(pid: int) -> None:

@@ -116,9 +116,14 @@ class ServiceProcesses:
         helper_pids = node_helpers(processes)
         self._tag_reader.reload()
         for pid in processes.keys() - spared_pids:
-            owner = None if pid in helper_pids else self._owner_by_tag(processes[pid], lock_holders.get(pid))
-            if owner is None and (self.has_scopes or owners or units):
-                owner = self._owner_by_cgroup(pid, svcnames, owners, units, pid not in helper_pids)
+            has_groups = self.has_scopes or owners or units
+            cgroups = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace") if has_groups else ""
+            # The unit comes first: to read the environment of a process that waits for its disk may hang.
+            owner = _owner_by_unit(cgroups, units)
+            if owner is None and pid not in helper_pids:
+                owner = self._owner_by_tag(processes[pid], lock_holders.get(pid))
+            if owner is None:
+                owner = self._owner_by_cgroup(pid, cgroups, svcnames, owners, pid not in helper_pids)
             if owner is not None:
                 processes_by_pid[pid] = ServiceProcess(processes[pid], *owner)
         for found in self._machine_processes(svcnames):
@@ -187,24 +192,16 @@ class ServiceProcesses:
         return None if slack_tag is None else (slack_tag.svcname, slack_tag.by_stop, slack_tag.rid)
 
     def _owner_by_cgroup(
-        self,
-        pid: int,
-        svcnames: frozenset[str],
-        owners: Mapping[str, str],
-        units: Mapping[str, str],
-        with_scopes: bool,
+        self, pid: int, cgroups: str, svcnames: frozenset[str], owners: Mapping[str, str], with_scopes: bool
     ) -> Optional[_Ownership]:
-        """Return a process's service by its control group."""
-        cgroup_text = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
-        owner = ""
-        for line in cgroup_text.splitlines():
-            owner = owner or owner_of(line, units)
-        if not owner and _USER_SLICE not in cgroup_text:
-            match = _SCOPE_PATTERN.search(cgroup_text) if self.has_scopes and with_scopes else None
-            if match is not None:
-                svcname = next((name for name in svcnames if scope_part(name) == match.group(1)), "?")
-                return svcname, _is_stop_worker(pid), ""
-            owner = service_of_cgroup(cgroup_text, owners)
+        """Return a process's service by the scope of an action, or by the control group of a container."""
+        if _USER_SLICE in cgroups:
+            return None
+        match = _SCOPE_PATTERN.search(cgroups) if self.has_scopes and with_scopes else None
+        if match is not None:
+            svcname = next((name for name in svcnames if scope_part(name) == match.group(1)), "?")
+            return svcname, _is_stop_worker(pid), ""
+        owner = service_of_cgroup(cgroups, owners)
         return (owner, False, None) if owner else None
 
     def _recorded_containers(self, svcnames: frozenset[str]) -> Iterator[tuple[str, str]]:
@@ -233,6 +230,11 @@ class ServiceProcesses:
             if folder in self._locks:
                 return file[1 : -len(".begun")] if file.startswith(".") and file.endswith(".begun") else file
         return ""
+
+
+def _owner_by_unit(cgroups: str, units: Mapping[str, str]) -> Optional[_Ownership]:
+    owners = (owner_of(line, units) for line in cgroups.splitlines())
+    return next(((owner, False, None) for owner in owners if owner), None)
 
 
 def _is_stop_worker(pid: int) -> bool:

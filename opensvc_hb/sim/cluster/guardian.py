@@ -157,7 +157,7 @@ class Guardian:
         self._timer_number += 1
         until = self.memory.order.until
         scan_at = self.memory.order.at(schedule.SCAN_SHARE)
-        observations = {name: self.runner.observe_service(name) for name, _ in self.memory.order.services}
+        observations = {name: self._observe(name) for name, _ in self.memory.order.services}
         if self._waits_for_killed_stops(self.memory.order, observations):
             self.timeline.timer(self.timeline.now + RESCAN_S, self._on_check_due, self._timer_number)
             return
@@ -190,6 +190,9 @@ class Guardian:
             check_due_at = max(self.true_time(next_check_at), self.timeline.now) + ROUNDING_S
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
         self._report_gone(observations)
+
+    def _observe(self, service: str) -> schedule.Observation:
+        return self.runner.observe_service(service)._replace(cannot_write=service in self.runner.suspended)
 
     def _waits_for_killed_stops(
         self, order: schedule.GuardOrder, observations: Mapping[str, schedule.Observation]

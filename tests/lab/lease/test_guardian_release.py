@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, GuardOrder
+from opensvc_hb.guardian.address_removal import remove_addresses
 from opensvc_hb.guardian.release import Release, release_holdings
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import IpRecord, read_network, record_path, write_record
@@ -158,8 +159,7 @@ def scenario_addresses(work):
     record = IpRecord("web.example.com", parse_ip("2001:db8::11"), "one")
     write_record(record_path(str(work), "svc1", "ip#2"), record)
     names = ("192.0.2.10 on one", "web.example.com on one", "192.0.2.12")
-    holdings = tuple(Holding(HoldingKind.ADDRESS, name) for name in names)
-    assert release_holdings(Release("svc1", holdings, boottime() + T), str(work))
+    assert remove_addresses(set(names), str(work)) == []
     assert addresses() - {"127.0.0.1", "::1"} == {"192.0.2.1"}
 
 

@@ -94,6 +94,11 @@ class Messages(list):
     def flush(self):
         pass
 
+    def write_through(self, until):
+        pass
+
+    append_in_thread = write
+
     def next_at(self):
         return None
 
@@ -136,6 +141,7 @@ def guard(
             lambda _svcname: was_shown_gone,
             str(folder),
             lambda _release: False,  # the tests name mounts of this machine
+            lambda _addresses: [],
         )
         loop = GuardianLoop(
             listener, selector, replace(parts, **other_parts), processor.clock, processor.rest

@@ -1,9 +1,7 @@
 """Which tools does the guardian run for the disks of a killed service?"""
 
-import pytest
-
 from opensvc_hb.guardian import release
-from opensvc_hb.guardian.release import Release, Releaser, worth_releasing
+from opensvc_hb.guardian.release import Release, Releaser, storage_among
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
@@ -68,8 +66,5 @@ def test_no_tool_runs_after_the_deadline(tmp_path, monkeypatch):
     assert (node.release(POOL, left_s=0.0), node.commands) == (["pool tank"], [])
 
 
-@pytest.mark.parametrize("may_write", [True, False])
-def test_only_addresses_are_released_when_the_peer_may_have_the_disks(may_write):
-    address = Holding(HoldingKind.ADDRESS, "192.0.2.10")
-    expected = (address, POOL) if may_write else (address,)
-    assert worth_releasing([WHOLE_SCRIPT, address, POOL], may_write) == expected
+def test_release_gets_only_the_storage():
+    assert storage_among([WHOLE_SCRIPT, Holding(HoldingKind.ADDRESS, "192.0.2.10"), POOL]) == (POOL,)

@@ -59,7 +59,10 @@ def stopped_services(kernel):
     scanner = LeftoverScanner(no_processes, NodeHoldings(), no_containers, devices, bool, kernel.clock)
     scanner.select(frozenset({"web"}), {"web": (Holding(HoldingKind.DEVICE, DISK.dev),)}, query_engines=True)
     measures = SimpleNamespace(
-        kill_queue={}, clean_stops={"web"}, has_job=lambda _name: False, is_releasing=lambda _name: False
+        kill_queue={},
+        clean_stops={"web"},
+        has_job=lambda _name: False,
+        releases=SimpleNamespace(is_stopping=lambda _name: False),
     )
     memory = schedule.GuardianMemory(ORDER, {"web": schedule.Level.RESET})
     observer = Observer(scanner, measures, lambda: memory, kernel.sleep)

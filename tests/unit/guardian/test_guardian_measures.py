@@ -1,35 +1,99 @@
-"""Only a release that may write to a disk keeps a service from counting as ended."""
+"""A service becomes harmless without a wait for a child, a stop in vain, or a process that cannot exit."""
 
 import selectors
 from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, GuardianMemory, GuardOrder, KillInstance
-from opensvc_hb.guardian.measures import Measures
+from opensvc_hb.core.model.guardian_schedule import (
+    END_SHARE,
+    KILL_SHARE,
+    STOP_SHARE,
+    GuardianMemory,
+    GuardOrder,
+    KillInstance,
+)
+from opensvc_hb.guardian import wire
+from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.unit.guardian.one_processor import WEB, OneProcessor, T, guard
 
 ADDRESS = Holding(HoldingKind.ADDRESS, "192.0.2.10")
 MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
+ORDER = GuardOrder(100.0, 15.0, (("web", "web"),))
+KILL_AT = ORDER.at(KILL_SHARE)
 
 
-@pytest.mark.parametrize(("holdings", "is_awaited"), [((ADDRESS,), False), ((ADDRESS, MOUNT), True)])
-def test_unfinished_release_counts_only_with_storage(tmp_path, holdings, is_awaited):
-    order = GuardOrder(100.0, 15.0, (("web", "web"),))
-    now = order.at(KILL_SHARE)
-    scanner = SimpleNamespace(
-        clock=lambda: now, kill=lambda _: {}, invisible_parts=lambda _: (), holdings_of=lambda _: holdings
-    )
-    with selectors.DefaultSelector() as selector:
+@pytest.fixture
+def kill(tmp_path):
+    """Return a function that has the guardian kill a service for one turn. No child can start."""
+
+    def kill_service(holdings, survivors=(), invisible_parts=()):
+        held = set(holdings)
+        scanner = SimpleNamespace(
+            clock=lambda: KILL_AT,
+            kill=lambda _: {"web": survivors},
+            invisible_parts=lambda _: invisible_parts,
+            holdings_of=lambda _: holdings,
+            holdings=SimpleNamespace(still_held=lambda asked: tuple(held.intersection(asked))),
+        )
+
+        def remove_addresses(names):
+            held.difference_update(Holding(HoldingKind.ADDRESS, name) for name in names)
+            return []
+
         measures = Measures(
             scanner,
             lambda on_finished: Stops(tmp_path, selector, on_finished, scanner.clock),
             lambda _release: True,
-            lambda: GuardianMemory(order),
+            remove_addresses,
+            lambda: GuardianMemory(ORDER),
             lambda *_, **__: None,
         )
-        measures.begin(order, [KillInstance("web", "web")], now)
-        measures.advance(None, now)
-    assert measures.releases.is_stopping("web")
-    assert measures.has_job("web") == is_awaited
+        measures.begin(ORDER, [KillInstance("web", "web", then_stops=True)], KILL_AT)
+        measures.advance(None, KILL_AT)
+        return measures, held
+
+    with selectors.DefaultSelector() as selector:
+        yield kill_service
+
+
+@pytest.mark.parametrize(("holdings", "needs_child"), [((ADDRESS,), False), ((ADDRESS, MOUNT), True)])
+def test_only_storage_needs_a_child(kill, holdings, needs_child):
+    measures, held = kill(holdings)
+    assert ADDRESS not in held
+    assert measures.has_job("web") == needs_child
+
+
+def test_address_outlives_the_kill_for_one_turn_if_a_process_survives(kill):
+    measures, held = kill((ADDRESS, MOUNT), survivors=("process 7",))
+    assert ADDRESS in held  # otherwise no client would learn that its connection has ended
+    measures.advance(None, KILL_AT + KILL_RETRY_S)
+    assert held == {MOUNT}
+    assert "web" in measures.kill_queue
+
+
+def test_address_stays_for_a_stop_that_is_needed(kill):
+    measures, held = kill((ADDRESS,), invisible_parts=("perhaps a program",))
+    assert held == {ADDRESS}
+    assert measures.stops.is_stopping("web")
+
+
+def test_service_that_cannot_write_is_killed_instead_of_stopped(tmp_path):
+    processor = OneProcessor()
+    order = GuardOrder(processor.now - (STOP_SHARE - END_SHARE) * T, T, WEB, may_wait=("web",))
+
+    def happens(send):
+        while not processor.was_killed:
+            yield
+        yield send(wire.Ordered(3, GuardOrder(processor.now, T)))
+        yield send(None)
+
+    suspended = SimpleNamespace(carry=lambda _holdings: True)
+    messages = guard(
+        tmp_path, processor, wire.Ordered(2, order), happens, {"web": (MOUNT,)}, replicas=suspended
+    )
+    [first_step, *_] = (text for text in messages if ": the guardian " in text)
+    assert first_step.startswith("not ended 6.")
+    assert first_step.endswith("kills the processes of web, whose writes DRBD has suspended")

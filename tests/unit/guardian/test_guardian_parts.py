@@ -1008,10 +1008,10 @@ def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
     assert begun == [10.25, 10.3, 10.3]
 
 
-def test_writer_of_the_log_is_as_urgent_as_a_release(monkeypatch, tmp_path):
+def test_writer_of_the_log_is_urgent(monkeypatch, tmp_path):
     """Otherwise the lines that explain a reset wait for a processor until the node is reset."""
     urgent_pids = []
-    monkeypatch.setattr(guardian_log.realtime, "make_urgent", urgent_pids.append)
+    monkeypatch.setattr(guardian_log.realtime, "make_urgent", lambda pid, _priority: urgent_pids.append(pid))
     with selectors.DefaultSelector() as selector:
         log = guardian_log.Log(selector, str(tmp_path / "log"), lambda: 0.0)
         log.write("one")
@@ -1034,3 +1034,23 @@ def test_worker_that_begins_a_stop_during_the_search_is_not_killed(tmp_path):
         processes = ServiceProcesses("/nowhere", str(tmp_path), False, lambda: listed, lambda *_: None)
         assert processes.kill(frozenset({"svc1"}), with_stops=False) == {}
         assert list(processes.kill(frozenset({"svc1"}))) == ["svc1"]
+
+
+def test_reset_waits_for_its_lines_until_they_are_written(tmp_path):
+    with selectors.DefaultSelector() as selector:
+        log = guardian_log.Log(selector, str(tmp_path / "log"), time.monotonic)
+        log.write("one")
+        log.flush()
+        log.write("two")  # while the first writer runs
+        log.write_through(until=time.monotonic() + LIMIT_S)
+    assert [line.split()[-1] for line in (tmp_path / "log").read_text().splitlines()] == ["one", "two"]
+
+
+def test_reset_does_not_wait_for_a_log_that_hangs(tmp_path):
+    os.mkfifo(tmp_path / "log")
+    with selectors.DefaultSelector() as selector:
+        log = guardian_log.Log(selector, str(tmp_path / "log"), time.monotonic)
+        log.write("one")
+        log.write_through(until=time.monotonic() + 0.05)
+        assert (tmp_path / "log").read_text().endswith(" one\n")  # only now does the writer go on
+        log.write_through(until=time.monotonic() + LIMIT_S)

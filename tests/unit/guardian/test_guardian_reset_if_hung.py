@@ -20,6 +20,8 @@ from opensvc_hb.core.model.guardian_schedule import (
     next_actions,
 )
 from opensvc_hb.core.model.reset_kind import ResetKind
+from opensvc_hb.daemon.journal.last_reset import last_reset
+from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.clock import boottime
@@ -41,7 +43,8 @@ def last_resort(tmp_path, kind=ResetKind.SYSRQ):
     )
     resetter = Resetter(False, machine)
     resetter.configure(kind, "")
-    return HungGuardianReset(resetter, boottime), did
+    log = Log(None, str(tmp_path / "guardian.log"), boottime)
+    return HungGuardianReset(resetter, boottime, log.append_in_thread), did
 
 
 def test_node_is_reset_when_guardian_hangs(tmp_path):
@@ -49,6 +52,9 @@ def test_node_is_reset_when_guardian_hangs(tmp_path):
     resort.schedule(boottime())
     wait_for(lambda: did.exists() and "/proc/sysrq-trigger b" in did.read_text(), "the reset")
     assert "the guardian hangs" in did.read_text()
+    log_path = tmp_path / "guardian.log"
+    report = wait_for(lambda: last_reset(tmp_path / "journal", log_path, 10.0), "the reason in the log")
+    assert "had not finished its check" in report.text
     resort.schedule(None)
 
 
