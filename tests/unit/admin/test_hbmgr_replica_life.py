@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.cluster.timeout import NETWORK_TIMEOUT_S
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import blank_devices, replicas
 from opensvc_hb.admin.host.resource_file import resource_name, times_text, with_times
@@ -12,6 +13,7 @@ from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import remove, replica_choice
 from opensvc_hb.node.stored_plans import plans_folder
+from tests.documented import excerpt
 from tests.unit.admin.add_cluster import NODES
 from tests.unit.admin.fake_drbd import BLANK, GIB, METADATA
 from tests.unit.admin.replicated_cluster import (
@@ -42,6 +44,10 @@ def test_resource_gets_no_name_that_has_a_meaning_for_drbd_or_lvm(service):
 @pytest.mark.parametrize(("timeout_s", "tenths", "count"), [(1, 5, 7), (15, 45, 17), (3600, 300, 200)])
 def test_times_follow_the_timeout_within_the_limits_of_drbd(timeout_s, tenths, count):
     assert f"ping-timeout {tenths}; ko-count {count};" in times_text(timeout_s)
+
+
+def test_recipe_by_hand_has_the_times_of_add_for_the_timeout_of_its_setup():
+    assert times_text(NETWORK_TIMEOUT_S) in excerpt("3-run/drbd.md#set-it-up-by-hand")
 
 
 def test_only_times_in_the_layout_of_add_are_replaced():
