@@ -285,6 +285,7 @@ class Components:
         """Have the guardian announce a crash as a restart, because a service manager starts a new daemon."""
         notices = CrashNotices(self.guardian.leave_notice, lambda: self._disk_process.pid)
         self.executor.before_beat = notices.before_beat
+        self.executor.before_exit = notices.take_back
 
     def _create_reloader(self, loaded: Loaded) -> None:
         """Create the component that reloads the configuration, and those that watch the files for it."""

@@ -78,6 +78,7 @@ class EffectExecutor:
     on_record: Callable[[JournalRecord], None] = log_entry  # gets each journal entry; must not block
     fence: Callable[[_FenceEffect], None] = lambda effect: log.error("%s is not fenced", effect.node)
     before_beat: Callable[[Beat, Links], None] = lambda _beat, _links: None  # must not block
+    before_exit: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
         self.timer_at = 0.0  # when the next `Ticked` event is due, by the daemon's clock
@@ -214,6 +215,7 @@ class EffectExecutor:
         elif isinstance(effect, fx.ResetNode):
             self._reset_node(effect)
         else:
+            self.before_exit()
             if self.guardian is not None:
                 self.guardian.settle()
             if effect.reply is not None:

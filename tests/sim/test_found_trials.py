@@ -71,11 +71,8 @@ def test_node_that_cannot_write_its_area_is_not_reset_after_its_start():
     expect_no_fault(run_trial(Profile.LEVELS, 934784127501, 0, nodes=3), NEEDLESS_RESET)
 
 
-@pytest.mark.xfail(
-    reason="the promise of a stop takes the crash notice back", raises=KnownFaultSeen, strict=True
-)
 def test_daemon_that_is_killed_as_it_stops_keeps_its_services():
-    expect_no_fault(run_trial(Profile.WEEK, 428281579929, 1, nodes=4), NEEDLESS_STOP)
+    assert run_trial(Profile.WEEK, 428281579929, 1, nodes=4).violation is None
 
 
 @pytest.mark.xfail(reason="a beat does not say which takeover is newer", raises=KnownFaultSeen, strict=True)

@@ -224,8 +224,16 @@ def test_node_that_boots_unheard_does_not_fall_back_on_a_lease_that_is_not_kept(
 
 SUPERVISED = "is_supervised=True"
 CRASH = "30 daemon-kill deb1 \n 60 daemon-start deb1 \n"
+# The spare's daemon hangs for a moment, so deb1's daemon still waits for its acknowledgement.
+KILLED_IN_STOP = """
+    29.9  daemon-pause SPARE
+    30    daemon-stop deb1
+    30.5  daemon-kill deb1
+    31    daemon-resume SPARE
+    """
 # svc1 stays up in each of these.
 ANNOUNCED = {
+    "the daemon is killed as it stops": f"{KILLED_IN_STOP} 60 daemon-start deb1",
     "the new daemon is slow": CRASH,
     "all daemons crash": f"{CRASH} 30 daemon-kill SPARE \n 35 daemon-start SPARE",
     "a dead spare boots unheard": f"{CRASH} 10 kill SPARE {BOOTS_UNHEARD}",
@@ -236,6 +244,14 @@ UNANNOUNCED = {
     "the notice is lost": (
         f"{CRASH} 29.9 disk deb1 loses 9",
         Edit(crash_notices._announce, "if error or order", "if order"),
+    ),
+    "the notice of a daemon that stops is lost": (
+        f"{KILLED_IN_STOP} 29.8 cut net deb1<>SPARE \n 29.8 disk deb1 loses 9 \n 60 daemon-start deb1",
+        Edit(crash_notices._announce, "if error or order", "if order"),
+    ),
+    "the daemon is killed as it stops, and stays away": (
+        f"{KILLED_IN_STOP} 90 heal",
+        Edit(crash_notice.restart_deadline, "+ RESTART", "+ 2 * RESTART"),
     ),
     "the daemon stays away": (
         "30 daemon-kill deb1 \n 90 heal",
@@ -270,6 +286,20 @@ def test_daemon_that_crashes_in_a_loop_loses_its_service():
 
     assert is_undisturbed(owners(crashes(crash_notice.NOTICES_MAX), scene=SUPERVISED))
     assert is_taken_over(owners(crashes(crash_notice.NOTICES_MAX + 1), scene=SUPERVISED))
+
+
+@pytest.mark.slow
+def test_daemon_that_stops_must_leave_its_notice_with_the_guardian():
+    taken_back = Edit(claimants.crash_promise_s, " and state.phase is not Phase.RESTARTING", "")
+    with applied(Mutant("the notice is taken back", "", Profile.CRASHES, (taken_back,))):
+        assert not is_undisturbed(owners(f"{KILLED_IN_STOP} 60 daemon-start deb1", scene=SUPERVISED))
+
+
+@pytest.mark.nightly
+def test_0_7_waits_for_a_daemon_that_was_killed_as_it_stopped(released_cores):
+    spare = {"scene": SUPERVISED, "released": ("deb2",)}
+    assert is_undisturbed(owners(f"{KILLED_IN_STOP} 60 daemon-start deb1", **spare))
+    assert is_taken_over(owners(f"{KILLED_IN_STOP} 90 heal", **spare))
 
 
 @pytest.mark.nightly

@@ -3,7 +3,7 @@
 The crash notice is a beat that promises a restart, and is newer than every other beat of its daemon. The
 daemon hands it over before each beat that changes it. If the daemon dies, the guardian writes the notice to
 this node's slot. If the guardian reads it back while the lease is valid, the lease is extended as for a clean
-restart. Otherwise nothing changes.
+restart. Otherwise nothing changes. A daemon that stops cleanly takes the notice back only at its exit.
 
 `messages.notice_after` makes the beat, because the guardian must stay small, and loads no beats.
 

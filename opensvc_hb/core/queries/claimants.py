@@ -9,7 +9,7 @@ Pure. Called by `renewal`, `waiver`, `shutdown` and `snapshot`.
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.node_state import OVERDUE, NodeState, Peer, is_stopping
+from opensvc_hb.core.model.node_state import OVERDUE, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.queries.owners import could_run
 from opensvc_hb.core.queries.summarise import summary_of
 
@@ -88,7 +88,9 @@ def awaits_restart(state: NodeState, peer: Peer) -> bool:
 
 def crash_promise_s(state: NodeState) -> float:
     """Return the time that the guardian may promise if this daemon crashes; 0 if a peer would not wait."""
-    if is_stopping(state.phase) or state.lease.is_expired or not has_leased_services(state):
+    # A daemon that restarts may be killed before its exit has extended the lease.
+    is_leaving = is_stopping(state.phase) and state.phase is not Phase.RESTARTING
+    if is_leaving or state.lease.is_expired or not has_leased_services(state):
         return 0.0
     if state.last_write is None:
         return 0.0  # the guardian writes only to a slot that this daemon has written

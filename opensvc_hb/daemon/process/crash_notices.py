@@ -31,6 +31,12 @@ class CrashNotices:
             self._last = notice
             self.hand_over(notice)
 
+    def take_back(self) -> None:
+        """Call this before a clean exit, when the guardian has its last order."""
+        if self._last is not None:
+            self._last = None
+            self.hand_over(None)
+
     def _notice(self, beat: Beat, links: Links) -> Optional[CrashNotice]:
         promise = notice_after(beat)
         write = None if promise is None else links.prepare_write(promise)

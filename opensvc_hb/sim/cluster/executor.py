@@ -126,6 +126,7 @@ class SimExecutor:
                 self._dispatch_effect(node, host, effect.reply)
             sim_state.log_line(node, "daemon exits")
             host.has_exited = True
+            host.crash_notice = None
             sim_state.kill_daemon(node)
         return 0.0
 

@@ -117,7 +117,7 @@ class Host:
     ended_at: float = 0.0  # when the last daemon ended
     has_promised: bool = False  # whether the last beat promised a restart
     has_exited: bool = False  # whether the last daemon has ended by itself, with all of its last effects
-    crash_count: int = 0  # the daemons that have ended without a promise since the boot
+    crash_count: int = 0  # the daemons that have ended without a clean restart since the boot
     busy: bool = False  # the event loop waits for the store or the guardian
     queued_events: list[Event] = field(default_factory=list)  # events that came while the daemon was blocked
     # by link, the heartbeats that have arrived but that the listener has not read yet

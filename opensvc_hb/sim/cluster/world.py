@@ -154,7 +154,7 @@ class World(SimState):
         crash_notices.on_daemon_death(self, host)
         host.core = None
         host.ended_at = self.now
-        host.crash_count += not host.has_promised
+        host.crash_count += not (host.has_promised and host.has_exited)
         host.forget_daemon()
 
     def crash_daemon(self, node: str) -> None:
