@@ -1,11 +1,18 @@
-"""Reads files and folders of the kernel, which may vanish at any moment; the result is then empty."""
+"""Reads files and folders of the kernel, which may vanish at any moment; the result is then empty.
+
+Most functions return nothing after any error. A proof that something has ended needs the strict ones.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from pathlib import Path
 from typing import Iterator, Union
+
+# A threaded control group refuses to list its processes, which its parent lists.
+_GONE_ERRORS = (errno.ENOENT, errno.ENOTDIR, errno.ESRCH, errno.ENODEV, errno.EOPNOTSUPP)
 
 
 def names_in(folder: Union[str, Path]) -> list[str]:
@@ -26,6 +33,30 @@ def bytes_of(path: Union[str, Path]) -> bytes:
 def text_of(path: Union[str, Path]) -> str:
     """Return the text of a file without trailing newlines; "" if it cannot be read."""
     return os.fsdecode(bytes_of(path)).rstrip("\n")
+
+
+def strict_text_of(path: Union[str, Path]) -> str:
+    """Like `text_of`, but raise OSError if the file exists and cannot be read."""
+    try:
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123  # faster than pathlib
+            return os.fsdecode(file.readall()).rstrip("\n")
+    except OSError as error:
+        raise_unless_gone(error)
+        return ""
+
+
+def strict_names_in(folder: Union[str, Path]) -> list[str]:
+    """Like `names_in`, but raise OSError if the folder exists and cannot be read."""
+    try:
+        return os.listdir(folder)  # noqa: PTH208  # faster than pathlib
+    except OSError as error:
+        raise_unless_gone(error)
+        return []
+
+
+def raise_unless_gone(error: OSError) -> None:
+    if error.errno not in _GONE_ERRORS:
+        raise error
 
 
 def write_to(path: Union[str, Path], new_bytes: bytes) -> None:

@@ -23,7 +23,7 @@ from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_dock
 from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, QUERY_S, Container, Engine, parse_entry
 from opensvc_hb.linux.containers.engine_files import containers_in_files, running_in_podman
 from opensvc_hb.linux.containers.restart_policies import STABLE_S, RestartPolicies
-from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.kernel_files import bytes_of, names_in, strict_text_of
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, LogLine, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, ticks_now
@@ -122,7 +122,7 @@ def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
     """Return the processes whose control group has one of these ids; in user.slice anybody could forge it."""
 
     def in_container(pid: int) -> bool:
-        cgroup = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
+        cgroup = strict_text_of(f"/proc/{pid}/cgroup")  # an unreadable group may be the container's
         return "/user.slice/" not in cgroup and any(found_id in ids for found_id in _CTR_ID.findall(cgroup))
 
     if not ids:

@@ -14,7 +14,7 @@ import os
 from typing import Iterable, Mapping, Optional
 
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in, raise_unless_gone, strict_names_in, strict_text_of
 from opensvc_hb.linux.process.table import Process, read_pid
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding
 
@@ -72,7 +72,7 @@ def owner_of(cgroup: str, owner_by_unit: Mapping[str, str]) -> str:
 
 
 def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
-    """Return the living processes in a unit's control group and its subgroups."""
+    """Return the living processes in a unit's control group and its subgroups; raises OSError."""
     pids: set[int] = set()
     for hierarchy in (tree, f"{tree}/systemd"):
         for folder in _cgroups_of(unit, hierarchy):
@@ -82,7 +82,7 @@ def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
 
 
 def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optional[frozenset[str]]:
-    """Return those of the units that have processes; None if control groups cannot be read."""
+    """Return those of the units that have processes; None without control groups. Raises OSError."""
     if not names_in(tree):
         return None
     return frozenset(unit for unit in units if processes_of(unit, tree))
@@ -93,7 +93,7 @@ def _cgroups_of(unit: str, cgroup_root: str) -> list[str]:
     pending_dirs = [cgroup_root]
     cgroup_dirs = []
     for folder in pending_dirs:  # the list grows during the loop
-        for name in names_in(folder):
+        for name in strict_names_in(folder):
             if name.endswith(".slice"):
                 pending_dirs.append(f"{folder}/{name}")
             elif unit in (name.removeprefix("_"), template_of(name)):
@@ -104,6 +104,6 @@ def _cgroups_of(unit: str, cgroup_root: str) -> list[str]:
 def _pids_in_cgroup(folder: str) -> list[int]:
     # A cgroup may yield no pids: it may have vanished, or its parent may list its members.
     pids: list[str] = []
-    for path, _, _ in os.walk(folder):
-        pids += text_of(f"{path}/{_PROCS_FILE}").split()
+    for path, _, _ in os.walk(folder, onerror=raise_unless_gone):
+        pids += strict_text_of(f"{path}/{_PROCS_FILE}").split()
     return [pid for pid in map(int, pids) if pid]

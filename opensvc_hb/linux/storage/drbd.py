@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import strict_text_of, text_of
 
 QUERY_TIMEOUT_S = 10.0
 UP_TO_DATE = "UpToDate"
@@ -189,7 +189,7 @@ def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
         return False
     if not recorded_bytes.isdecimal():
         return False
-    sizes = map(text_of, top.glob(f"sys/block/drbd{volume.minor}/slaves/*/size"))
+    sizes = map(strict_text_of, top.glob(f"sys/block/drbd{volume.minor}/slaves/*/size"))
     return any(size.isdecimal() and int(size) * _SECTOR_BYTES > int(recorded_bytes) for size in sizes)
 
 

@@ -22,6 +22,13 @@ def wait_until_none(problem: Callable[[], str]) -> None:
     assert poll(lambda: not problem(), LIMIT_S, pause_s=1.0), problem()
 
 
+# Only a group that has vanished counts as empty.
+CONTAINER_PIDS = """
+cd /sys/fs/cgroup/system.slice || exit
+for group in docker-*.scope; do cat "$group/cgroup.procs" 2>/dev/null || test ! -e "$group" || exit; done
+"""
+
+
 class StackHost:
     """The nodes of a site, and what its client has stored."""
 
@@ -68,8 +75,7 @@ class StackHost:
 
     def container_pids(self, node: Server) -> list[str]:
         """Ask the kernel: docker lists a killed container until it has cleaned up, for a second or more."""
-        files = "/sys/fs/cgroup/system.slice/docker-*.scope/cgroup.procs"
-        return node.status(f"cat {files} 2>/dev/null").split()
+        return node.run(CONTAINER_PIDS).split()
 
     def expect_nothing_on(self, node: Server) -> None:
         assert self.container_pids(node) == []

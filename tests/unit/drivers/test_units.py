@@ -43,6 +43,7 @@ from opensvc_hb.linux.managers.unit_groups import unit_of_group
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid, signal_process
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.status_codec import resource_reports
 from tests.unit.agent_site import BASE, Site
@@ -177,6 +178,19 @@ def test_service_can_manage_all_instances_of_template_unit(tmp_path):
     owned = {"accept@.service": "web"}
     assert unit_groups.owner_of(f"0::/system.slice/{group.name}", owned) == "web"
     assert unit_groups.owner_of("0::/system.slice/other@3.service", owned) == ""
+
+
+@pytest.mark.parametrize("unreadable", ["system.slice", "system.slice/web.service/cgroup.procs"])
+def test_unit_whose_control_group_cannot_be_read_is_still_held(tmp_path, unreadable):
+    tree = tmp_path / "fs/cgroup"
+    (tree / "init.scope").mkdir(parents=True)
+    unit = Holding(HoldingKind.UNIT, "web.service")
+    assert NodeHoldings(sys=str(tmp_path)).still_held([unit]) == ()
+    (tree / unreadable).parent.mkdir(parents=True, exist_ok=True)
+    (tree / unreadable).symlink_to(tree / unreadable)  # even root cannot read that
+    with pytest.raises(OSError, match="symbolic links"):
+        unit_groups.processes_of(unit.name, str(tree))
+    assert NodeHoldings(sys=str(tmp_path)).still_held([unit]) == (unit,)
 
 
 def test_systemd_time_spans_are_parsed():
