@@ -1,7 +1,8 @@
 """A directory exported to NFS clients: `[share#N] type = nfs`.
 
 Up when every client of the section has the directory, with the options asked for at least. The kernel's NFS
-server belongs to the node; a service brings its exports and takes them away.
+server belongs to the node; a service brings its exports and takes them away. With `keep_locks`, it also
+brings the server's record of its clients (`_client_record`).
 
 The server forgets at each start what no file names, so the exports have one in /etc/exports.d while the
 service runs here. It also has the names that the tools give to clients: a stop looks none up. One that a
@@ -27,14 +28,19 @@ from opensvc_hb.agent.resource import (
     Resource,
     Severity,
     Status,
+    boolean,
+    read_mounts,
     scoped,
 )
+from opensvc_hb.linux.tracking.data_paths import is_below
 
 from .._installed_programs import is_installed
 from .._path_mounts import PathMounts, locate
 from . import _exports as exports
+from ._client_record import PLAIN_PATH, ClientRecord
 
 RESOLVE_TIMEOUT_S = 5.0
+_LOCKS_LOST = "NFS clients lose their locks at a move"
 _CLIENT_SPEC = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
 # A line of our exports file, with the client's name in etab and its name in the section.
 _EXPORTS_FILE_LINE = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
@@ -87,8 +93,16 @@ class ShareNfs(Resource):
             kind=Kind.ITEMS,
             names=Names.OTHER,
         ),
+        scoped(
+            "keep_locks",
+            "Let the clients of all shares of the service reclaim their locks after a move. Each start and "
+            "stop then restarts the node's NFS server.",
+            convert=boolean,
+            default=False,
+        ),
     )
 
+    top: ClassVar[Path] = Path("/")
     proc_path: ClassVar[Path] = Path("/proc")
     etab: ClassVar[Path] = exports.ETAB
     exports_folder: ClassVar[Path] = Path("/etc/exports.d")
@@ -113,6 +127,10 @@ class ShareNfs(Resource):
         name = f"opensvc-hb-{self.context.svcname}-{self.rid.replace('#', '-')}.exports"
         return self.exports_folder / name
 
+    @property
+    def _record(self) -> ClientRecord:
+        return ClientRecord(self.context, self.rid, self.top)
+
     def status(self) -> Status:
         path_mounts = self._path_mounts()
         by_client = self._per_client(self._exports_of(path_mounts))
@@ -134,32 +152,40 @@ class ShareNfs(Resource):
         return status
 
     def held(self) -> tuple[str, ...]:
-        """Return the exports that a stop removes; none if the server is down and the path unmounted."""
-        if self._path_mounts().unmounted and not self._is_nfsd_running():
-            return ()
-        return tuple(f"export of {export.path} to {export.client}" for export in self._own_exports())
+        """Return what a stop removes; no export counts if the server is down and the path unmounted."""
+        held = ["record of the NFS clients"] if self._record.is_attached else []
+        if not self._path_mounts().unmounted or self._is_nfsd_running():
+            held += [f"export of {export.path} to {export.client}" for export in self._own_exports()]
+        return tuple(held)
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
-        """Report a missing or stopped NFS server, and unresolvable clients."""
+        """Report a missing or stopped NFS server, unresolvable clients, and locks that a move would lose."""
         yield from super().findings(occasion)
         if not occasion.is_thorough:
             return
         if not is_installed("exportfs", self.tools_path):
             yield exports.not_installed()
             return
-        units = [str(sibling.options.get("unit")) for sibling in self.context.service_resources()]
-        if not self._is_nfsd_running() and not any(unit.startswith("nfs-") for unit in units):
+        if not self._is_nfsd_running() and not self._has_server_unit():
             cause = "the NFS server does not run on this node"
             yield Finding(cause, "systemctl enable --now nfs-server", Severity.UNKNOWN, "type")
         for client, _ in self.clients:
             if _HOST_NAME.fullmatch(client) and not self._canonical_name(client):
                 cause = f"client {client} has no address: write it into /etc/hosts, or name its address"
                 yield Finding(cause, "", Severity.UNKNOWN, "opts")
+        if self._is_lock_keeper():
+            obstacle = self._lock_obstacle()
+            if not obstacle and self._is_serving() and not self._record.is_attached:
+                obstacle = "the server has not got the service's record of them: restart the service"
+            if obstacle:
+                yield Finding(f"{_LOCKS_LOST}: {obstacle}", "", Severity.WARNING, "keep_locks")
 
     def start(self) -> None:
         path_mounts = self._path_mounts()
         if not Path(path_mounts.path).exists():
             raise ActionError(f"directory does not exist {self.path}")
+        if self._is_lock_keeper() and not self._record.is_attached and not self._is_serving():
+            self._attach_record(path_mounts)
         old_exports = self._exports_of(path_mounts)
         by_client = self._per_client(old_exports)
         missing_clients = [
@@ -174,6 +200,7 @@ class ShareNfs(Resource):
         except ActionError:
             if not old_exports:
                 exports.unexport(self.context, self.etab, self._exports_of(path_mounts))
+                self._detach_record()
             raise
         self._write_exports_file(path_mounts, by_client)
         if not missing_clients:
@@ -194,6 +221,71 @@ class ShareNfs(Resource):
         except OSError as error:
             self.context.warning(f"{self.file} stays, remove it: {error.strerror}")
         exports.unexport(self.context, self.etab, own_exports)
+        self._detach_record()
+
+    def _attach_record(self, path_mounts: PathMounts) -> None:
+        """A share without its locks is better than none, so a failure is only a warning."""
+        obstacle = self._lock_obstacle()
+        if not obstacle and path_mounts.unmounted:
+            obstacle = f"{path_mounts.unmounted[0]} is not mounted"
+        if not obstacle:
+            try:
+                self._record.attach(path_mounts.mount_points[0], self._addresses())
+            except ActionError as error:
+                obstacle = str(error)
+                self._detach_record()
+        if obstacle:
+            self.context.warning(f"{_LOCKS_LOST}: {obstacle}")
+
+    def _detach_record(self) -> None:
+        if self._record.is_attached:
+            self._record.detach()
+
+    def _is_lock_keeper(self) -> bool:
+        """Tell whether this is the first share of the service with `keep_locks`."""
+        keepers = (share.rid for share in self._shares() if share.options.get("keep_locks"))
+        return bool(self.options.get("keep_locks")) and next(keepers, self.rid) == self.rid
+
+    def _lock_obstacle(self) -> str:
+        """Return why this node's server cannot take the service's record; "" if it can."""
+        mount_points = self._path_mounts().mount_points
+        if not mount_points:
+            return f"{self.path} is on no file system of the service"
+        if not PLAIN_PATH.fullmatch(mount_points[0]):
+            return f"the name of {mount_points[0]} has a special sign"
+        if not self._addresses():
+            return "the service has no address"
+        if not self._record.has_systemd:
+            return "this node has no systemd"
+        if self._has_server_unit():
+            return "the service starts the NFS server as its own unit: remove that section"
+        own_paths = [*mount_points]
+        for share in self._shares():
+            own_paths.append(locate(self.context, str(share.options["path"]), self.proc_path).path)
+        for export in exports.read_etab(self.etab):
+            if not is_below(export.path, own_paths):
+                return f"this node also exports {export.path}: put all exports into one service"
+        for mount in read_mounts(self.proc_path):
+            # Such a mount uses statd, and keeps the kernel's lockd from starting again.
+            if mount.fs_type == "nfs" and "nolock" not in mount.options:
+                return f"this node mounts {mount.mount_point} by version 3: use version 4, or nolock"
+        return ""
+
+    def _shares(self) -> list[Resource]:
+        return [resource for resource in self.context.service_resources() if resource.group == "share"]
+
+    def _addresses(self) -> list[str]:
+        resources = self.context.service_resources()
+        return [str(resource.options["ipname"]) for resource in resources if resource.options.get("ipname")]
+
+    def _has_server_unit(self) -> bool:
+        resources = self.context.service_resources()
+        return any(str(resource.options.get("unit")).startswith("nfs-") for resource in resources)
+
+    def _is_serving(self) -> bool:
+        """Tell whether clients may have locks here now, which a restart of the server would end."""
+        path_mounts = self._path_mounts()
+        return bool(self._exports_of(path_mounts)) and not path_mounts.unmounted and self._is_nfsd_running()
 
     def _export_to(self, path_mounts: PathMounts, client: str, opts: Sequence[str]) -> exports.Export:
         """Export the directory to one client; return the resulting entry of etab."""

@@ -24,6 +24,7 @@ from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, command_warnings, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
 from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.nfs_locks import lock_policy
 from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, shared_networks
 from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
@@ -436,6 +437,7 @@ class ServiceDraft:
         self.ports = report.ports
         moved = [os.path.realpath(folder) for folder in (*self.directories, *self.synced)]
         if spare_nodes:
+            self._keep_nfs_locks()
             self._warn_of_databases([path for path in report.open_databases if not is_below(path, moved)])
         if (self.disk or self.synced) and spare_nodes:
             self._warn_of_named_data([path for path in report.named_after_node if is_below(path, moved)])
@@ -452,6 +454,13 @@ class ServiceDraft:
             if report.binds_each_address and address not in self._placer.netmasks:
                 lines.append(f"ip#{number}.alias=false")
         return lines
+
+    def _keep_nfs_locks(self) -> None:
+        policy = lock_policy(self._session, self._name, self.render(), not self.own_facts.dialect)
+        self._keywords += policy.keyword_lines
+        for warning in policy.warnings:
+            self._session.report(warning)
+        self.warnings = [*self.warnings, *policy.warnings]
 
     def _warn_of_databases(self, paths: Sequence[str]) -> None:
         """A database in a cache may be dispensable, so this is only a warning."""

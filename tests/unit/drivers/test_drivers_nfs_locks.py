@@ -1,0 +1,165 @@
+"""`keep_locks`: when the NFS server gets the service's record. tests/vm has the real server."""
+
+import pytest
+
+from opensvc_hb.agent.resource import ActionError, CommandResult, Occasion, Severity, Status
+from tests.unit.driver_loader import Recorder, context, converted, driver
+
+ADDRESSES = ("192.0.2.10", "files.example")
+
+
+class Sibling:
+    def __init__(self, rid, **options):
+        self.group = rid.partition("#")[0]
+        self.rid = rid
+        self.options = options
+
+
+class Node:
+    """A node with systemd, an NFS server that runs, and the service's file system."""
+
+    def __init__(self, top):
+        self.top = top
+        self.path = top / "srv"
+        self.record = self.path / ".opensvc-nfs"
+        self.etab = top / "etab"
+        self.recorder = Recorder()
+        self.orders = []
+        self.failing = ""  # the first word of an order that systemd refuses
+        for folder in ("srv", "proc/self", "proc/fs/nfsd", "run/systemd/system"):
+            (top / folder).mkdir(parents=True)
+        (top / "proc/fs/nfsd/threads").write_text("8\n")
+        self.etab.touch()
+        self.mount()
+        self.siblings = [Sibling("fs#1", mnt=str(self.path))]
+        self.siblings += [Sibling(f"ip#{at}", ipname=address) for at, address in enumerate(ADDRESSES)]
+
+    def mount(self, more=""):
+        (self.top / "proc/self/mountinfo").write_text(
+            f"40 22 253:0 / {self.path} rw - ext4 /dev/x rw\n{more}"
+        )
+
+    def share(self, keep_locks="true"):
+        kind = driver("share.nfs")
+        options = converted(kind, type="nfs", path=str(self.path), opts="*(rw)", keep_locks=keep_locks)
+        siblings = tuple(self.siblings)
+        made = kind(
+            "share#1",
+            options,
+            context(self.top, self.recorder, run=self.run, service_resources=lambda: siblings),
+        )
+        made.top = self.top
+        made.proc_path = self.top / "proc"
+        made.etab = self.etab
+        made.exports_folder = self.top / "exports.d"
+        return made
+
+    def run(self, argv, _timeout_s):
+        line = f"{self.path}\t*(rw)\n"
+        if argv[0] == "systemctl":
+            self.orders.append(" ".join(argv[1:]))
+        else:
+            self.etab.write_text(self.etab.read_text().replace(line, "") + line * ("-i" in argv))
+        return CommandResult(tuple(argv), int(argv[1] == self.failing), "", "")
+
+    def drop_ins(self):
+        return sorted(path.parent.stem for path in self.top.glob("run/systemd/system/*/*.conf"))
+
+    def warnings(self):
+        findings = self.share().findings(Occasion.ROUND)
+        return [finding.cause for finding in findings if finding.severity is Severity.WARNING]
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    monkeypatch.setitem(driver("share.nfs").findings.__globals__, "is_installed", lambda *_: True)
+    return Node(tmp_path)
+
+
+def test_server_has_the_record_from_the_start_to_the_stop_and_a_second_start_ends_no_lock(node):
+    node.share().start()
+    assert node.drop_ins() == [
+        "nfs-server.service",
+        "nfsdcld.service",
+        "rpc-statd-notify.service",
+        "rpc-statd.service",
+    ]
+    assert "rpc-statd.service" in node.orders[0]
+    assert node.orders[-1].startswith("start ")
+    assert node.warnings() == []
+    node.orders.clear()
+    node.share().start()
+    assert node.orders == []
+
+    node.share(keep_locks="false").stop()  # the file was edited while the service ran
+    assert node.drop_ins() == []
+    assert node.orders[-1] == "start --no-block nfs-server.service"
+    assert node.share().held() == ()
+
+
+def test_share_without_the_keyword_leaves_the_server_alone(node):
+    node.share(keep_locks="false").start()
+    node.share(keep_locks="false").stop()
+    assert node.orders == []
+    assert not node.record.exists()
+
+
+def test_keyword_that_is_added_to_a_running_share_restarts_nothing_and_warns(node):
+    node.share(keep_locks="false").start()
+    node.share().start()
+    assert node.orders == []
+    assert ["restart the service" in warning for warning in node.warnings()] == [True]
+
+
+def test_clients_of_version_3_are_on_the_list_of_each_address_and_no_longer_on_that_of_statd(node):
+    node.share().start()
+    (node.record / "v3/sm/client").write_text("a lock")
+    node.share().stop()
+    node.share().start()
+    lists = [node.record / f"v3/from-{address}/sm.bak/client" for address in ADDRESSES]
+    assert sorted(node.record.rglob("client")) == lists
+
+
+@pytest.mark.parametrize(
+    ("spoil", "cause"),
+    [
+        (lambda node: node.etab.write_text("/home\t*(rw)\n"), "also exports /home"),
+        (
+            lambda node: node.mount("41 22 0:9 / /mnt rw - nfs filer:/a rw,vers=3\n"),
+            "mounts /mnt by version 3",
+        ),
+        (lambda node: node.siblings.pop(0), "on no file system of the service"),
+        (lambda node: node.siblings.append(Sibling("app#1", unit="nfs-server.service")), "its own unit"),
+        (lambda node: (node.top / "run/systemd/system").rmdir(), "no systemd"),
+    ],
+)
+def test_share_starts_and_warns_if_the_server_cannot_take_the_record(node, spoil, cause):
+    spoil(node)
+    assert [cause in warning for warning in node.warnings()] == [True]
+    node.share().start()
+    assert node.share().status() is Status.UP
+    assert node.orders == []
+
+
+def test_link_that_a_client_has_put_in_the_place_of_the_record_is_not_followed(node):
+    (node.top / "private").mkdir(mode=0o700)
+    node.record.symlink_to(node.top / "private")
+    node.share().start()
+    assert list((node.top / "private").iterdir()) == []
+    assert node.share().status() is Status.UP
+    assert len(node.warnings()) == 1
+
+
+def test_server_that_does_not_start_with_the_record_gets_its_own_back(node):
+    node.failing = "start"
+    node.share().start()
+    assert node.drop_ins() == []
+    assert node.orders[-1] == "start --no-block nfs-server.service"
+
+
+def test_record_is_held_if_the_server_does_not_stop(node):
+    node.share().start()
+    node.failing = "stop"
+    with pytest.raises(ActionError):
+        node.share().stop()
+    assert node.share().held() == ("record of the NFS clients",)
