@@ -25,7 +25,7 @@ TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_take
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
 .PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-all test-results \
-	test-quick test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm clean
+	test-quick test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm repo clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -37,7 +37,7 @@ setup-slow: setup
 	@packaging/install-system-packages packaging/build-packages.txt packaging/system-packages-slow.txt
 
 setup-all: setup-slow
-	@packaging/install-system-packages packaging/system-packages-all.txt
+	@packaging/install-system-packages packaging/system-packages-all.txt packaging/build-packages-repo.txt
 
 venv: setup $(BIN)/.tools ## make the development environment, .venv (PYTHON=... chooses another interpreter)
 
@@ -135,6 +135,11 @@ deb: ## build the Debian packages into build/ (as root it installs what building
 rpm: ## build the RPM packages for RHEL 9 and 10 into build/ (RHEL=10: for one of them)
 	@[ "$$(id -u)" != 0 ] || packaging/install-system-packages packaging/build-packages-rpm.txt
 	@packaging/build-rpm
+
+repo: ## build a signed repository for apt and dnf into build/repo (KEY=FINGERPRINT URL=ADDRESS; PACKAGES='DIR...': built ones; INTO=DIR)
+	@[ "$$(id -u)" != 0 ] || packaging/install-system-packages packaging/build-packages-repo.txt \
+		$(if $(PACKAGES),,packaging/build-packages.txt packaging/build-packages-rpm.txt)
+	@packaging/build-repo "$(KEY)" "$(URL)" "$(or $(INTO),build/repo)" $(PACKAGES)
 
 clean: ## remove what was built, environments included
 	rm -rf build dist *.egg-info .venv .venv-* .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
