@@ -7,6 +7,7 @@ From the bottom to the top; each part imports only from the lines before it:
 - `host/`: what one node has
 - `plan.py`: steps that are shown, run and undone
 - `change.py`: a service's old and new file
+- `ports.py`: the steps in a firewall
 - `kinds/`: the kinds of applications and disks
 - `data/`: judge, stop, copy, rename, write
 - `sync/`: the command `hbmgr sync`

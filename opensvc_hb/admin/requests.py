@@ -49,11 +49,13 @@ from opensvc_hb.admin.data.parts import FindParts
 from opensvc_hb.admin.data.service_file import ApplyFile, ReadFile, RemoveFile, ReplaceFile, WriteFile
 from opensvc_hb.admin.data.survey import FindData
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.firewall import ChangeFirewall
 from opensvc_hb.admin.host.network import FindRoutes
 from opensvc_hb.admin.host.programs import RunCommands
 from opensvc_hb.admin.host.replicas import (
     BeginFirstCopy,
     DiscardReplica,
+    ListReplicaPorts,
     MakeReplica,
     ReadProgress,
     RenewClaim,
@@ -103,7 +105,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (DescribeNode, ReadDisk, ProbeDisk, JudgeFiles, WriteFiles, TakeFilesBack, AdmitNode),
     (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
-    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins),
+    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins, ChangeFirewall),
     # rejoin
     (ReadRunTimes, RenewFiles, FreezeRemoved, Rejoin),
     # notify
@@ -121,7 +123,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, SetManualTakeover),
     # its replicated disk
     (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
-    (WriteResource, ReadProgress, ReleaseResource, RetimeResource),
+    (WriteResource, ReadProgress, ReleaseResource, RetimeResource, ListReplicaPorts),
     # sync
     (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
     (Remember, Recheck, SendLater, SettleData, ListSetAside, EndNote, FetchLibrary),

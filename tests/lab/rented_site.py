@@ -101,11 +101,15 @@ class RentedServer(SystemdNode):
 class RentedSite(contextlib.ExitStack):
     """n1 and n2 have our packages, and n3 has none. They run from `boot` until the context is closed."""
 
+    label = "rented-2"  # the name under which the system with `packages` is kept
+    packages = ""
+    preparation = ""  # lines of shell for each system. They run in this machine's network
+    server_type = RentedServer
+
     def boot(self, workdir: Path) -> None:
-        first = CleanSystem(
-            workdir / "n1", "trixie", f"{BASE_PACKAGES} sudo sudo-rs iputils-ping", "rented-2"
-        )
-        first.run(PREPARE)
+        packages = f"{BASE_PACKAGES} sudo sudo-rs iputils-ping {self.packages}"
+        first = CleanSystem(workdir / "n1", "trixie", packages, self.label)
+        first.run(PREPARE + self.preparation)
         for name in ("n3", "router"):
             subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)
         CleanSystem(workdir / "n3").run(FETCH_ETCD)
@@ -121,8 +125,9 @@ class RentedSite(contextlib.ExitStack):
             "sysctl -q net.ipv4.ip_forward=1\n"
             f"systemd-run python3 /usr/local/lib/mock_provider.py {FLOATING} {TOKEN}"
         )
-        self.n1, self.n2, self.n3 = (RentedServer(workdir / name, self.router) for name in ("n1", "n2", "n3"))
-        for server in (self.n1, self.n2, self.n3):
+        self.servers = [self.server_type(workdir / name, self.router) for name in ("n1", "n2", "n3")]
+        self.n1, self.n2, self.n3 = self.servers
+        for server in self.servers:
             self._start(server)
             server.wait("ip route", ROUTER)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.admin.cluster.files import PORT
+from opensvc_hb.admin.services.replica_choice import FIRST_PORT
 from tests.debian_tools import folders_of
 from tests.packaging.prometheus import promtool
 
@@ -49,6 +50,11 @@ def test_dashboard_ignores_stale_metrics_of_dead_daemon(tmp_path):
 def test_the_firewalld_service_opens_the_ports_of_eight_nodes():
     """The range begins at the port that hbmgr setup chooses."""
     assert f'"udp" port="{PORT}-{PORT + 7}"' in (TOP / "conf.d/firewalld/opensvc-hb.xml").read_text()
+
+
+def test_the_firewalld_service_opens_the_ports_of_ten_replicated_disks():
+    service = (TOP / "conf.d/firewalld/opensvc-hb.xml").read_text()
+    assert f'"tcp" port="{FIRST_PORT}-{FIRST_PORT + 9}"' in service
 
 
 @pytest.mark.nightly

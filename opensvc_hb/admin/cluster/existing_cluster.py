@@ -77,7 +77,7 @@ class ExistingCluster:
         for node in model.members:
             if node not in self._facts:
                 self._draft.discover(node)
-        witness = plan_witness(self._draft.open_login(host), [model, *self._facts.values()])
+        witness = plan_witness(self._session, self._draft.open_login(host), [model, *self._facts.values()])
         files = files_with_witness(model, witness)
         shared = [*map(model.file, model.files), *files]
         changed = {}

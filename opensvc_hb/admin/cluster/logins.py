@@ -14,6 +14,7 @@ import re
 import shutil
 import socket
 import subprocess
+import time
 from dataclasses import dataclass
 from itertools import permutations, product
 from pathlib import Path
@@ -24,7 +25,8 @@ from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts, SetupRequest
 from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.errors import Refused, StepFailed
-from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
+from opensvc_hb.admin.host.network import ssh_sockets
+from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok
 from opensvc_hb.admin.nodes.login import as_user, sudo_caller
 from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
@@ -43,6 +45,7 @@ SUDO_FILE = Path("/etc/sudoers.d", OWN_USER)
 HOST_KEYS = Path("/etc/ssh")
 KEYS_FILE = ".ssh/authorized_keys"
 ACCOUNTS_SUFFIX = ".accounts"
+_LIMIT_PERIOD_S = 31.0  # ufw counts the connections of the last 30 s
 _CONNECT_LIMIT_S = 5.0
 _PUBLIC_KEY = re.compile(r"[\w@.-]+ [A-Za-z0-9+/=]+")
 # These run as the user, who may have put a link in the file's place.
@@ -81,7 +84,7 @@ class DescribeLogins(SetupRequest[LoginFacts]):
         accounts = filter(None, map(_account_with_free_sudo, (OWN_USER, self.user)))
         account = next(accounts, None)
         host_keys = [_public_key(path) for path in sorted(HOST_KEYS.glob("ssh_host_*_key.pub"))]
-        sockets = _ssh_sockets()
+        sockets = ssh_sockets()
         return LoginFacts(
             user=OWN_USER if account is None else account.pw_name,
             home=OWN_HOME if account is None else account.pw_dir,
@@ -333,6 +336,11 @@ def _find_server(
     addresses += [entry.address for entry in server.addresses if entry.address in facts.bound_addresses]
     request = FindSshServer(tuple(dict.fromkeys(addresses)), facts.ports)
     found = session.nodes.send(client.node, request)
+    is_limited = server.firewall is not None and bool(set(server.firewall.limited_ports) & set(facts.ports))
+    if found.address is None and is_limited:  # an earlier command may have used the connections up
+        session.report(f"waiting {_LIMIT_PERIOD_S:g} s: ufw on {server.node} limits the connections to ssh")
+        time.sleep(_LIMIT_PERIOD_S)
+        found = session.nodes.send(client.node, request)
     if found.address is None:
         place = f"{' or '.join(request.addresses) or 'any address'}, TCP port {facts.ports[0]}"
         remedy = "copies go in both directions, so start its sshd, or open that port"
@@ -401,15 +409,6 @@ def _account_with_free_sudo(user: str) -> Optional[pwd.struct_passwd]:
     with contextlib.suppress(subprocess.TimeoutExpired):
         return account if sudo.run(QUERY_LIMIT_S).status == 0 else None
     return None
-
-
-def _ssh_sockets() -> list[tuple[str, int]]:
-    """Return the addresses and ports of sshd. If a socket unit starts sshd, that unit has them."""
-    listening = stdout_of("systemctl", "show", "--property=Listen", "ssh.socket", "sshd.socket")
-    # sshd shows each address with its port, also if that comes from `Port`.
-    sockets = re.findall(r"(?m)^listenaddress (\S+):(\d+)", stdout_of("sshd", "-T"))
-    sockets += re.findall(r"(?m)^Listen=(\S+):(\d+) \(Stream\)$", listening)
-    return [(address.strip("[]"), int(port)) for address, port in sockets]
 
 
 def _login_problem(root: Root, peer: str) -> Optional[str]:

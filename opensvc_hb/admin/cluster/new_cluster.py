@@ -11,7 +11,7 @@ from opensvc_hb.admin.cluster.files import (
     cluster_files,
 )
 from opensvc_hb.admin.cluster.judging import judge_files, witness_test
-from opensvc_hb.admin.cluster.routes import heartbeat_nets
+from opensvc_hb.admin.cluster.routes import heartbeat_nets, route_test_steps
 from opensvc_hb.admin.cluster.setup_draft import SetupDraft
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.wanted import (
@@ -51,10 +51,10 @@ class NewCluster:
             self._session, own, peer, split_interfaces(self._draft.options.networks or "")
         )
         cluster, new_files = cluster_spec(self._draft.options, own, peer, self._questions, networks)
-        steps: list[Step] = []
+        steps = route_test_steps(own, peer, cluster.networks)
         if cluster.witness:
             self._draft.options = self._draft.options._replace(witness=cluster.witness)
-            witness = plan_witness(self._draft.open_login(cluster.witness), (own, peer))
+            witness = plan_witness(self._session, self._draft.open_login(cluster.witness), (own, peer))
             cluster = cluster._replace(etcd=witness.etcd)
             new_files += witness.files
             steps += witness.steps

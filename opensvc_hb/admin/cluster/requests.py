@@ -26,7 +26,8 @@ from opensvc_hb.admin.cluster.files import DiskInfo, File, FoundWatchdog, signif
 from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.disks import disk_content, probe_disk
-from opensvc_hb.admin.host.network import Address, addresses_here
+from opensvc_hb.admin.host.firewall import FirewallFacts, own_firewall
+from opensvc_hb.admin.host.network import Address, addresses_here, ssh_sockets
 from opensvc_hb.admin.host.programs import own_program
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
 from opensvc_hb.agent.config.names import cluster_nodes
@@ -36,6 +37,7 @@ from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
@@ -76,6 +78,9 @@ class SetupFacts:
     takes_watchdog: bool = False  # False up to release 0.6.0, whose `JudgeFiles` refuses each watchdog
     excludes_watchdog: bool = False  # True if its `reset` has the guardian open no device
     watchdog_use: Optional[str] = None  # names the other program that has the device
+    firewall: Optional[FirewallFacts] = None
+    ssh_ports: tuple[int, ...] = ()  # where sshd may listen; () unless the firewall limits some port
+    names_until_boot: tuple[str, ...] = ()  # the names that cloud-init will remove from /etc/hosts
 
     def file(self, name: str) -> File:
         return File(name, self.files[name], self.modes[name])
@@ -110,6 +115,8 @@ class DescribeNode(SetupRequest[SetupFacts]):
         require_hash()
         files = _hb_files(root)
         settings = own_settings(root)
+        firewall = own_firewall(root)
+        has_limits = firewall is not None and bool(firewall.limited_ports)
         return SetupFacts(
             node=node,
             folder=str(root.hb),
@@ -126,6 +133,9 @@ class DescribeNode(SetupRequest[SetupFacts]):
             takes_watchdog=True,
             watchdog_use=watchdog_use(root, settings),
             excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
+            firewall=firewall,
+            ssh_ports=tuple(port for _, port in ssh_sockets()) if has_limits else (),
+            names_until_boot=tuple(names_until_boot(HOSTS)),
         )
 
     def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -142,6 +152,7 @@ class DescribeNode(SetupRequest[SetupFacts]):
                 raise ValueError(f"{name!r} has no mode")
             _require_safe_file(facts.file(name))
         texts = [facts.folder, facts.watchdog.identity if facts.watchdog else "", facts.watchdog_use or ""]
+        texts.append(facts.firewall.name if facts.firewall else "")
         for disk in facts.disks:
             texts += [*disk.names, disk.content]
         for text in texts:

@@ -1,7 +1,8 @@
 """`hbmgr setup --revoke NODE`: how do the logins end that `logins.py` has made, when a node leaves?
 
 With its last login, a node also loses its key, the user of the logins, and that user's rule for sudo. A purge
-does the same in `debian/opensvc-hb.postrm`, when this code is gone.
+does the same in `debian/opensvc-hb.postrm`, when this code is gone. The ports that `setup` has opened for
+the former node close too.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ import contextlib
 import pwd
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Sequence
+from typing import Optional, Sequence
 
+from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.logins import (
     ACCOUNTS_SUFFIX,
     KEYS_FILE,
@@ -25,7 +27,10 @@ from opensvc_hb.admin.cluster.logins import (
 )
 from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupRequest
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.firewall import FirewallFacts, Purpose, own_firewall
+from opensvc_hb.admin.host.network import addresses_here
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.ports import closing_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support.remote import LOGIN_SUFFIX
@@ -42,6 +47,8 @@ class KnownLogins:
 
     peers: tuple[str, ...]  # the nodes to or from which this node has a login
     needed: tuple[str, ...]  # the members of its cluster; none if its daemon cannot run
+    addresses: tuple[str, ...] = ()  # its own, and those of its heartbeats; none from release 0.7.0
+    firewall: Optional[FirewallFacts] = None
 
 
 @dataclass(frozen=True)
@@ -52,7 +59,11 @@ class ListLogins(SetupRequest[KnownLogins]):
 
     def answer(self, root: Root, node: str) -> KnownLogins:
         is_member = (root.hb / "key").exists() or is_locked(str(root.lock))
-        return KnownLogins(login_peers(root), tuple(cluster_nodes(root)) if is_member else ())
+        members = tuple(cluster_nodes(root)) if is_member else ()
+        addresses = [entry.address for entry in addresses_here()]
+        # A member's interface may be down just now.
+        addresses += [row[3] for row in parse_rows(text_of(root.hb / "monitor")) if row[1] == "unicast"]
+        return KnownLogins(login_peers(root), members, tuple(addresses), own_firewall(root))
 
 
 @dataclass(frozen=True)
@@ -104,12 +115,14 @@ def revoke_logins(session: Session, leaver: str) -> None:
         )
     own = _logins_of(session, session.node, leaver)
     if leaver == session.node:
-        steps = _revoking_steps(leaver, own.peers, own)
+        steps = [*_port_steps(leaver, own, ()), *_revoking_steps(leaver, own.peers, own)]
     else:
         steps = _leaver_steps(session, leaver) if leaver in own.peers else []
-        for node in sorted(set(own.needed) - {session.node}):
-            steps += _revoking_steps(node, (leaver,), _logins_of(session, node, leaver))
-        steps += _revoking_steps(session.node, (leaver,), own)
+        others = sorted(set(own.needed) - {session.node})
+        members = {**{node: _logins_of(session, node, leaver) for node in others}, session.node: own}
+        for node, known in members.items():
+            steps += _port_steps(node, known, list(members.values()))
+            steps += _revoking_steps(node, (leaver,), known)
     if not steps:
         mark_finished(session, "setup", leaver)
         session.report(f"there is no login of {leaver}: nothing was changed")
@@ -134,7 +147,17 @@ def _leaver_steps(session: Session, leaver: str) -> list[Step]:
         remedy = f"if it still has the package, run there: hbmgr setup --revoke {leaver}"
         session.report(f"warning: {leaver} does not answer, so it keeps its own files; {remedy}")
         return []
-    return _revoking_steps(leaver, (session.node, *cluster_nodes(session.root)), known)
+    port_steps = [] if known.needed else _port_steps(leaver, known, ())  # it may be in another cluster now
+    return [*port_steps, *_revoking_steps(leaver, (session.node, *cluster_nodes(session.root)), known)]
+
+
+def _port_steps(node: str, known: KnownLogins, members: Sequence[KnownLogins]) -> list[Step]:
+    """Close the ports of `setup` for each address that no member has. An older member does not tell."""
+    if known.firewall is None or not all(member.addresses for member in members):
+        return []
+    kept = {address for member in members for address in member.addresses}
+    of_setup = (each for each in known.firewall.own if each.purpose in (Purpose.HEARTBEATS, Purpose.SSH))
+    return closing_steps(node, known.firewall, [each for each in of_setup if each.source not in kept])
 
 
 def _revoking_steps(node: str, unwanted: Sequence[str], known: KnownLogins) -> list[Step]:

@@ -1,7 +1,8 @@
 """Over which addresses can two nodes without a common network send heartbeats? The routes propose them.
 
 A route proves no delivery, and a provider's firewall may drop UDP. So the other node sends a datagram as a
-heartbeat would go, and this node answers it in the same way.
+heartbeat would go, and this node answers it in the same way. If a node's own firewall may be the obstacle,
+that test is a step of the plan, after the port has been opened.
 Runs in: the command's main thread, and one thread that answers.
 """
 
@@ -19,6 +20,7 @@ from opensvc_hb.admin.cluster.files import PORT, SharedNet, shared_nets
 from opensvc_hb.admin.cluster.requests import SetupFacts, SetupRequest
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.network import Address, FindRoutes, address_family
+from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.paths import Root
@@ -37,7 +39,38 @@ def heartbeat_nets(
     if networks and not further:
         return networks
     routed = [net for net in routed_nets(session, own, peer) if not named or net.here.interface in further]
-    return [*networks, *_working_nets(session, peer.node, routed)]
+    failing = [net for net in routed if not _carries_heartbeats(session, peer.node, net)]
+    if _has_active_firewall(own, peer) and (named or failing == routed):
+        return [*networks, *routed]
+    for network in failing:
+        session.report(_failure_text(network))
+    return [*networks, *(net for net in routed if net not in failing)]
+
+
+def route_test_steps(own: SetupFacts, peer: SetupFacts, networks: Sequence[SharedNet]) -> list[Step]:
+    """Return the tests that `heartbeat_nets` may have left for later."""
+    common = shared_nets(own.addresses, peer.addresses)
+    return [
+        Step(f"try a heartbeat between {net.here.address} and {net.there.address}", TryRoute(peer.node, net))
+        for net in networks
+        if net not in common and _has_active_firewall(own, peer)
+    ]
+
+
+@dataclass(frozen=True)
+class TryRoute:
+    """The work of testing a routed network."""
+
+    peer: str
+    network: SharedNet
+
+    def __call__(self, session: Session) -> None:
+        if not _carries_heartbeats(session, self.peer, self.network):
+            raise Refused(f"{_failure_text(self.network)}, or name other interfaces with --networks")
+
+
+def _has_active_firewall(*nodes: SetupFacts) -> bool:
+    return any(node.firewall is not None and node.firewall.is_active for node in nodes)
 
 
 def routed_nets(session: Session, own: SetupFacts, peer: SetupFacts) -> list[SharedNet]:
@@ -92,19 +125,15 @@ class TryHeartbeat(SetupRequest[Answered]):
             return Answered(wait_until(has_returned, _ANSWER_LIMIT_S, poll_s=_REPEAT_S))
 
 
-def _working_nets(session: Session, peer: str, networks: Sequence[SharedNet]) -> list[SharedNet]:
-    """Return the routed networks that carry a heartbeat in both directions, and report the others."""
-    working = []
-    for network in networks:
-        word = secrets.token_hex(16)
-        with _answering(network, word.encode()):
-            reply = session.nodes.send(peer, TryHeartbeat(network.there, network.here.address, word))
-        if reply.is_answered:
-            working.append(network)
-        else:
-            ends = f"{network.here.address} and {network.there.address}"
-            session.report(f"No heartbeat passes between {ends}: open UDP port {PORT} in both directions")
-    return working
+def _carries_heartbeats(session: Session, peer: str, network: SharedNet) -> bool:
+    word = secrets.token_hex(16)
+    with _answering(network, word.encode()):
+        return session.nodes.send(peer, TryHeartbeat(network.there, network.here.address, word)).is_answered
+
+
+def _failure_text(network: SharedNet) -> str:
+    ends = f"{network.here.address} and {network.there.address}"
+    return f"No heartbeat passes between {ends}: open UDP port {PORT} in both directions"
 
 
 @contextlib.contextmanager

@@ -13,6 +13,7 @@ from opensvc_hb.admin.cluster.existing_cluster import ExistingCluster
 from opensvc_hb.admin.cluster.link_wait import await_links
 from opensvc_hb.admin.cluster.logins import login_steps
 from opensvc_hb.admin.cluster.new_cluster import NewCluster
+from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import (
     RunCheck,
     StartDaemon,
@@ -26,6 +27,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login, Place, user_of
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import ExitCode, WrongInvocation
 
 
@@ -89,6 +91,9 @@ class Setup:
         user = user_of(host)
         if user is not None:
             steps = [*login_steps(session, user, self._facts, self._draft.monitor), *steps]
+        elif remote.login_file(peer) is None:
+            self._warn_of_passing_names()
+        steps = [*node_port_steps(session, self._facts, self._draft.monitor), *steps]
         stopped_nodes = [node for node in (peer, own) if not self._facts[node].runs]
         nodes_to_start = [node for node in stopped_nodes if self._facts[node].can_start]
         results = []
@@ -118,6 +123,17 @@ class Setup:
             if all(check.is_right for check in results_of(CheckResult, results))
             else ExitCode.FAILED
         )
+
+    def _warn_of_passing_names(self) -> None:
+        """Root's ssh finds the other nodes by their names. A login with sudo has their addresses."""
+        for node, facts in self._facts.items():
+            names = [other for other in self._facts if other != node and other in facts.names_until_boot]
+            if names:
+                self._report(
+                    f"warning: at the next boot of {node}, cloud-init removes {' and '.join(names)} from "
+                    "/etc/hosts, and add and sync then fail: also write the line into the template that "
+                    "the head of that file names"
+                )
 
     def _last_steps(
         self, own: str, peer: str, nodes_to_start: Sequence[str], is_new_cluster: bool

@@ -11,6 +11,7 @@ import ipaddress
 import re
 import secrets
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Mapping, NamedTuple, Optional, Sequence
 from urllib.parse import urlsplit
 
@@ -26,8 +27,12 @@ from opensvc_hb.admin.cluster.files import (
 from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host import firewall
+from opensvc_hb.admin.host.firewall import Opening, Purpose
+from opensvc_hb.admin.host.network import FindRoutes
 from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.plan import Impact, Step
+from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.linux.network.node_address import parse_ip
@@ -93,7 +98,7 @@ def etcd_urls(files: Mapping[str, str]) -> Optional[str]:
     return next((row[2] for row in parse_rows(files.get("monitor", "")) if row[1] == "etcd"), None)
 
 
-def plan_witness(login: Login, nodes: Sequence[SetupFacts]) -> Witness:
+def plan_witness(session: Session, login: Login, nodes: Sequence[SetupFacts]) -> Witness:
     """Survey the third machine; raises Refused. Changes nothing."""
     user, password = _credentials(nodes)
     facts = WitnessFacts.parse(RunScript(login, scripts.SURVEY, {"user": user}).output())
@@ -126,6 +131,8 @@ def plan_witness(login: Login, nodes: Sequence[SetupFacts]) -> Witness:
         is_needed = known_url is not None  # a daemon that runs logs in as this user
         removal = None if is_needed else RunScript(login, scripts.REMOVE_USER, {"user": user})
         steps.append(Step(text, add_user, removal, impact=Impact.GRANTS))
+    if not facts.parts.isdisjoint(("ufw", "firewall-cmd")):
+        steps += _port_steps(session, login, nodes, address, port)
     files = [File(CA_FILE, certificate), File(PASSWORD_FILE, f"{password}\n", SECRET_MODE)]
     return Witness(Etcd(url, prefix, CA_FILE, user, PASSWORD_FILE), files, steps)
 
@@ -187,6 +194,17 @@ def _install_steps(login: Login, facts: WitnessFacts) -> list[Step]:
         text += ", and disable the package's own etcd.service"
     install = RunScript(login, scripts.INSTALL, {"packages": " ".join(packages)})
     return [Step(text, install, lambda session: session.report("  the packages stay installed"))]
+
+
+def _port_steps(
+    session: Session, login: Login, nodes: Sequence[SetupFacts], address: str, port: int
+) -> list[Step]:
+    wanted = []
+    for node in dict.fromkeys(facts.node for facts in nodes):
+        sources = session.nodes.send(node, FindRoutes((address,))).sources
+        wanted += [Opening(Purpose.WITNESS, port, source.address) for source in sources.values()]
+    run_program = partial(login.run, input_text="", limit_s=firewall.LIMIT_S)
+    return opening_steps(login.host, firewall.find_firewall(run_program), wanted, run_program)
 
 
 def _start_step(login: Login, port: int, certificate: str, key: str) -> Step:

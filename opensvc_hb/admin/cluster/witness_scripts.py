@@ -28,7 +28,7 @@ add_user() {{ ctl user get "$1" 2>/dev/null || ctl user add "$1" --interactive=f
 
 # Prints lines of a name and a value. Variables: user.
 SURVEY = """\
-for program in etcd etcdctl apt-get; do ! has $program || echo "has $program"; done
+for program in etcd etcdctl apt-get ufw firewall-cmd; do ! has $program || echo "has $program"; done
 test ! -d /run/systemd/system || echo "has systemd"
 ! systemctl cat etcd.service >/dev/null 2>&1 || echo "has etcd.service"
 ! { systemctl is-enabled etcd || systemctl is-active etcd; } >/dev/null 2>&1 || echo "has other"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 from dataclasses import dataclass
 from typing import Mapping, NamedTuple
 
+from opensvc_hb.admin.host.programs import stdout_of
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.node.paths import Root
@@ -32,6 +34,15 @@ def addresses_here() -> list[Address]:
         for address in sorted(network_info.addresses, key=lambda address: address.is_secondary)
         if address.interface in usable_interfaces and not address.address.is_link_local
     ]
+
+
+def ssh_sockets() -> list[tuple[str, int]]:
+    """Return the addresses and ports of sshd. If a socket unit starts sshd, that unit has them."""
+    listening = stdout_of("systemctl", "show", "--property=Listen", "ssh.socket", "sshd.socket")
+    # sshd shows each address with its port, also if that comes from `Port`.
+    sockets = re.findall(r"(?mi)^listenaddress (\S+):(\d+)", stdout_of("sshd", "-T"))
+    sockets += re.findall(r"(?m)^Listen=(\S+):(\d+) \(Stream\)$", listening)
+    return [(address.strip("[]"), int(port)) for address, port in sockets]
 
 
 def address_family(address: str) -> socket.AddressFamily:

@@ -21,6 +21,7 @@ from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import blank_devices
 from opensvc_hb.admin.host.blank_devices import Backing
 from opensvc_hb.admin.host.disks import device_of
+from opensvc_hb.admin.host.firewall import FirewallFacts, Opening, Purpose, own_firewall
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
 from opensvc_hb.admin.host.services import configured_values, service_files
 from opensvc_hb.admin.nodes.request import Request
@@ -59,6 +60,7 @@ class ReplicaEnd:
     backing: Backing
     host_name: str  # as `uname -n` prints it, by which DRBD knows the node
     address: str
+    firewall: Optional[FirewallFacts] = None
 
 
 @dataclass(frozen=True)
@@ -148,6 +150,7 @@ class ReplicaFacts:
     needs_bytes: int = 0  # the size that the device of another replica must have
     detached_device: Optional[str] = None  # the resource's device, if it is detached and still has a replica
     taken_offers: tuple[Backing, ...] = ()  # the offered groups that have a volume of that name already
+    firewall: Optional[FirewallFacts] = None  # None unless the room was asked for
 
 
 @dataclass(frozen=True)
@@ -180,7 +183,7 @@ class SurveyReplicas(Request[ReplicaFacts]):
             has_auto_promote=version.startswith("9"),
             offers=tuple(offers),
             used_minors=tuple(map(int, minors)),
-            used_ports=tuple(map(int, re.findall(r"address\s[^;]*:(\d+)\s*;", dump))),
+            used_ports=_ports_in(dump),
             has_resource=is_defined or path.exists() or status is not None,
             has_claim=_claim_of(root, self.service) is not None,
             text=path.read_text() if path.exists() else "",
@@ -188,6 +191,7 @@ class SurveyReplicas(Request[ReplicaFacts]):
             needs_bytes=_needs_bytes(self.resource, status),
             detached_device=_device_with_replica(self.resource) if is_detached and self.lists_room else None,
             taken_offers=tuple(offer for offer in offers if offer.group is not None and _has_volume(offer)),
+            firewall=own_firewall(root) if self.lists_room else None,
         )
 
     def screened(self, document: Mapping[str, object]) -> Mapping[str, object]:
@@ -209,6 +213,32 @@ class SurveyReplicas(Request[ReplicaFacts]):
             problem = f"{self.named} is no volume group of this node alone with free space"
             raise StepFailed(f"{problem}, or it lies on a loop device: see vgs and pvs")
         return [backing for backing in groups if backing.group == self.named]
+
+
+@dataclass(frozen=True)
+class ReplicaPorts:
+    """The reply to `ListReplicaPorts`."""
+
+    firewall: Optional[FirewallFacts] = None
+    unused: tuple[Opening, ...] = ()  # what `add` has opened for resources that are gone
+
+
+@dataclass(frozen=True)
+class ListReplicaPorts(Request[ReplicaPorts]):
+    """Tell which of the ports that `add` has opened no resource needs any more."""
+
+    verb = "replica ports"
+
+    def answer(self, root: Root, node: str) -> ReplicaPorts:
+        firewall = own_firewall(root)
+        opened = [each for each in firewall.own if each.purpose is Purpose.DRBD] if firewall else []
+        has_tools = shutil.which("drbdadm", path=SYSTEM_PATH) is not None
+        used_ports = _ports_in(_configuration()) if opened and has_tools else ()
+        return ReplicaPorts(firewall, tuple(each for each in opened if each.port not in used_ports))
+
+
+def _ports_in(dump: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"address\s[^;]*:(\d+)\s*;", dump)))
 
 
 def _hbmgr_path() -> str:

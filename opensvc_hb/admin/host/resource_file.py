@@ -75,3 +75,10 @@ def with_device(text: str, host_name: str, path: str) -> Optional[str]:
     section = sections[0]
     body = re.sub(r"\s*(?<![\w-])disk\s+[^;]+;", "", section[1])
     return f'{text[: section.start(1)]} disk "{path}";{body}{text[section.end(1) :]}'
+
+
+def endpoint_of(text: str, host_name: str) -> Optional[tuple[str, int]]:
+    """Return the address and the port of a host; None unless its section is simple."""
+    section = rf'\bon\s+"?{re.escape(host_name)}"?\s*\{{[^{{}}]*?'
+    found = re.search(rf"{section}\baddress\s+(?:ipv[46]\s+)?\[?([\da-fA-F.:]+)\]?:(\d+)\s*;", text)
+    return None if found is None else (found[1], int(found[2]))

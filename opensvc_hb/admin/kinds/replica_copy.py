@@ -10,6 +10,7 @@ from typing import Sequence
 
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.blank_devices import Backing
+from opensvc_hb.admin.host.firewall import Opening, Purpose
 from opensvc_hb.admin.host.replicas import (
     CONNECT_LIMIT_S,
     Claim,
@@ -19,9 +20,10 @@ from opensvc_hb.admin.host.replicas import (
     SurveyReplicas,
     WriteResource,
 )
-from opensvc_hb.admin.host.resource_file import with_device
+from opensvc_hb.admin.host.resource_file import endpoint_of, with_device
 from opensvc_hb.admin.kinds.replica_room import NamedRoom, choose_room, making_text
 from opensvc_hb.admin.plan import Impact, On, Step
+from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.drbd import DISKLESS, UP_TO_DATE
@@ -60,7 +62,11 @@ def replacement_steps(session: Session, service: str, resource: str, rooms: Sequ
         raise Refused(f"/etc/drbd.d/{resource}.res has no simple section for {node}: see docs/3-run/drbd.md")
     write = On(sources[0], WriteResource(service, resource, text))
     make = On(node, MakeReplica(service, Claim(resource, room, text), is_replacement=True))
+    own_end = endpoint_of(text, found.host_name)
+    other_end = endpoint_of(text, source.host_name)
+    openings = [Opening(Purpose.DRBD, own_end[1], other_end[0])] if own_end and other_end else []
     return [
+        *opening_steps(node, found.firewall, openings),
         Step(
             f"on {sources[0]}, write the device of {node} into /etc/drbd.d/{resource}.res",
             write,

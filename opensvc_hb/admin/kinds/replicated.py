@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Optional, Sequence
 
+from opensvc_hb.admin.host.firewall import Opening, Purpose
 from opensvc_hb.admin.host.programs import RunCommands
 from opensvc_hb.admin.host.replicas import (
     BeginFirstCopy,
@@ -23,6 +25,7 @@ from opensvc_hb.admin.kinds.replica_copy import await_copy, replacement_steps
 from opensvc_hb.admin.kinds.replica_room import making_text
 from opensvc_hb.admin.kinds.replica_settings import Adjust, ReleaseResource
 from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work
+from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.installed_sections import value_of
@@ -57,6 +60,9 @@ class ReplicatedDisk(StorageKind):
             )
             for node in disk.unfinished_nodes
         ]
+        for node, peer in permutations(replica.ends):
+            opening = Opening(Purpose.DRBD, replica.port, replica.ends[peer].address)
+            steps += opening_steps(node, replica.ends[node].firewall, [opening])
         for node, claim in _claims(disk, replica).items():
             text = f"{making_text(node, claim.backing)}, as /etc/drbd.d/{replica.resource}.res describes it"
             make = On(node, MakeReplica(service, claim))

@@ -2,6 +2,7 @@
 
 For `USER@HOST`, ssh runs as the person who has typed sudo, with that person's keys, agent and settings. Only
 `hbmgr setup` takes such a name. It leaves a login for all later commands (`cluster/logins.py`).
+All that `setup` runs on one machine shares a connection, because `ufw limit` rejects the sixth in 30 s.
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ import socket
 import subprocess
 import tempfile
 from dataclasses import dataclass, field, replace
-from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
+from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
+from opensvc_hb.linux.network.hosts_file import HOSTS, cloud_template
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.process.kept_program import KeptProgram
+from opensvc_hb.linux.process.kept_program import WAIT_FOR_END, KeptProgram
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Account, Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
@@ -32,6 +34,8 @@ _CONNECTION_KEPT_S = 1800  # how long a connection for which a person has typed 
 # sudo-rs reads 8 KiB for its password, and drops the rest of them. Blank lines mean nothing in JSON or to sh.
 _PASSWORD_PADDING = "\n" * 16384
 _WITH_PORT = re.compile(r"(?P<user>.*@)?(?P<machine>\[.+\]|[^:]+):(?P<port>[^:]*)")
+
+_AnyLogin = TypeVar("_AnyLogin", bound="Login")
 
 # What ssh prints.
 _CHANGED_KEY = "IDENTIFICATION HAS CHANGED"
@@ -118,6 +122,7 @@ class Login:
     """Root's own way to a machine: the login that `setup` has left, or else root's settings of ssh."""
 
     host: str
+    ssh_options: Sequence[str] = ()  # the options that name a shared connection
 
     @property
     def place(self) -> Place:
@@ -125,8 +130,30 @@ class Login:
 
     def program(self, words: Sequence[str], input_text: str) -> Program:
         if self.place.port is not None:
-            return Program([*remote.SSH, *self.place.ssh_words, shlex.join(words)], input_text=input_text)
-        return Program(remote.ssh_argv(self.host, words), input_text=input_text)
+            return self._ssh(words)._replace(input_text=input_text)
+        ssh, *arguments = remote.ssh_argv(self.host, words)
+        return Program((ssh, *self.ssh_options, *arguments), input_text=input_text)
+
+    def shared(self: _AnyLogin, cleanup: contextlib.ExitStack) -> tuple[_AnyLogin, str]:
+        """Return a login that uses one connection. If ssh fails, return this login, and what ssh said."""
+        login = replace(self, ssh_options=("-o", f"ControlPath={self._socket_folder(cleanup)}/socket"))
+        waiting = login._unprivileged(["sh", "-c", WAIT_FOR_END])
+        ssh, *arguments = waiting.argv
+        with self._explaining_errors(remote.ANSWER_LIMIT_S):
+            connection = KeptProgram(_for_a_step(waiting._replace(argv=(ssh, *remote.MASTER, *arguments))))
+            cleanup.callback(connection.close)
+            result = connection.query("", remote.ANSWER_LIMIT_S)
+        return (login, "") if connection.is_running else (self, result.stderr)
+
+    def _socket_folder(self, cleanup: contextlib.ExitStack) -> str:
+        return cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hbmgr-ssh-"))
+
+    def _unprivileged(self, words: Sequence[str]) -> Program:
+        """Return a program there that needs no password of sudo."""
+        return self.program(words, "")
+
+    def _ssh(self, words: Sequence[str]) -> Program:
+        return Program([*remote.SSH, *self.ssh_options, *self.place.ssh_words, shlex.join(words)])
 
     def ssh_settings(self) -> Program:
         return Program(["ssh", "-G", *self.place.ssh_words])
@@ -139,6 +166,9 @@ class Login:
         if is_refusal and remote.login_file(self.host) is not None:
             return f"if it was reinstalled, renew the login: hbmgr setup {user}@{self.host}"
         remedy = self.place.fill(next(text for symptom, text in _ROOT_REMEDIES if symptom in stderr))
+        template = cloud_template(HOSTS) if _NO_NAME in stderr else None
+        if template is not None:
+            return f"{remedy} and into {template}, from which cloud-init writes that file at each boot"
         if is_refusal and caller is not None and "@" not in self.host:
             return f"to use your own login, name it {user}@{self.host} in hbmgr setup; for root's, {remedy}"
         return remedy
@@ -196,7 +226,6 @@ class SudoLogin(Login):
     """The caller's way to `USER@HOST`."""
 
     caller: Optional[pwd.struct_passwd] = None  # None if root has typed the command
-    ssh_options: Sequence[str] = ()
     password: Optional[str] = field(default=None, repr=False)  # of sudo there; None if it needs none
 
     def program(self, words: Sequence[str], input_text: str) -> Program:
@@ -215,18 +244,9 @@ class SudoLogin(Login):
         remedy = next(text for symptom, text in _USER_REMEDIES if symptom in stderr)
         return self.place.fill(remedy, caller=caller)
 
-    def needs_a_person(self) -> bool:
-        """Tell whether ssh would ask about a new host, or for a password."""
-        result = self._attempt(self._ssh(["true"]), remote.ANSWER_LIMIT_S)
-        has_question = any(symptom in result.stderr for symptom in (_UNKNOWN_KEY, _DENIED))
-        return result.status == remote.SSH_FAILED and has_question and _CHANGED_KEY not in result.stderr
-
     def kept_open(self, cleanup: contextlib.ExitStack) -> SudoLogin:
         """Let ssh put its questions on the terminal once; return a login that uses this connection."""
-        folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hbmgr-ssh-"))
-        if self.caller is not None:
-            os.chown(folder, self.caller.pw_uid, self.caller.pw_gid)
-        path = ("-o", f"ControlPath={folder}/socket")
+        path = ("-o", f"ControlPath={self._socket_folder(cleanup)}/socket")
         master = ("-o", "ControlMaster=yes", "-o", f"ControlPersist={_CONNECTION_KEPT_S}")
         closing = self._by_caller(["ssh", *path, "-O", "exit", *self.place.ssh_words])
         cleanup.callback(self._attempt, closing, remote.ANSWER_LIMIT_S)
@@ -250,8 +270,17 @@ class SudoLogin(Login):
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise Refused(f"{self.host} does not become root ({reason}): {remedy}")
 
+    def _socket_folder(self, cleanup: contextlib.ExitStack) -> str:
+        folder = super()._socket_folder(cleanup)
+        if self.caller is not None:
+            os.chown(folder, self.caller.pw_uid, self.caller.pw_gid)
+        return folder
+
+    def _unprivileged(self, words: Sequence[str]) -> Program:
+        return self._ssh(words)
+
     def _ssh(self, words: Sequence[str]) -> Program:
-        return self._by_caller([*remote.SSH, *self.ssh_options, *self.place.ssh_words, shlex.join(words)])
+        return self._by_caller(super()._ssh(words).argv)
 
     def _by_caller(self, argv: Sequence[str]) -> Program:
         if self.caller is None:
@@ -269,14 +298,20 @@ class Logins(contextlib.ExitStack):
 
     def open(self, host: str) -> Login:
         """Return the way to a host as the operator has named it; raises Refused."""
-        if user_of(host) is None:
-            return Login(host)
         if host not in self._by_host:
-            login = SudoLogin(host, sudo_caller())
-            if self._read_password is not None and login.needs_a_person():
-                login = login.kept_open(self)
-            self._by_host[host] = login.with_sudo(self._read_password)
+            self._by_host[host] = Login(host).shared(self)[0] if user_of(host) is None else self._by_sudo(host)
         return self._by_host[host]
+
+    def _by_sudo(self, host: str) -> SudoLogin:
+        login, stderr = SudoLogin(host, caller=sudo_caller()).shared(self)
+        if self._read_password is not None and _needs_a_person(stderr):
+            login = login.kept_open(self)
+        return login.with_sudo(self._read_password)
+
+
+def _needs_a_person(stderr: str) -> bool:
+    """Tell whether ssh would ask about a new host, or for a password."""
+    return any(symptom in stderr for symptom in (_UNKNOWN_KEY, _DENIED)) and _CHANGED_KEY not in stderr
 
 
 def _agent_variable() -> Mapping[str, str]:

@@ -11,10 +11,12 @@ from opensvc_hb.admin.data.parts import FindParts, Parts
 from opensvc_hb.admin.data.run import data_lock, run_change
 from opensvc_hb.admin.data.service_file import RemoveFile
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.replicas import ListReplicaPorts
 from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
+from opensvc_hb.admin.ports import closing_steps
 from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
 from opensvc_hb.admin.services.way_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.session import Session
@@ -121,7 +123,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
     if not by_node:
         if not session.is_dry_run:
             session.nodes.send_to_all(ForgetPlans(name))
-        session.report(f"no node has the service {name}: nothing to do")
+        _close_unused_ports(session, name)
         return
     _require_no_dependents(name, replies)
     session.operator.require_shell_outside(session.root, name)
@@ -153,6 +155,18 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
     if stacks:
         session.report("To start a stack with its restart policies, run in its directory:")
         session.report(RESTART_LINE)
+
+
+def _close_unused_ports(session: Session, name: str) -> None:
+    """DRBD goes on replicating a removed service's disk, so its port stays open until that ends."""
+    steps = []
+    for node, ports in session.nodes.send_to_all(ListReplicaPorts()).items():
+        steps += closing_steps(node, ports.firewall, ports.unused)
+    if not steps:
+        session.report(f"no node has the service {name}: nothing to do")
+    elif approve(session, steps, None, _UNCHANGED_TEXT):
+        run_plan(session, Plan(["remove", name], [name], steps))
+        session.report(f"no node has the service {name}; the ports that DRBD no longer uses are closed")
 
 
 def _take_way_back(session: Session, name: str, by_node: Mapping[str, Parts], back: WayBack) -> None:

@@ -123,7 +123,7 @@ class ReplicaChooser:
                 raise Refused(
                     f"both nodes have {room.path} with one ID, so it may be shared: name it with --disk"
                 )
-            ends[node] = ReplicaEnd(room, found.host_name, addresses[node])
+            ends[node] = ReplicaEnd(room, found.host_name, addresses[node], found.firewall)
             wanted_bytes = room.size_bytes
         own, other = facts.values()
         if own.has_auto_promote:

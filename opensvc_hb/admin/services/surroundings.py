@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Iterator, NamedTuple, Optional, Sequence, cast
 
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.firewall import without_own_rules
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.host.units import listening_units, ports_text
@@ -100,7 +101,8 @@ class _Lister:
         )
 
     def _digest(self, text: str) -> str:
-        """Two files are equal if they differ only in comments, or in the names of the nodes."""
+        """Two files are equal if they differ only in comments, the nodes' names, or our rules of a firewall."""
+        text = without_own_rules(text)
         words = self._own_name.sub("NODE", without_comments(text) or text).split()
         return hashlib.sha256(os.fsencode(" ".join(words))).hexdigest()[:16]
 

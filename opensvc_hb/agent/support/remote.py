@@ -29,6 +29,9 @@ SSH: tuple[str, ...] = (
     *("-o", "ControlMaster=no"),
 )
 
+# These share a connection. They stand before the options of `SSH`, because an option's first value counts.
+MASTER = ("-o", "ControlMaster=yes", "-o", "ControlPersist=no")
+
 SUDO = ("sudo", "-n", "--")
 LOGIN_SUFFIX = ".conf"
 

@@ -17,13 +17,11 @@ from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import detours, remote
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.process.kept_program import END_MARK, KeptProgram
+from opensvc_hb.linux.process.kept_program import WAIT_FOR_END, KeptProgram
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.parsing.text_file import split_columns
 
 CONNECT_LIMIT_S = 3  # if no address answers so fast, each command gives the usual one its whole time
-# The connection ends with this command's input, so it also ends if the copy is killed.
-_WAIT_FOR_END = f"printf '\\{ord(END_MARK):03o}'; exec cat >/dev/null"
 # A socket's path has at most 107 bytes, and ssh first appends 17. It also expands `%` and splits at blanks.
 _SOCKET_PATH = re.compile(r"[\w/.+-]{1,90}", re.ASCII)
 
@@ -98,8 +96,8 @@ def _detour(settings: Mapping[str, str], address: str) -> tuple[str, ...]:
 
 def _stays_connected(node: str, options: Sequence[str], cleanup: contextlib.ExitStack) -> bool:
     program, *words = remote.ssh_words(node)
-    master = ("-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-o", f"ConnectTimeout={CONNECT_LIMIT_S}")
-    argv = [program, *master, *options, *words, "--", node, _WAIT_FOR_END]  # an option's first value counts
+    master = (*remote.MASTER, "-o", f"ConnectTimeout={CONNECT_LIMIT_S}")
+    argv = [program, *master, *options, *words, "--", node, WAIT_FOR_END]
     connection = KeptProgram(Program(argv, folder="/"))
     cleanup.callback(connection.close)
     connection.query("", remote.ANSWER_LIMIT_S)

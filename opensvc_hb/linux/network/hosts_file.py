@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
-from typing import Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import text_of
 
@@ -20,3 +21,19 @@ def further_names(file: Path, nodes: Sequence[str] = ()) -> list[str]:
         if address != _OWN_ADDRESS and short_names.isdisjoint(name.partition(".")[0] for name in names):
             found += [name for name in names if not name.startswith(("localhost", "ip6-", "ipv6-"))]
     return found
+
+
+def cloud_template(file: Path) -> Optional[Path]:
+    """Return the template from which cloud-init writes the file at each boot; its header names that."""
+    found = re.search(
+        r"(?ms)^#[^\n]*'manage_etc_hosts'.*?(/etc/cloud/templates/[\w.-]+\.tmpl)", text_of(file)
+    )
+    return None if found is None else Path(found[1])
+
+
+def names_until_boot(file: Path) -> list[str]:
+    """Return the names that cloud-init will remove."""
+    template = cloud_template(file)
+    if template is None:
+        return []
+    return sorted(set(further_names(file)).difference(further_names(template)))

@@ -11,6 +11,8 @@ from opensvc_hb.linux.process.bounded_io import CommandResult, communicate, dism
 from opensvc_hb.linux.process.programs import Program
 
 END_MARK = "\x04"  # the "end of transmission" of ASCII, which JSON escapes
+# A line for sh that answers once, and then only keeps an ssh connection open.
+WAIT_FOR_END = f"printf '\\{ord(END_MARK):03o}'; exec cat >/dev/null"
 
 
 class KeptProgram:

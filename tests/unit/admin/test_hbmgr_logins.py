@@ -57,7 +57,7 @@ def test_user_of_sudo_is_not_sent_to_root_s_keys(remembered, monkeypatch, host, 
 
 
 def test_ssh_runs_as_the_caller_and_the_password_of_sudo_is_in_no_command_line():
-    program = SudoLogin("admin@n2", ADMIN, password="s3cret").program(["hbmgr"], "{}")
+    program = SudoLogin("admin@n2", caller=ADMIN, password="s3cret").program(["hbmgr"], "{}")
     assert (program.account.uid, program.environment["HOME"]) == (1000, "/srv/admin")
     assert program.input_text.startswith("s3cret\n")
     for read_by_sudo in (len("s3cret\n"), 8192):  # sudo, and sudo-rs

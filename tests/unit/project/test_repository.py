@@ -541,6 +541,7 @@ NO_MESSAGES_OF_OURS = {
     "# Made by opensvc-hb for a disk of the service ": "the mark of our drop-in files for mounts",
     "# Made by opensvc-hb for the service ": "the mark of our drop-in files",
     "#!/bin/sh\n# Made by hbmgr agent install.\n": "the mark of our allupservices",
+    "Could not resolve": "ssh's words",
     "hbmgr replica": "a command in DRBD's configuration",
     "mounted on ": "the format of a flag file",
     "permission denied": "etcd's words",
