@@ -299,7 +299,9 @@ class Logins(contextlib.ExitStack):
     def open(self, host: str) -> Login:
         """Return the way to a host as the operator has named it; raises Refused."""
         if host not in self._by_host:
-            self._by_host[host] = Login(host).shared(self)[0] if user_of(host) is None else self._by_sudo(host)
+            self._by_host[host] = (
+                Login(host).shared(self)[0] if user_of(host) is None else self._by_sudo(host)
+            )
         return self._by_host[host]
 
     def _by_sudo(self, host: str) -> SudoLogin:

@@ -101,7 +101,7 @@ class _Lister:
         )
 
     def _digest(self, text: str) -> str:
-        """Two files are equal if they differ only in comments, the nodes' names, or our rules of a firewall."""
+        """Two files are equal if they differ only in comments, the nodes' names, or our firewall rules."""
         text = without_own_rules(text)
         words = self._own_name.sub("NODE", without_comments(text) or text).split()
         return hashlib.sha256(os.fsencode(" ".join(words))).hexdigest()[:16]
