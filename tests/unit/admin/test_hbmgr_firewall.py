@@ -177,3 +177,22 @@ def test_names_last_until_the_boot_only_if_cloud_init_writes_the_file(tmp_path):
     template = "/etc/cloud/templates/hosts.none.tmpl"
     hosts.write_text(f"# It has 'manage_etc_hosts' as True.\n# Change {template}\n{lines}")
     assert (str(cloud_template(hosts)), names_until_boot(hosts)) == (template, ["n2"])
+
+
+@pytest.mark.parametrize(
+    ("ours", "others"),
+    [
+        (
+            "### tuple ### allow tcp 22 0.0.0.0/0 any 192.0.2.2 in comment=6f70656e7376632d686220737368\n"
+            "-A ufw-user-input -p tcp --dport 22 -s 192.0.2.2 -j ACCEPT\n",
+            "\n### tuple ### allow tcp 80 0.0.0.0/0 any 192.0.2.2 in comment=6d696e65\n"
+            "-A ufw-user-input -p tcp --dport 80 -s 192.0.2.2 -j ACCEPT\n\n",
+        ),
+        (
+            '<rule family="ipv4" priority="5010">\n<source address="192.0.2.2"/>\n<accept/>\n</rule>',
+            '<rule family="ipv4" priority="1">\n<source address="192.0.2.7"/>\n<accept/>\n</rule>\n',
+        ),
+    ],
+)
+def test_nodes_are_compared_without_our_rules(ours, others):
+    assert firewall.without_own_rules(others + ours + others) == others + others
