@@ -265,3 +265,11 @@ def test_message_counts_the_outage_from_the_loss_of_the_network_and_not_from_the
     waited_s = outage.end.at_s - cut_at
     reported_s = float(re.search(r"for up to ([\d.]+) s", cluster.messages[-1].body)[1])
     assert waited_s <= reported_s <= waited_s + 4
+
+
+def test_outage_that_a_probe_has_found_may_have_been_longer():
+    """The application may have hung for a minute before."""
+    cluster = Cluster(**SITES["replicated"])
+    cluster.play("resource web down on deb1; 120")
+    [message] = cluster.messages
+    assert re.search(r"Clients could not use web for about [\d.]+ s or longer, ", message.body)

@@ -160,11 +160,22 @@ def _is_exact(outage: Outage) -> bool:
     return outage.begin.is_exact and has_exact_end and not outage.cause.is_node_loss
 
 
+def _is_found_by_probe(outage: Outage) -> bool:
+    """A program may hang, or a disk may fail, long before a probe calls it down."""
+    return _is_exact(outage) and bool(outage.resource or outage.fault)
+
+
+def _length_text(group: Sequence[Interruption]) -> str:
+    lengths_s = [each.outage.duration_range(each.ended_at_s)[1] for each in group]
+    if all(_is_found_by_probe(each.outage) for each in group):
+        return f"about {duration_text(min(lengths_s))} or longer"
+    bound = "" if len(group) == 1 and _is_exact(group[0].outage) else "up to "
+    return f"{bound}{duration_text(max(lengths_s))}"
+
+
 def _outage_line(group: Sequence[Interruption], why: str) -> str:
     services = sorted({each.service for each in group})
-    length = duration_text(max(each.outage.duration_range(each.ended_at_s)[1] for each in group))
-    if len(group) > 1 or not _is_exact(group[0].outage):
-        length = f"up to {length}"
+    length = _length_text(group)
     if len(group) > len(services):
         length += " at a time"
     began = clock_text(min(each.outage.begin.earliest_s for each in group))
