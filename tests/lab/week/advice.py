@@ -1,13 +1,14 @@
-"""Types the commands that the status prints, as an administrator would."""
+"""Types the commands that the status prints, as an administrator with sudo would."""
 
 from __future__ import annotations
 
 from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.node.finding.briefs.choice import brief_of
+from opensvc_hb.node.finding.edge import line_with_sudo
 from opensvc_hb.node.findings import entries_of
 from tests.lab.week.watch import now_s
-from tests.lab.week.week_base import LIMIT_S, BaseWeek, type_on
+from tests.lab.week.week_base import LIMIT_S, BaseWeek, as_sudo_user, type_on
 from tests.nodes import ClusterNode, LabError
 from tests.waiting import poll
 
@@ -84,11 +85,18 @@ def _is_well(status: Optional[dict]) -> bool:
 
 
 def _type(week: BaseWeek, reader: ClusterNode, advice: Advice) -> None:
-    week.show_status(reader)
-    line = week.with_answers(advice.finding, advice.line)
+    if not _is_printed(week, reader, advice) and advice in advice_of(reader):
+        raise LabError(f"the status does not print this for a user with sudo: {line_with_sudo(advice.line)}")
+    line = line_with_sudo(week.with_answers(advice.finding, advice.line))
     print(f"TYPED {advice._replace(line=line)}")
     with week.typing():
-        type_on([node for node in week.nodes if node.name in advice.nodes], line)
+        type_on([node for node in week.nodes if node.name in advice.nodes], as_sudo_user(line))
+
+
+def _is_printed(week: BaseWeek, reader: ClusterNode, advice: Advice) -> bool:
+    """An alarm that is too long for the plain status has its command only in the long form."""
+    commands = ("sudo hbmgr status", "sudo hbmgr status --all")
+    return any(line_with_sudo(advice.line) in week.show_status(reader, command) for command in commands)
 
 
 def mistake(name: str, on_active: str = ":", on_spare: str = ":") -> Callable[[BaseWeek], None]:

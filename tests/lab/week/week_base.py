@@ -8,11 +8,13 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
+import shlex
 import subprocess
 from abc import abstractmethod
 from pathlib import Path
 from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
 
+from tests.lab.week.reports import Message
 from tests.lab.week.watch import Parts, Watch, now_s
 from tests.nodes import ClusterNode, LabError, on_each
 from tests.waiting import poll
@@ -20,6 +22,10 @@ from tests.waiting import poll
 LIMIT_S = 240.0
 WAKING_LIMIT_S = 45.0  # for a node that wakes after its takeover, to be reset or to stop
 GAP_MAX_S = 2.5  # between two answers of a server that serves steadily
+ADD_SUDO_USER = """
+id admin || useradd --create-home admin
+echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin; sync
+"""
 
 
 class Trait(enum.Flag):
@@ -41,6 +47,11 @@ class Answer(NamedTuple):
 
 def type_on(nodes: Iterable[ClusterNode], script: str) -> None:
     on_each(nodes, lambda node: print(node.shell(script, LIMIT_S).check()))
+
+
+def as_sudo_user(line: str) -> str:
+    """Return the script by which the user of `ADD_SUDO_USER` types a line, without rights of root."""
+    return f"runuser --login admin --command {shlex.quote(line)}"
 
 
 class BaseWeek(contextlib.ExitStack):
@@ -125,8 +136,8 @@ class BaseWeek(contextlib.ExitStack):
         """Return the context in which a person types a command of the status."""
         return contextlib.nullcontext()
 
-    def take_messages(self, is_news_expected: bool) -> Optional[list[str]]:
-        """Return the titles of the cluster's messages since the last call; None if the site has no chat."""
+    def take_messages(self, is_news_expected: bool) -> Optional[list[Message]]:
+        """Return the cluster's messages since the last call; None if the site has no chat."""
         return None
 
     # -- the clients ------------------------------------------------------------------------------
@@ -189,8 +200,11 @@ class BaseWeek(contextlib.ExitStack):
         command = "hbmgr status; hbmgr events | tail -n 40"
         return "\n".join(f"{node.name}: {node.status(command)}" for node in self.pair)
 
-    def show_status(self, node: ClusterNode) -> None:
-        print(f"SCREEN {node.name}# hbmgr status\n{node.status('hbmgr status')}")
+    def show_status(self, node: ClusterNode, command: str = "sudo hbmgr status") -> str:
+        """Print the screen that a user with sudo gets, and return it."""
+        screen = node.status(as_sudo_user(command))
+        print(f"SCREEN admin@{node.name}$ {command}\n{screen}")
+        return screen
 
     def services_on(self, node: ClusterNode) -> set[str]:
         """Ask the kernel, because the node's daemon may be away."""

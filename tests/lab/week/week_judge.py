@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import enum
 import os
-from typing import Callable, NamedTuple
+from typing import Callable, NamedTuple, Sequence
 
 from tests.lab.week.advice import follow_advice
+from tests.lab.week.reports import Outage
 from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import GAP_MAX_S, BaseWeek, Trait
 
@@ -40,7 +41,8 @@ class Fault(enum.Enum):
     MOVED = "a service has moved"
     RESTARTED = "an application was restarted"
     MESSAGES = "too many messages"
-    SILENCE = "no message has reported a failure"
+    SILENCE = "no message has reported the outage of a failure"
+    WRONG_OUTAGE = "a message reports another outage than the client has seen"
     ADVICE = "a command of the status has failed, or has left its finding"
 
 
@@ -82,6 +84,19 @@ def observe(week: BaseWeek, event: Event) -> Observation:
     return Observation(waits_s, needless_wait_s, has_moved, week.processes() != processes, week.lost_rows())
 
 
+def wrong_outages(week: BaseWeek, outages: Sequence[Outage]) -> list[str]:
+    """Compare each reported outage with the first service's client, also one of an earlier event."""
+    answered_at = [answer.at for answer in week.answers(week.services[0])]
+    wrong = []
+    for outage in outages:
+        wait_s = outage.wait_of_client_s(answered_at)
+        comparison = f"the client has waited {wait_s:.1f} s; {outage.line}"
+        print(f"COMPARED {comparison}")
+        if not outage.agrees_with(wait_s):
+            wrong.append(comparison)
+    return wrong
+
+
 def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
     """Play an event, and print the clients' waits; return each fault with its evidence."""
     print(f"==== {event.name}")
@@ -90,6 +105,7 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
     resets = week.take_resets()
     bad_advice = follow_advice(week)
     messages = week.take_messages(is_news_expected=event.is_reported or seen.has_new_processes)
+    outages = [outage for message in messages or () for outage in message.outages]
     overlaps += week.take_overlaps()
     overlaps += sorted(week.services_on(week.active) & week.services_on(week.spare))
     limit_s = event.wait_limit_s(week.timeout_s)
@@ -112,7 +128,8 @@ def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
         Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
         Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX * event.incidents)
         and messages,
-        Fault.SILENCE: event.is_reported and messages == [],
+        Fault.SILENCE: event.is_reported and messages is not None and not outages,
+        Fault.WRONG_OUTAGE: wrong_outages(week, outages),
         Fault.ADVICE: bad_advice,
     }
     faults = {fault: found for fault, found in evidence.items() if found}

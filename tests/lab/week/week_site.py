@@ -20,11 +20,11 @@ from tests.lab.lease.resets import JUDGE, refused_resets
 from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
 from tests.lab.stock.recipes import read_recipes
 from tests.lab.week.watch import Parts
-from tests.lab.week.week_base import LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
+from tests.lab.week.week_base import ADD_SUDO_USER, LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
 from tests.nodes import on_each
 
 POSTGRESQL_VERSION, PHP_VERSION, PYTHON_VERSION = ("15", "8.2", "3.11") if REAL else ("17", "8.4", "3.13")
-PACKAGES = "postgresql nginx php-fpm logrotate nftables python3-psycopg2"
+PACKAGES = "postgresql nginx php-fpm logrotate nftables python3-psycopg2 sudo"
 AGENT_PACKAGES = " psmisc net-tools iputils-ping python3-distutils udev"
 CLUSTER_PACKAGES = "/today/opensvc-hb_*.deb" if REAL else OUR_PACKAGES
 SERVERS = f"postgresql-{POSTGRESQL_VERSION} nginx php{PHP_VERSION}-fpm"
@@ -135,6 +135,7 @@ class Week(Site, BaseWeek):
         self.boot(workdir, SERVICES)
         self.active, self.spare, self.plain = self.nodes
         self.push(self._report_failure)
+        type_on(self.pair, ADD_SUDO_USER)
         self.active.run("hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb", LIMIT_S)
         nodes_by_prompt = {"both": self.nodes, "n1": (self.active, self.plain)}
         for name in SERVICES:

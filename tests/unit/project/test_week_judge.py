@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import math
+import time
 
 import pytest
 
+from opensvc_hb.core.reporting import history
+from opensvc_hb.daemon.incidents import wording
+from opensvc_hb.daemon.incidents.situation import Interruption
 from tests.lab.programs.upload_server import Ledger, writes_of
 from tests.lab.week import advice, watch, week_judge
 from tests.lab.week.advice import Advice
-from tests.lab.week.watch import Look, Parts, Watch, overlaps
-from tests.lab.week.week_base import Answer, BaseWeek
+from tests.lab.week.reports import Message, Outage, read_message
+from tests.lab.week.watch import Look, Parts, Watch, now_s, overlaps
+from tests.lab.week.week_base import Answer, BaseWeek, as_sudo_user
 from tests.lab.week.week_judge import Event, Fault, Outcome, play
 from tests.nodes import LabError, Result
 from tests.vm.week.copies_week import LOSS_MAX_S, lost_uploads
@@ -43,8 +49,9 @@ class State:
     damage: tuple[str, ...] = ()
     unequal_blocks: tuple[int, ...] = ()
     foreign_changes: tuple[str, ...] = ()
-    messages: tuple[str, ...] = ()
+    messages: tuple[Message, ...] = ()
     advice: tuple[Advice, ...] = ()
+    screen: str = "sudo hbmgr unfreeze web"
 
 
 class Site:
@@ -63,7 +70,10 @@ class Site:
     def gather(self, *_arguments):
         return ()
 
-    wait_until_served = wait_until_protected = take_outage_ends = show_status = report = gather
+    wait_until_served = wait_until_protected = take_outage_ends = report = gather
+
+    def show_status(self, _node, _command):
+        return self.state.screen
 
     def services_on(self, node):
         return {"web"} if node.name in self.state.holders else set()
@@ -78,7 +88,7 @@ class Site:
         return self.state.processes
 
     def answers(self, _client):
-        return [Answer(1, 0.0), Answer(2, 0.0)]
+        return [Answer(1, 100.0), Answer(2, 119.0)]
 
     def stored_rows(self):
         return set(self.state.stored)
@@ -115,7 +125,15 @@ def faults_of(monkeypatch):
 
 HARMLESS = Event("our daemon crashes", print, Outcome.UNTOUCHED)
 POWER_CUT = Event("a power cut", print, Outcome.MAY_MOVE, is_reported=True)
-TAKEN_OVER = State(holders=("n2",), wait_s=19.0, processes="new ones", messages=("down", "up"))
+NEWS = Message("news")
+
+
+def _reports(least_s, most_s, began_at=100.0):
+    """The client has waited from 100 to 119 s."""
+    return (Message("down", (Outage("", began_at, began_at + most_s, least_s, most_s),)), NEWS)
+
+
+TAKEN_OVER = State(holders=("n2",), wait_s=19.0, processes="new ones", messages=_reports(18.0, 18.0))
 
 
 def _takeover(**changes):
@@ -132,8 +150,14 @@ CASES = {
     Fault.FOREIGN_CHANGE: [(HARMLESS, State(foreign_changes=("site.db",)))],
     Fault.MOVED: [(HARMLESS, State(holders=("n2",)))],
     Fault.RESTARTED: [(HARMLESS, State(processes="new ones"))],
-    Fault.MESSAGES: [_takeover(messages=("down", "up", "more")), (HARMLESS, State(messages=("news",)))],
-    Fault.SILENCE: [_takeover(messages=())],
+    Fault.MESSAGES: [_takeover(messages=(*TAKEN_OVER.messages, NEWS)), (HARMLESS, State(messages=(NEWS,)))],
+    Fault.SILENCE: [_takeover(messages=()), _takeover(messages=(NEWS,))],
+    Fault.WRONG_OUTAGE: [
+        _takeover(messages=_reports(7.0, 7.0, began_at=112.0)),
+        _takeover(messages=_reports(0.0, 14.9)),
+        _takeover(messages=_reports(23.1, 23.1)),
+        _takeover(messages=_reports(19.0, 19.0, began_at=200.0)),
+    ],
     Fault.ADVICE: [_takeover(advice=(ADVICE,))],
 }
 
@@ -145,6 +169,41 @@ def test_takeover_and_harmless_event_have_no_fault(faults_of):
 @pytest.mark.parametrize("fault", Fault, ids=lambda fault: fault.name)
 def test_each_kind_of_fault_is_found_and_no_other(faults_of, fault):
     assert [faults_of(event, state) for event, state in CASES[fault]] == [{fault}] * len(CASES[fault])
+
+
+def test_upper_bound_may_exceed_the_clients_wait(faults_of):
+    assert faults_of(*_takeover(messages=_reports(0.0, 60.0))) == set()
+
+
+@pytest.mark.parametrize(
+    ("length_s", "details", "count", "bounds_s"),
+    [
+        (17.0, {}, 1, (17, 17)),
+        (17.0, {"cause": history.Cause(is_node_loss=True)}, 1, (0, 17)),
+        (17.0, {"resource": "app#1"}, 1, (17, math.inf)),
+        (17.0, {"fault": "fs#1 is down"}, 1, (17, math.inf)),
+        (17.0, {}, 2, (0, 17)),
+        (125.0, {}, 1, (90, 150)),
+    ],
+)
+def test_judge_reads_each_wording_of_an_outage(monkeypatch, length_s, details, count, bounds_s):
+    monkeypatch.setattr(wording, "clock_text", lambda at_s: time.strftime("%F %T UTC", time.gmtime(at_s)))
+    began_s = time.time() - 300
+    begin, end = (history.Moment(at_s, at_s, at_s) for at_s in (began_s, began_s + length_s))
+    outage = history.Outage(begin, end, "n1", "n2", **details)
+    line = wording._outage_line([Interruption("web", outage)] * count, "n1 was silent")
+    [read] = read_message("ALARM", f"{line}\nweb runs on n2.").outages
+    assert (read.least_s, read.most_s) == bounds_s
+    assert read.began_at == pytest.approx(now_s() - 300, abs=5.0)
+
+
+@pytest.mark.parametrize(
+    ("screen", "faults"), [("sudo hbmgr unfreeze web", set()), (ADVICE.line, {Fault.ADVICE})]
+)
+def test_advice_must_be_printed_with_sudo(faults_of, monkeypatch, screen, faults):
+    event, state = _takeover(advice=(ADVICE,), screen=screen)
+    monkeypatch.setattr(advice, "type_on", lambda _nodes, _line: setattr(state, "advice", ()))
+    assert faults_of(event, state) == faults
 
 
 def test_advice_that_fails_is_a_fault(faults_of):
@@ -180,7 +239,7 @@ def test_restored_node_gets_each_command_once_and_the_status_must_then_be_well(m
     monkeypatch.setattr(advice, "type_on", lambda _nodes, line: typed.append(line))
     with contextlib.nullcontext() if is_cured else pytest.raises(LabError, match="no status says"):
         assert advice.follow_advice_until_well(site) == {ADVICE.finding}
-    assert typed == [ADVICE.line]
+    assert typed == [as_sudo_user("sudo hbmgr unfreeze web")]
 
 
 def _looks(*held_by_second):

@@ -9,6 +9,7 @@ from opensvc_hb.daemon.incidents.announcer import CLAIM_S
 from opensvc_hb.daemon.incidents.course import SETTLE_S
 from opensvc_hb.linux.apprise import Tone
 from tests.chat_server import chat_server
+from tests.lab.week.reports import Message, read_message
 from tests.vm.readme_beds import CLIENT_ADDRESS, ReadmeBed
 from tests.waiting import poll
 
@@ -25,18 +26,18 @@ class Chat(contextlib.ExitStack):
             self._server = inside.submit(self.enter_context, chat_server(CLIENT_ADDRESS)).result()
         self.url = self._server.url
 
-    def take(self, is_news_expected: bool) -> list[str]:
-        """Wait for the end of the incident; return its titles. A late message counts for the next one."""
+    def take(self, is_news_expected: bool) -> list[Message]:
+        """Wait for the end of the incident; return its messages. A late message counts for the next one."""
         messages = self._server.messages
         if is_news_expected:
             poll(lambda: messages, NEWS_LIMIT_S, pause_s=0.5)
         poll(lambda: not messages or _is_last(messages[-1]), END_LIMIT_S, pause_s=0.5)
-        titles = []
+        taken = []
         while messages:
             message = messages.pop(0)
             print(f"MESSAGE {message['title']}\n{message['message']}")
-            titles.append(message["title"])
-        return titles
+            taken.append(read_message(message["title"], message["message"]))
+        return taken
 
 
 def _is_last(message: dict) -> bool:

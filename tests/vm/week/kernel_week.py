@@ -11,8 +11,17 @@ from abc import abstractmethod
 from pathlib import Path
 from typing import Callable, Iterator, Optional, Sequence
 
+from tests.lab.week.reports import Message
 from tests.lab.week.watch import Parts, now_s
-from tests.lab.week.week_base import LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
+from tests.lab.week.week_base import (
+    ADD_SUDO_USER,
+    LIMIT_S,
+    WAKING_LIMIT_S,
+    BaseWeek,
+    Trait,
+    as_sudo_user,
+    type_on,
+)
 from tests.vm.readme_beds import SERVICE_ADDRESS, ReadmeBed, ReplicatedBed, SharedDiskBed
 from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
 from tests.vm.week.chat import Chat
@@ -62,6 +71,7 @@ class KernelWeek(BaseWeek):
     def begin(self) -> None:
         self.timeout_s = float(self.active.read("/etc/opensvc/hb/monitor").split()[-1])
         print(f"the timeout is {self.timeout_s:g} s")
+        type_on(self.pair, ADD_SUDO_USER)
         argv = ["setpriv", "--pdeathsig", "KILL", *CLIENTS, f"{self.bed.service}={self._target}"]
         with self._log.open("w") as log:
             client = self.enter_context(subprocess.Popen([*self.bed.network.words, *argv], stdout=log))
@@ -70,10 +80,10 @@ class KernelWeek(BaseWeek):
 
     def open_chat(self) -> None:
         self._chat = self.enter_context(Chat(self.bed))
-        type_on([self.active], f"hbmgr notify set {self._chat.url} --yes")
+        type_on([self.active], as_sudo_user(f"sudo hbmgr notify set {self._chat.url} --yes"))
         assert self._chat.take(is_news_expected=True), "the test message is missing"
 
-    def take_messages(self, is_news_expected: bool) -> Optional[list[str]]:
+    def take_messages(self, is_news_expected: bool) -> Optional[list[Message]]:
         return None if self._chat is None else self._chat.take(is_news_expected)
 
     def address(self, service: str) -> str:
