@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from tests.lab.lab_config import ProbeService
-from tests.lab.lease_scene import alarms, places, ready, wait_for_takeover
+from tests.lab.lease_scene import places, ready, wait_for_takeover
 from tests.lab.resources.node_commands import with_commands
 from tests.lab.ssh_node import SshNodes
 
@@ -27,13 +27,17 @@ def with_copied_folder(lab):
     return lab.nodes
 
 
+def alarm_ids(node):
+    return [alarm["id"] for alarm in node.status()["alarms"]]
+
+
 def files(node):
     return node.run(["ls", "/srv/up"]).out.split()
 
 
 def test_switch_standby_and_shutdown_take_the_newest_files_along(lab):
     n1, n2 = with_copied_folder(lab)
-    lab.wait(lambda: "n2 need update" in " ".join(alarms(n1)), "data that were never copied are a finding")
+    lab.wait(lambda: "data-not-copied" in alarm_ids(n1), "data that were never copied are a finding")
     n1.run(["touch", "/srv/up/a", "/srv/up/b"]).check()
     n1.hbmgr("switch", "web").check()
     assert (places(lab), files(n2)) == (["n2"], ["a", "b"])
