@@ -122,9 +122,9 @@ class SyncCommand:
         review.show(found.files)
         if self._session.is_dry_run or self._wanted.all:
             return found.files
-        brought_back = review.bring_back(found.files, self._wanted.bring_back)
-        self._equal_data.update((service, node) for node in brought_back.equal_nodes)
-        files = brought_back.left
+        result = review.bring_back(found.files, self._wanted.bring_back)
+        self._equal_data.update((service, node) for node in result.equal_nodes)
+        files = result.left
         others = [] if found.has_note else review.nodes_with_note()
         for node in others:
             self._session.report(f"{service}: only {node} has a note, because a node was away or restored")

@@ -58,8 +58,8 @@ class EndNote(Request[None]):
 
 
 @dataclass(frozen=True)
-class BroughtBack:
-    """The result of a review."""
+class ReviewResult:
+    """What is left after a review, and what it has copied."""
 
     left: Sequence[AsideFile]
     equal_nodes: Sequence[str] = ()  # the spare nodes that have got the running node's data meanwhile
@@ -94,16 +94,16 @@ class Review:
                 lines.append(f"  and {len(files) - LISTED_MAX} more; --format json lists all")
             self.session.report("\n".join(lines))
 
-    def bring_back(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> BroughtBack:
+    def bring_back(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> ReviewResult:
         """Raises HbError if a change is wanted back, and is still left."""
         choice = self._choose(files, named_paths)
         wanted = [file for file in files if choice.includes(file)]
         if not wanted:
-            return BroughtBack(files)
+            return ReviewResult(files)
         equal_nodes = self._settle(choice)
         left = self.find().files
         self._report_result(wanted, left)
-        return BroughtBack(left, equal_nodes)
+        return ReviewResult(left, equal_nodes)
 
     def _choose(self, files: Sequence[AsideFile], named_paths: Sequence[str]) -> Choice:
         """Take the options, or else ask."""
