@@ -89,6 +89,7 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         event.verb,
         deadline=turn.now + wait_limit_s,
         patient_until=turn.now + PEER_STORE_WAIT_S,
+        gives_consent=event.gives_consent,
     )
     instance = (
         next_start.clear_start_waits(instance) if service.relations or service.required_checks else instance
@@ -265,7 +266,8 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
     if failed_text:
         is_start_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
         return None if is_start_tried else (ExitCode.FAILED, repair_hint)
-    if rule.needs_consent and not instance.next_start.takeover_requested:
+    has_consent = any(waiter.gives_consent for waiter in instance.pending if waiter.verb in TARGET_VERBS)
+    if rule.needs_consent and has_consent and not instance.next_start.takeover_requested:
         turn.put(next_start.request_takeover(instance))
         return None
     return _reply_if_blocked(turn, instance, states, rule)

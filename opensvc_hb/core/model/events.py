@@ -145,6 +145,7 @@ class CommandGiven(Event):
     waits: bool = True  # True: reply when the result is known; False: reply once the work has begun
     at: float = 0.0  # when the core received the command
     to: str = ""  # for `switch`: the target node; "" for the next node that can take the service
+    gives_consent: bool = True  # for a target: whether it also permits a takeover under `takeover = ask`
 
 
 @dataclass(frozen=True)

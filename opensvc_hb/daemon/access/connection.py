@@ -39,11 +39,11 @@ class PeerCredentials:
     uid: int
     gid: int
     groups: tuple[int, ...] = ()
-    sudo_user: str = ""  # the person for whom root says that it acts; only the history uses this
+    acts_for: str = ""  # the caller of sudo, or the page's visitor; only the history uses this
 
     @property
     def name(self) -> str:
-        return self.sudo_user or user_name(self.uid)
+        return self.acts_for or user_name(self.uid)
 
 
 def error_answer(exit_code: ExitCode, error: str) -> dict[str, object]:

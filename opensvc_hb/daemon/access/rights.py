@@ -2,7 +2,8 @@
 
 Root may do both. `hb.conf` names a group for each: `control_group` reads, `control_admin_group` reads and
 acts. If the second is not named, members of the first act too, as in the first release. The user of `hbmgr
-web` may read, if that user exists.
+web` may read, if that user exists. With `--buttons` that program keeps a further group, which may give only
+the few orders of `page_orders`.
 
 The kernel keeps everybody else from the control socket and the event journal, by the modes that
 `restrict_access` sets. Each request is checked again, against the client's credentials from the kernel.
@@ -26,6 +27,7 @@ log = logging.getLogger(__name__)
 # No group or process has this ID. It stands for a group whose name cannot be resolved at present.
 NO_GROUP = 0xFFFFFFFF
 WEB_USER = "opensvc-web"  # `hbmgr web` runs as this user, whose group may read
+BUTTONS_GROUP = "opensvc-web-buttons"  # it has no members; only root can give it to a process
 READ_BIT = 0o4
 READ_WRITE_BITS = 0o6
 
@@ -43,11 +45,12 @@ _ACL_UNDEFINED_ID = 0xFFFFFFFF
 
 @dataclass(frozen=True)
 class AccessRights:
-    """The groups of hb.conf and that of `hbmgr web`, by number; None for one that is not named."""
+    """The groups of hb.conf and those of `hbmgr web`, by number; None for one that is not named."""
 
     read_group: Optional[int] = None
     admin_group: Optional[int] = None
     web_group: Optional[int] = None
+    buttons_group: Optional[int] = None
 
     @property
     def groups(self) -> tuple[int, ...]:
@@ -66,14 +69,18 @@ class AccessRights:
         allowed_gid = self.read_group if self.admin_group is None else self.admin_group
         return allowed_gid is not None and allowed_gid in (peer.gid, *peer.groups)
 
+    def may_give_page_orders(self, peer: PeerCredentials) -> bool:
+        return self.may_command(peer) or self.buttons_group in peer.groups
+
 
 ROOT_ONLY = AccessRights()
 
 
 def rights_of(control_group: Optional[str], control_admin_group: Optional[str]) -> AccessRights:
     """Return the rights for these two group names; an unknown group has no members."""
-    web_group = WEB_USER if os.geteuid() == 0 else None  # only root can give a file to another group
-    return AccessRights(_group_id(control_group), _group_id(control_admin_group), _group_id(web_group))
+    # Only root can give a file to another group.
+    web_groups = (WEB_USER, BUTTONS_GROUP) if os.geteuid() == 0 else ()
+    return AccessRights(*map(_group_id, (control_group, control_admin_group, *web_groups)))
 
 
 def _group_id(group_name: Optional[str]) -> Optional[int]:

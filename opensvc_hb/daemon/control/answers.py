@@ -29,6 +29,7 @@ from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.core.storage.reservations import may_reserve_in_place, must_lock_out, runs_here
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
+from opensvc_hb.daemon.access.page_orders import PAGE_REQUEST, PageOrder
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on, peers_with_resources
@@ -152,7 +153,7 @@ class RequestHandler:
 
     def handle(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         if client.uid == 0 and isinstance(request.get("who"), str):
-            client = replace(client, sudo_user=printable(str(request["who"]), NAME_MAX))
+            client = replace(client, acts_for=printable(str(request["who"]), NAME_MAX))
         try:
             self._answer(request, client, lambda answer: reply(self._sources.adapt_commands(answer)))
         except _Refused as refusal:
@@ -175,6 +176,8 @@ class RequestHandler:
                 )
                 raise _Refused(ExitCode.REFUSED, refusal)
             _COMMANDS[req_type](self, request, client, reply)
+        elif req_type == PAGE_REQUEST:
+            self._page_order(request, client, reply)
         elif req_type in _QUERY_HANDLERS:
             reply(_QUERY_HANDLERS[req_type](self, self._state(), request))
         elif req_type == "compare":
@@ -188,7 +191,8 @@ class RequestHandler:
         elif req_type == JOURNAL_REQUEST:
             self._inbox.put(JournalFlushDue(lambda: reply({"ok": True})))
         else:
-            known_requests = ", ".join(sorted([*_QUERY_HANDLERS, *_COMMANDS, "compare", JOURNAL_REQUEST]))
+            others = ("compare", JOURNAL_REQUEST, PAGE_REQUEST)
+            known_requests = ", ".join(sorted([*_QUERY_HANDLERS, *_COMMANDS, *others]))
             raise _Refused(ExitCode.USAGE, f"unknown request '{printable(req_type)}' (have {known_requests})")
 
     def _state(self) -> NodeState:
@@ -320,11 +324,20 @@ class RequestHandler:
 
     # -- commands that change something --------------------------------------------------
 
+    def _page_order(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle a button of `hbmgr web`. Only the request that this daemon writes for it is carried out."""
+        if not self._rights.may_give_page_orders(client):
+            refusal = f"{client.name} may only read; for a page that acts: hbmgr web enable --buttons"
+            raise _Refused(ExitCode.REFUSED, refusal)
+        order = PageOrder.of_fields(request)
+        command = order.as_command()
+        _COMMANDS[str(command["request"])](self, command, replace(client, acts_for=order.origin), reply)
+
     def _command(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "command", "verb": V, "services": [..] | null for all, ...}`.
 
-        Optional keys: "force", "reason", "wait", and "to", the target node of a switch. Unless "wait" is
-        false, the answer is sent when the command has finished.
+        Optional keys: "force", "reason", "wait", "consent", and "to", the target node of a switch. Unless
+        "wait" is false, the answer is sent when the command has finished.
         """
         state = self._state()
         try:
@@ -387,6 +400,7 @@ class RequestHandler:
                 wall=format_wall_time(),
                 waits=request.get("wait") is not False,
                 to=printable(str(request.get("to") or "")).lower(),
+                gives_consent=request.get("consent") is not False,
             )
             requests.append(OperatorRequest(event, reply_collector.add))
         self._inbox.put(*requests)

@@ -15,13 +15,14 @@ import pytest
 
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.events import CommandGiven, OrderGiven
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.standby import Stage
+from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.access.rights import READ_BIT, ROOT_ONLY, AccessRights, restrict_access
-from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
+from opensvc_hb.daemon.control.answers import _COMMANDS, NAMES_MAX, RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal.writer import JournalWriter
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, WrongInvocation
 from tests.core_builders import NOW, make_config, make_instance, make_node
 
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -136,6 +137,46 @@ def test_command_refused_to_read_only_user_mentions_admin_group_setting():
 def test_leave_reload_and_monitor_requests_are_journaled_with_their_user(request_, what):
     _, events = handled(request_, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
     assert events[0] == OrderGiven(what, "nobody")
+
+
+PAGE_RIGHTS = AccessRights(web_group=LOOKS, buttons_group=ACTS)
+PAGE_WITH_BUTTONS = PeerCredentials(1, 65534, LOOKS, (ACTS,))
+PAGE_ORDER = {"request": "page-order", "service": "svc1", "node": "n2", "visitor": "192.0.2.7"}
+
+
+def test_page_with_buttons_may_give_no_ordinary_order_and_page_without_them_none_at_all():
+    refused = [({"request": name, "verb": "switch"}, PAGE_WITH_BUTTONS) for name in _COMMANDS]
+    refused.append(({**PAGE_ORDER, "button": "switch"}, PeerCredentials(1, 65534, LOOKS)))
+    for request, peer in refused:
+        replies, events = handled(request, peer, PAGE_RIGHTS)
+        assert (replies[0]["code"], events) == (ExitCode.REFUSED, [])
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"button": "confirm-dead"},
+        {"button": ["switch"]},
+        {"button": "retry", "service": None},
+        {"button": "standby", "node": ""},
+        {"button": "switch", "visitor": "root"},
+    ],
+)
+def test_page_order_that_is_no_complete_button_is_refused(fields):
+    with pytest.raises(WrongInvocation):
+        handled({**PAGE_ORDER, **fields}, PAGE_WITH_BUTTONS, PAGE_RIGHTS)
+
+
+def test_page_order_names_the_page_and_has_no_force_and_no_consent():
+    def event_of(button):
+        more = {"force": True, "verb": "force-start", "consent": True, "who": "root"}
+        return handled({**PAGE_ORDER, "button": button, **more}, PAGE_WITH_BUTTONS, PAGE_RIGHTS)[1][0]
+
+    switch, retry, standby = map(event_of, ("switch", "retry", "standby"))
+    assert (switch.verb, switch.to, switch.force) == (Verb.SWITCH, "n2", False)
+    assert (retry.verb, retry.force, retry.gives_consent) == (Verb.RETRY, False, False)
+    assert standby.order.stage is Stage.ENTERING
+    assert switch.who == retry.who == standby.order.who == "the web page (192.0.2.7)"
 
 
 def test_command_records_calling_user_and_sanitized_reason():

@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, PeerConfirmedDead, Ticked
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.node_state import Liveness, Phase
 from opensvc_hb.core.model.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
@@ -246,6 +246,19 @@ def test_start_command_performs_takeover_that_was_waiting_for_operator():
     state = node(State.STOPPED, State.STARTED, Liveness.UNKNOWN, policies)
     state, _ = command(state, Verb.START)
     assert own_state(state) is State.STARTING
+
+
+@pytest.mark.parametrize(("gives_consent", "result"), [(True, State.STARTING), (False, State.STOPPED)])
+def test_retry_takes_over_from_a_silent_peer_only_if_it_gives_consent(gives_consent, result):
+    policies = Policies(wait_for_peer_s=0.0, takeover=TakeoverPolicy.ASK)
+    state = node(State.START_FAILED, State.STARTED, Liveness.UNKNOWN, policies)
+    state, effects = step(state, CommandGiven(1, "svc1", Verb.RETRY, gives_consent=gives_consent), NOW)
+    state, effects = finish(state, effects, ActionResult.DONE, Avail.DOWN)
+    for tenths in range(1, 60):  # a refusal waits for a peer whose state is unknown
+        state, later_effects = step(state, Ticked(), NOW + tenths / 10)
+        effects = (*effects, *later_effects)
+    assert own_state(state) is result
+    assert reply_code(effects) == (None if gives_consent else REFUSED)
 
 
 def test_freeze_start_command_starts_stopped_service_and_freezes_it():
