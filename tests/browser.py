@@ -11,8 +11,6 @@ import subprocess
 _FLAGS = (
     *("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--no-proxy-server"),
     *("--disable-background-networking", "--disable-component-update", "--disable-sync", "--hide-scrollbars"),
-    # The nodes' names lead to loopback addresses, and no other name is looked up.
-    "--host-resolver-rules=MAP n1 127.0.0.1, MAP n2 127.0.0.2, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     *(("--no-sandbox",) if os.geteuid() == 0 else ()),
 )
 
@@ -20,9 +18,12 @@ _FLAGS = (
 class Browser:
     """One window."""
 
-    def __init__(self, port):
+    def __init__(self, port, network):
         self._port, self._session = port, "/session"
-        options = {"goog:chromeOptions": {"args": _FLAGS}}
+        # No other name than those of the nodes is looked up.
+        names = f"MAP n1 {network}.1, MAP n2 {network}.2, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+        flags = (*_FLAGS, f"--host-resolver-rules={names}")
+        options = {"goog:chromeOptions": {"args": flags}, "acceptInsecureCerts": True}
         self._session += "/" + self.send("", capabilities={"alwaysMatch": options})["sessionId"]
 
     def send(self, path, method="POST", **fields):
@@ -65,12 +66,12 @@ class Browser:
 
 
 @contextlib.contextmanager
-def running_browser():
-    """Yield a browser, which ends with the block."""
+def running_browser(network="127.0.0"):
+    """Yield a browser, which ends with the block. n1 and n2 are the first addresses of the network."""
     with subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True) as driver:
         try:
             ports = (re.search(r"successfully on port (\d+)", line) for line in driver.stdout)
-            browser = Browser(int(next(filter(None, ports))[1]))
+            browser = Browser(int(next(filter(None, ports))[1]), network)
             try:
                 yield browser
             finally:

@@ -34,6 +34,7 @@ from opensvc_hb.admin.cluster.revoking import ListLogins, RevokeLogins
 from opensvc_hb.admin.cluster.routes import TryHeartbeat
 from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, PackService, UnpackService
 from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
+from opensvc_hb.admin.cluster.web_page import DescribePage, MakeCertificate, ProbePage, SetPage
 from opensvc_hb.admin.data.application import (
     JudgeNewText,
     JudgeService,
@@ -110,6 +111,8 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (ReadRunTimes, RenewFiles, FreezeRemoved, Rejoin),
     # notify
     (DescribeMessages, InstallApprise, SendTest, StoreUrl),
+    # web
+    (DescribePage, MakeCertificate, SetPage, ProbePage),
     # the survey of a service
     (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
     (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools, BeginCopies),

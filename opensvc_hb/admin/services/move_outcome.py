@@ -6,7 +6,7 @@ The daemon answers as soon as it knows of the failure. The way back takes a mome
 from __future__ import annotations
 
 import contextlib
-from typing import Callable, Iterable, Optional, Sequence
+from typing import Callable, Collection, Iterable, Optional, Sequence
 
 from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.service.loader import Loader
@@ -53,6 +53,19 @@ def early_deaths(status: NodeStatus, names: Iterable[str]) -> dict[tuple[str, st
             if readiness["fix"] == f"hbmgr retry {name}" and states_of(service).get(node) == "STOPPED":
                 deaths[name, node] = f"{name}: {readiness['cause']}. After the repair: {readiness['fix']}"
     return deaths
+
+
+def move_warnings(status: NodeStatus, names: Collection[str]) -> list[str]:
+    """Return what a person should know before these services move."""
+    findings = [finding for finding in findings_of(status) if finding["service"] in names]
+    lines = finding_lines(status, filter(_matters_after_move, findings))
+    return [*lines, *early_deaths(status, names).values()]
+
+
+def _matters_after_move(finding: FindingStatus) -> bool:
+    is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
+    may_start_nowhere = is_bad_compose_file(finding) or is_low_space(finding)
+    return is_local_data or may_start_nowhere or finding["id"] == "node-unlike"
 
 
 def failed_start_lines(read_status: Callable[[], NodeStatus], names: Optional[Sequence[str]]) -> list[str]:

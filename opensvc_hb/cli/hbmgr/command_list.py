@@ -53,7 +53,7 @@ OTHER_GROUPS: Groups = {
     ],
     "show more": [
         Entry("links", "status.command", "show each line of the monitor file, with counters"),
-        Entry("web", "web.command", "show the cluster as a page in a browser; it only reads"),
+        Entry("web", "web.command", "show the cluster in a browser; on all nodes: web enable"),
         Entry("report", "report.command", "write a page for a browser: where services ran, their outages"),
     ],
     "this node's daemon": [

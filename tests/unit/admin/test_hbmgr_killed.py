@@ -27,6 +27,7 @@ from tests.unit.admin import setup_pair as setups
 from tests.unit.admin import stacks_cluster as stacks
 from tests.unit.admin import sync_cluster as syncs
 from tests.unit.admin.data_cluster import ROWS, Killed, files_in, fill
+from tests.unit.admin.page_pair import PagePair
 from tests.unit.admin.stacks_cluster import PAGES
 
 pytestmark = pytest.mark.slow
@@ -157,6 +158,17 @@ def drill(folder, patch):
     )
 
 
+def web(folder, patch):
+    pair = PagePair(folder, patch)
+    yield Case(
+        pair.n1.root,
+        pair.type,
+        ["web", "enable", "--buttons"],
+        lambda: all(node.password for node in (pair.n1, pair.n2) if node.started_at),
+        lambda: pair.n1.password == pair.n2.password and pair.n1.started_at and pair.n2.started_at,
+    )
+
+
 CASES = {
     "setup": setup,
     "add": add,
@@ -174,6 +186,7 @@ CASES = {
     ),
     "sync": sync,
     "drill": drill,
+    "web": web,
 }
 
 

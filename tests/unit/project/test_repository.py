@@ -187,6 +187,7 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/cli/svcmgr.py": "the time of a status document",
     "opensvc_hb/cli/svcmon.py": "the time of a status document",
     "opensvc_hb/links/etcd/check.py": "a certificate has the date of its end",
+    "opensvc_hb/admin/cluster/web_page.py": "certificates and files have dates; the plan shows what follows",
     "opensvc_hb/cli/hbmgr/web/command.py": "the page says when it was made",
     "opensvc_hb/cli/hbmgr/history/moves.py": "when a service moved",
     "opensvc_hb/cli/hbmgr/changes/drill.py": "how long a service was away",
@@ -540,6 +541,7 @@ EDGE_MODULES = (
 NO_MESSAGES_OF_OURS = {
     "# Made by opensvc-hb for a disk of the service ": "the mark of our drop-in files for mounts",
     "# Made by opensvc-hb for the service ": "the mark of our drop-in files",
+    "# Written by hbmgr web enable. To keep your own changes, remove this line.\n": "the mark of our options",
     "#!/bin/sh\n# Made by hbmgr agent install.\n": "the mark of our allupservices",
     "Could not resolve": "ssh's words",
     "hbmgr replica": "a command in DRBD's configuration",

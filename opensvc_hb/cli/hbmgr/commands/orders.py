@@ -16,7 +16,6 @@ from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status, require_current_daemon
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import FindingStatus
 from opensvc_hb.node.stored_plans import finding_subject
 
 STARTUP_LIMIT_S = 60.0
@@ -45,7 +44,7 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
     Users deploy and prune compose stacks without the cluster, so the nodes of a stack are compared anew.
     """
-    from opensvc_hb.admin.services.move_outcome import early_deaths
+    from opensvc_hb.admin.services.move_outcome import move_warnings
     from opensvc_hb.agent.monitoring.parted_stacks import has_engine, stacks_of
     from opensvc_hb.agent.support.daemon_link import compare_nodes
 
@@ -57,22 +56,12 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
     if not status:
         return
     require_current_daemon(root, status)
-    findings = [finding for finding in findings_of(status) if finding["service"] in instances]
-    lines = finding_lines(status, filter(_matters_after_move, findings))
-    lines += early_deaths(status, instances).values()
+    lines = move_warnings(status, instances)
     for line in lines:
         print(f"warning: {line}", file=sys.stderr)
     if lines and has_stacks and sys.stdin.isatty():
         print(f"the move begins in {MOVE_WARNING_S:g} s: Ctrl-C cancels it", file=sys.stderr)
         time.sleep(MOVE_WARNING_S)
-
-
-def _matters_after_move(finding: FindingStatus) -> bool:
-    from opensvc_hb.admin.services.move_outcome import is_bad_compose_file, is_low_space
-
-    is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
-    may_start_nowhere = is_bad_compose_file(finding) or is_low_space(finding)
-    return is_local_data or may_start_nowhere or finding["id"] == "node-unlike"
 
 
 def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:

@@ -1,1 +1,1 @@
-"""hbmgr web: the state of the cluster as a page in a browser, for people who do not log in. It only reads."""
+"""hbmgr web: the state of the cluster as a page in a browser. With `--buttons` it gives a few orders."""

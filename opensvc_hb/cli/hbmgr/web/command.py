@@ -1,24 +1,33 @@
-"""`hbmgr web`: reads its options, gives up root's rights, and serves until it is ended."""
+"""`hbmgr web`: reads its options, gives up root's rights, and serves until it is ended.
+
+`hbmgr web enable` and `disable` have systemd do that on all nodes, or end it.
+"""
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import grp
 import json
 import os
 import pwd
 import re
 import ssl
+import sys
 import time
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
 from typing import Optional
 
-from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
+from opensvc_hb.admin.cluster.web_page import PORT, WantedPage, disable_page, enable_page
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value
+from opensvc_hb.cli.hbmgr.asking import NoCluster
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
+from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
+from opensvc_hb.cli.hbmgr.web.orders import Orders
 from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
-from opensvc_hb.daemon.access.rights import WEB_USER
+from opensvc_hb.daemon.access.rights import BUTTONS_GROUP, WEB_USER
 from opensvc_hb.daemon.journal.histories import local_histories
 from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics_text
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvocation
@@ -38,21 +47,76 @@ class CannotServe(HbError):
     """The server cannot start."""
 
 
+def _run(options: argparse.Namespace, root: Root) -> ExitCode:
+    for name, is_valid in _valid_options(options.what).items():
+        if getattr(options, name) and not is_valid:
+            command = f"hbmgr web {options.what or 'without enable'}"
+            raise WrongInvocation(f"web: --{name.replace('_', '-')} does not go with {command}")
+    if options.what is None:
+        return serve(options, root)
+    terminal = Terminal(options)
+
+    def change() -> ExitCode:
+        from opensvc_hb.admin.requests import cluster_members  # a server would keep all its modules
+
+        if not (root.hb / "nodes").exists():
+            raise NoCluster
+        session = terminal.session(root, cluster_members(root))
+        return enable_page(session, _wanted(options)) if options.what == "enable" else disable_page(session)
+
+    return terminal.run(change)
+
+
+def _valid_options(what: Optional[str]) -> dict[str, bool]:
+    of_page = ("listen", "password_file", "certificate", "certificate_key", "buttons")
+    validity = dict.fromkeys(of_page, what != "disable")
+    return {**validity, "new_password": what == "enable", "yes": bool(what), "dry_run": bool(what)}
+
+
+def _wanted(options: argparse.Namespace) -> WantedPage:
+    host, port = ("", PORT) if options.listen is None else parse_address(options.listen)
+    if options.new_password and options.password_file:
+        raise WrongInvocation("web enable: give --new-password or --password-file, not both")
+    if options.certificate_key and not options.certificate:
+        raise WrongInvocation("web --certificate-key: it goes with --certificate")
+    password_file, certificate, certificate_key = (
+        str(path.absolute()) if path else ""
+        for path in (options.password_file, options.certificate, options.certificate_key)
+    )
+    return WantedPage(
+        host=host,
+        port=port,
+        has_buttons=options.buttons,
+        certificate=certificate,
+        certificate_key=certificate_key,
+        password_file=password_file,
+        password=_read_password(options.password_file) if password_file else "",
+        renews_password=options.new_password,
+        shows_password=sys.stdout.isatty() and options.format != "json",
+    )
+
+
 def serve(options: argparse.Namespace, root: Root) -> ExitCode:
     """Serve the pages until a signal ends this process."""
-    address = parse_address(options.listen)
+    listen = f"127.0.0.1:{PORT}" if options.listen is None else options.listen
+    address = parse_address(listen)
     password = _read_password(options.password_file) if options.password_file else ""
     if not password and not is_loopback(address[0]):
         raise WrongInvocation(
-            f"web --listen {options.listen}: other machines reach this address, "
+            f"web --listen {listen}: other machines reach this address, "
             "so a password is needed: --password-file FILE"
         )
     tls_context = _tls_context(options.certificate, options.certificate_key)
+    if options.buttons and not password:
+        raise WrongInvocation("web --buttons: a page that acts needs a password: --password-file FILE")
+    if options.buttons and tls_context is None and not is_loopback(address[0]):
+        raise WrongInvocation("web --buttons: the network could read the password: --certificate FILE")
+    actions = Orders(root).actions if options.buttons else None
     try:
-        server = WebServer(address, build_pages(root), password, tls_context)
+        server = WebServer(address, build_pages(root, options.buttons), password, tls_context, actions)
     except OSError as error:
-        raise CannotServe(f"web --listen {options.listen}: {error.strerror or error}") from error
-    _drop_root()
+        raise CannotServe(f"web --listen {listen}: {error.strerror or error}") from error
+    _drop_root(options.buttons)
     host = f"[{address[0]}]" if ":" in address[0] else address[0]
     print(f"http{'s' if tls_context else ''}://{host}:{server.server_address[1]}/", flush=True)
     if password and tls_context is None and not is_loopback(address[0]):
@@ -62,15 +126,17 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def build_pages(root: Root) -> dict[str, Page]:
+def build_pages(root: Root, has_buttons: bool = False) -> dict[str, Page]:
     """Return all that the server has, by path."""
     # Read once, because an upgrade replaces these files.
     style = read_asset("page.css")
     js_text = read_asset("page.js")
+    buttons_text = read_asset("buttons.js")
     return {
-        "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
+        "/": Page(lambda: _status_html(root, has_buttons), STATUS_CACHE_S),
         "/page.css": Page(lambda: style, 0.0, "text/css"),
         "/page.js": Page(lambda: js_text, 0.0, "text/javascript"),
+        "/buttons.js": Page(lambda: buttons_text, 0.0, "text/javascript"),
         "/report": Page(lambda: page_of_this_node(root, query_status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
         "/status.json": Page(lambda: json.dumps(query_status(root)), STATUS_CACHE_S, "application/json"),
         "/metrics": Page(lambda: _metrics_text(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
@@ -119,20 +185,24 @@ def _tls_context(certificate: Optional[Path], key: Optional[Path]) -> Optional[s
     return tls_context
 
 
-def _drop_root() -> None:
-    """Drop root privileges, which the pages do not need."""
+def _drop_root(has_buttons: bool) -> None:
+    """Drop root privileges. The daemon sees by the groups that remain whether this page may give orders."""
     if os.geteuid() != 0:
         return
     try:
         user = pwd.getpwnam(WEB_USER)
     except KeyError:
         raise CannotServe(f"web: the user {WEB_USER} is missing: useradd --system {WEB_USER}") from None
-    os.setgroups([])
+    try:
+        os.setgroups([grp.getgrnam(BUTTONS_GROUP).gr_gid] if has_buttons else [])
+    except KeyError:
+        remedy = f"groupadd --system {BUTTONS_GROUP} && hbmgr reload"
+        raise CannotServe(f"web: the group {BUTTONS_GROUP} is missing: {remedy}") from None
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)
 
 
-def _status_html(root: Root) -> str:
+def _status_html(root: Root, has_buttons: bool) -> str:
     try:
         status = query_status(root)
         resource_statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
@@ -142,7 +212,7 @@ def _status_html(root: Root) -> str:
             nodes += read_nodes(root.hb / "nodes")
         return failure_page(node_name(), nodes, str(error), time.time())
     histories = local_histories(root.log / "hb.journal", JOURNAL_TAIL_BYTES)
-    return status_page(status, resource_statuses, histories, time.time())
+    return status_page(status, resource_statuses, histories, time.time(), has_buttons)
 
 
 def _metrics_text(root: Root) -> str:
@@ -153,10 +223,15 @@ def _metrics_text(root: Root) -> str:
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
-    add_value(parser, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480)", default="127.0.0.1:8480")
+    what_help = "on all nodes, with TLS and a password; without this word, serve here until Ctrl-C"
+    parser.add_argument("what", nargs="?", choices=("enable", "disable"), help=what_help)
+    add_flag(parser, "--buttons", "let the page switch, retry, dismiss, and set standby and online")
+    add_flag(parser, "--new-password", "with enable: replace the password")
+    add_value(parser, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480; with enable, all addresses)")
     add_file(parser, "--password-file", "needed for an address that others reach")
     add_file(parser, "--certificate", "PEM; the page is served by TLS")
     add_file(parser, "--certificate-key", "if it has a file of its own")
+    add_plan_options(parser)
 
 
-COMMANDS = {"web": Command(serve, _add_options)}
+COMMANDS = {"web": Command(_run, _add_options)}

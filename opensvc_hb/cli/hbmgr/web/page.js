@@ -79,7 +79,8 @@ async function refresh() {
     // not location.href: fetch refuses an address that has a password
     const answer = await fetch(location.origin + location.pathname, { signal: request.signal });
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (!answer.ok || !find("#page", page)) showLost(`The server answers with the status ${answer.status}.`);
+    if (answer.status === 429) showLost(page.body.textContent);
+    else if (!answer.ok || !find("#page", page)) showLost(`The server answers with the status ${answer.status}.`);
     else if (hasState(page) || !hasState(document)) show(page);
     else showLost(find("#verdict p", page).textContent);
   } catch {

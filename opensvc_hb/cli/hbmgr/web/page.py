@@ -13,7 +13,9 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
+from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.encoding import decode_status
@@ -39,6 +41,7 @@ def status_page(
     status_by_service: Mapping[str, Any],  # each service's cached resource status on this node, with its age
     histories: Mapping[str, History],
     now_s: float,
+    has_buttons: bool = False,
 ) -> str:
     """Return the page; services with a problem come first."""
     document = escape_document(document)
@@ -50,7 +53,7 @@ def status_page(
     for name in sorted(services, key=lambda name: (not is_problem(conditions[name]), name)):
         evaluation = status_by_service.get(services[name]["service"])
         history = histories.get(name, History(name))
-        rows.append(service_row(document, name, nodes, evaluation, history, now_s))
+        rows.append(service_row(document, name, nodes, evaluation, history, now_s, has_buttons))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ_MAX)
     verdict = verdict_of(document)
     running_count = sum(bool(runs_on(service)) for service in services.values())
@@ -62,9 +65,9 @@ def status_page(
         level=_colour(verdict["level"], conditions),
         headline=escape(_headline(document, conditions)),
         summary=f"{running_count} of {len(services)} services run, {verdict_html}",
-        nodes="".join(_node_heading(document, node) for node in nodes),
+        nodes="".join(_node_heading(document, node, has_buttons) for node in nodes),
         services="".join(rows),
-        alarms="".join(_alarms_html(document)),
+        alarms="".join(_alarms_html(document, has_buttons)),
         links="".join(_links_html(document)),
         moves="".join(_move_html(event, now_s) for event in group_by_event(outages)[:MOVES_SHOWN_MAX]),
     )
@@ -116,7 +119,7 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
     return verdict["text"].capitalize()
 
 
-def _node_heading(document: NodeStatus, node: str) -> str:
+def _node_heading(document: NodeStatus, node: str, has_buttons: bool) -> str:
     state = document["phase"] if node == document["node"] else peer_text(document["peers"][node]["liveness"])
     css = "" if state in ("running", "alive") else "bad"
     if node in document.get("standby", ()):
@@ -124,16 +127,18 @@ def _node_heading(document: NodeStatus, node: str) -> str:
         css = "warn"
     service_count = sum(node in runs_on(service) for service in document["services"].values())
     text = state if css else f"up, runs {service_count}"
-    return f'<div class="node {css}">{escape(_short_name(document, node))}<small>{escape(text)}</small></div>'
+    label = f"<span>{escape(_short_name(document, node))}<small>{escape(text)}</small></span>"
+    return f'<div class="node {css}">{label}{node_button(document, node) if has_buttons else ""}</div>'
 
 
-def _alarms_html(document: NodeStatus) -> Iterator[str]:
+def _alarms_html(document: NodeStatus, has_buttons: bool) -> Iterator[str]:
     for entry in entries_of(document):
         brief, remedy = brief_of(entry)
         advice = "".join(f"<p>{escape(part)}</p>" for part in (brief.follows, brief.step) if part)
         command = "" if remedy is None else f"<code>{escape(str(remedy))}</code>"
         css_class = "bad" if entry.is_alarm else "warn"
-        yield f'<li class="{css_class}"><strong>{escape(brief.wrong)}</strong>{advice}{command}</li>'
+        buttons = alarm_buttons(document, entry) if has_buttons else ""
+        yield f'<li class="{css_class}"><strong>{escape(brief.wrong)}</strong>{advice}{command}{buttons}</li>'
     for remark in remarks_of(document):
         yield f'<li class="warn">{escape(remark)}</li>'
 
@@ -143,7 +148,8 @@ def _links_html(document: NodeStatus) -> Iterator[str]:
     for device in dict.fromkeys(link["device"] for link in document["links"]):
         links = [link for link in document["links"] if link["device"] == device]
         faults = [f"{link['status'].lower()} from {link['node']}" for link in links if link["status"] != "UP"]
-        yield _list_item("bad" if faults else "good", device, ", ".join(dict.fromkeys(faults)) or "up")
+        name, details = ("witness", [device]) if links[0]["type"] == LinkType.ETCD.value else (device, [])
+        yield _list_item("bad" if faults else "good", name, ", ".join(dict.fromkeys(faults)) or "up", details)
 
 
 def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:

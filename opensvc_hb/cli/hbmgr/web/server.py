@@ -1,7 +1,10 @@
-"""The server of `hbmgr web`: it answers GET with one of a few pages, and nothing else.
+"""The server of `hbmgr web`: it answers GET with one of a few pages, and POST with one of a few actions.
 
 A client has `CONNECTION_S` seconds for everything, and `CONNECTIONS_MAX` clients are served at a time. A page
 is at most a few seconds old: however many clients load it, the daemon is queried once.
+
+A browser sends the password with each request, whichever site has caused it. So an action also needs the
+browser's word that the request comes from our own page.
 
 Runs in: a thread for each connection.
 """
@@ -12,6 +15,7 @@ import base64
 import contextlib
 import hmac
 import ipaddress
+import json
 import socket
 import socketserver
 import ssl
@@ -22,7 +26,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Callable, Mapping, NamedTuple, Optional
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, WrongInvocation
 
 # A page may load resources only from this server, and inline scripts are forbidden.
 CONTENT_POLICY = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'"
@@ -30,6 +34,12 @@ CONNECTIONS_MAX = 32
 CONNECTION_S = 15.0
 ERROR_CACHE_S = 1.0  # after a repair the page must soon be back
 WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
+GUESSES_MAX = 5  # the different wrong passwords that one address may try within `GUESS_PERIOD_S`
+GUESS_PERIOD_S = 60.0
+BODY_BYTES_MAX = 4096
+
+# Gets the fields of a POST and the client's address, and returns the answer's fields; raises HbError.
+Action = Callable[[Mapping[str, object], str], Mapping[str, object]]
 
 
 class Page(NamedTuple):
@@ -59,10 +69,12 @@ class WebServer(ThreadingHTTPServer):
         pages: Mapping[str, Page],  # the pages to serve, by URL path
         password: str = "",  # the HTTP basic auth password, for any user name; "" for none
         context: Optional[ssl.SSLContext] = None,  # the TLS settings; None for plain HTTP
+        actions: Optional[Mapping[str, Action]] = None,  # by URL path; None for a server that only reads
     ) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-        self.password = password
+        self.guard = PasswordGuard(password) if password else None
         self.context = context
+        self.actions = actions
         self._pages = {path: _CachedPage(page) for path, page in pages.items()}
         self._connection_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _RequestHandler)
@@ -131,6 +143,36 @@ class _CachedPage:
             return self._answer
 
 
+class PasswordGuard:
+    """Checks passwords. After too many wrong ones it checks none from that address for a while."""
+
+    def __init__(self, password: str) -> None:
+        self._password = password.encode()
+        self._lock = threading.Lock()
+        # By network and digest, when a wrong password first came. A display that repeats an old password
+        # guesses nothing, and must not lock the other users of its address out.
+        self._tried_at: dict[tuple[str, int], float] = {}
+
+    def find_refusal(self, header: Optional[str], address: str) -> Optional[Answer]:
+        needed = Answer(HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n")
+        if header is None:
+            return needed
+        given = _password_of(header)
+        # One machine can choose among all addresses of its IPv6 network.
+        network = str(ipaddress.ip_network((address, 64), strict=False)) if ":" in address else address
+        with self._lock:
+            now = time.monotonic()
+            self._tried_at = {key: at for key, at in self._tried_at.items() if now - at < GUESS_PERIOD_S}
+            if sum(source == network for source, _ in self._tried_at) >= GUESSES_MAX:
+                text = "Too many wrong passwords have come from your address: wait a minute.\n"
+                return Answer(HTTPStatus.TOO_MANY_REQUESTS, text)
+            if hmac.compare_digest(given, self._password):
+                return None
+            self._tried_at.setdefault((network, hash(given)), now)
+        time.sleep(WRONG_PASSWORD_DELAY_S)
+        return needed
+
+
 class _RequestHandler(BaseHTTPRequestHandler):
     server: WebServer
     server_version = "hbmgr"
@@ -141,13 +183,51 @@ class _RequestHandler(BaseHTTPRequestHandler):
 
     do_HEAD = do_GET  # noqa: N815 - http.server calls it by this name
 
+    def do_POST(self) -> None:
+        # Read first: if a connection is closed with unread data, the client may lose the answer.
+        length = self.headers.get("Content-Length", "")
+        is_short = length.isdecimal() and len(length) < 10 and int(length) <= BODY_BYTES_MAX
+        body = self.rfile.read(int(length)) if is_short else b""
+        self._send_answer(self._find_origin_refusal() or self._find_refusal() or self._act(body))
+
+    def _find_origin_refusal(self) -> Optional[Answer]:
+        host = self.headers.get("Host", "")
+        # Without TLS here, a proxy on this machine may have added it.
+        own_origins = [f"https://{host}"] if self.server.context else [f"https://{host}", f"http://{host}"]
+        is_same_site = self.headers.get("Sec-Fetch-Site", "same-origin") == "same-origin"
+        if self.headers.get("Origin") in own_origins and is_same_site:
+            return None
+        return Answer(HTTPStatus.FORBIDDEN, "This server takes orders only from its own page.\n")
+
+    def _act(self, body: bytes) -> Answer:
+        if self.server.actions is None:
+            text = "This page only reads. To give it buttons: hbmgr web enable --buttons\n"
+            return Answer(HTTPStatus.FORBIDDEN, text)
+        action = self.server.actions.get(self.path)
+        if action is None:
+            return Answer(HTTPStatus.NOT_FOUND, "There is no such action.\n")
+        try:
+            fields = json.loads(body)
+        except (ValueError, RecursionError):
+            fields = None
+        # No form can have this type.
+        if not isinstance(fields, dict) or self.headers.get_content_type() != "application/json":
+            return Answer(HTTPStatus.BAD_REQUEST, "An action needs a short JSON object.\n")
+        try:
+            return Answer(HTTPStatus.OK, json.dumps(action(fields, self._visitor)), "application/json")
+        except HbError as error:
+            status = HTTPStatus.BAD_REQUEST if isinstance(error, WrongInvocation) else HTTPStatus.CONFLICT
+            return Answer(status, f"{error}\n")
+
+    @property
+    def _visitor(self) -> str:
+        """The client's address. A socket for both protocols reports an IPv4 address in the form of IPv6."""
+        address = ipaddress.ip_address(self.client_address[0].partition("%")[0])
+        return str(getattr(address, "ipv4_mapped", None) or address)
+
     def _find_refusal(self) -> Optional[Answer]:
-        if self.server.password:
-            if _password_matches(self.headers.get("Authorization", ""), self.server.password):
-                return None
-            if "Authorization" in self.headers:
-                time.sleep(WRONG_PASSWORD_DELAY_S)
-            return Answer(HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n")
+        if self.server.guard is not None:
+            return self.server.guard.find_refusal(self.headers.get("Authorization"), self._visitor)
         if not is_loopback(_host_of(self.headers.get("Host", ""))):
             # Reject other host names: by DNS rebinding, another site could read this page in a browser.
             return Answer(HTTPStatus.FORBIDDEN, "Without a password this server is called localhost.\n")
@@ -166,6 +246,8 @@ class _RequestHandler(BaseHTTPRequestHandler):
         }
         if answer.status is HTTPStatus.UNAUTHORIZED:
             headers["WWW-Authenticate"] = 'Basic realm="hbmgr web", charset="UTF-8"'
+        if answer.status is HTTPStatus.TOO_MANY_REQUESTS:
+            headers["Retry-After"] = f"{GUESS_PERIOD_S:.0f}"
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
@@ -176,15 +258,15 @@ class _RequestHandler(BaseHTTPRequestHandler):
         """Log nothing, because a page that is requested every few seconds would fill the log."""
 
 
-def _password_matches(header: str, password: str) -> bool:
+def _password_of(header: str) -> bytes:
+    """Return the password in an Authorization header; empty if it has none."""
     auth_scheme, _, credentials = header.partition(" ")
     if auth_scheme.lower() != "basic":
-        return False
+        return b""
     try:
-        given_password = base64.b64decode(credentials, validate=True).partition(b":")[2]
+        return base64.b64decode(credentials, validate=True).partition(b":")[2]
     except ValueError:  # not base64, or not even ASCII
-        return False
-    return hmac.compare_digest(given_password, password.encode())
+        return b""
 
 
 def _host_of(header: str) -> str:

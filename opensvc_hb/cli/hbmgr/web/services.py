@@ -7,6 +7,7 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import local_moment
 from opensvc_hb.cli.hbmgr.text import detail_texts
+from opensvc_hb.cli.hbmgr.web.buttons import cell_button
 from opensvc_hb.core.reporting.history import History, Moment
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
@@ -74,6 +75,7 @@ def service_row(
     last_status: Optional[Mapping[str, Any]],  # its resources' cached status on this node, with the age
     history: History,
     now_s: float,
+    has_buttons: bool = False,
 ) -> str:
     """Return the HTML of a service's row, which a click opens."""
     service = document["services"][name]
@@ -85,7 +87,10 @@ def service_row(
     if condition and history.outages and history.outages[-1].end is None:
         remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
     since_on = {run.node: f"since {moment_text(run.begin, now_s)}" for run in history.runs if run.end is None}
-    cells_html = "".join(_node_cell(service, node, condition, since_on.get(node, "")) for node in nodes)
+    cells_html = ""
+    for node in nodes:
+        button = cell_button(document, name, node) if has_buttons else ""
+        cells_html += _node_cell(service, node, condition, since_on.get(node, ""), button)
     details = [*_readiness_texts(service), *detail_texts(document["node"], service)]
     details_html = "".join(f"<p>{escape(text)}</p>" for text in details)
     return (
@@ -96,7 +101,7 @@ def service_row(
     )
 
 
-def _node_cell(service: ServiceStatus, node: str, condition: str, since_text: str) -> str:
+def _node_cell(service: ServiceStatus, node: str, condition: str, since_text: str, button: str) -> str:
     state = states_of(service).get(node, "")
     readiness = service.get("readiness", {}).get(node)
     if readiness is not None and state == "STOPPED":
@@ -110,7 +115,7 @@ def _node_cell(service: ServiceStatus, node: str, condition: str, since_text: st
         since_text = ""
     elif is_problem(condition):
         css_class = "bad"
-    return f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small></span>'
+    return f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small>{button}</span>'
 
 
 def _readiness_texts(service: ServiceStatus) -> list[str]:

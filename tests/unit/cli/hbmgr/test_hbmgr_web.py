@@ -1,4 +1,4 @@
-"""hbmgr web: a read-only page with access control, robust against misbehaving clients."""
+"""hbmgr web: a page with access control, robust against misbehaving clients."""
 
 import base64
 import http.client
@@ -26,19 +26,20 @@ def serve():
     """Start servers that end with the test; returns how one is asked."""
     servers = []
 
-    def begin(password="", context=None, made=None, **pages):
+    def begin(password="", context=None, made=None, actions=None, **pages):
         made = (
             made
             or {f"/{name}": Page(make, 3600) for name, make in pages.items()}
             or {"/": Page(lambda: "<p>é</p>", 3600)}
         )
-        server = WebServer(LOOPBACK, made, password, context)
+        server = WebServer(LOOPBACK, made, password, context, actions)
         servers.append(server)
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}).start()
 
-        def ask(path="/", method="GET", **headers):
+        def ask(path="/", method="GET", body=None, **headers):
             connection = http.client.HTTPConnection(*server.server_address, timeout=20)
-            connection.request(method, path, headers={name.title(): value for name, value in headers.items()})
+            headers = {name.title().replace("_", "-"): value for name, value in headers.items()}
+            connection.request(method, path, body, headers)
             answer = connection.getresponse()
             text = answer.read().decode()
             connection.close()
@@ -53,14 +54,63 @@ def serve():
         server.server_close()
 
 
-def test_web_server_accepts_only_get_and_head_requests(serve):
+def basic(password):
+    return f"Basic {base64.b64encode(f'me:{password}'.encode()).decode()}"
+
+
+def post(ask, body="{}", **changes):
+    """Send an order as the page does, except for the changed headers."""
+    origin = "http://{}:{}".format(*ask.address)
+    headers = {"origin": origin, "content_type": "application/json", "authorization": basic("sesame")}
+    headers = {name: value for name, value in {**headers, **changes}.items() if value is not None}
+    return ask("/order", "POST", body, **headers)[:2]
+
+
+@pytest.mark.parametrize(
+    ("changes", "status"),
+    [
+        ({"authorization": None}, 401),
+        ({"authorization": basic("other")}, 401),
+        ({"origin": None}, 403),
+        ({"origin": "null"}, 403),
+        ({"origin": "http://127.0.0.1:1"}, 403),
+        ({"sec_fetch_site": "same-site"}, 403),
+        ({"content_type": "text/plain"}, 400),
+        ({"body": "[]"}, 400),
+        ({"body": "{"}, 400),
+    ],
+)
+def test_action_needs_the_password_the_own_origin_and_json(serve, monkeypatch, changes, status):
+    monkeypatch.setattr(web_server, "WRONG_PASSWORD_DELAY_S", 0)
+    visitors = []
+    ask = serve("sesame", actions={"/order": lambda _fields, visitor: visitors.append(visitor) or {}})
+    assert (post(ask, **changes)[0], ask("/order", authorization=basic("sesame"))[0]) == (status, 404)
+    assert visitors == []
+    assert (post(ask), visitors) == ((200, "{}"), ["127.0.0.1"])
+
+
+def test_address_that_guesses_is_refused_even_with_the_right_password_for_a_while(monkeypatch):
+    monkeypatch.setattr(web_server, "WRONG_PASSWORD_DELAY_S", 0)
+    guard = web_server.PasswordGuard("sesame")
+    for number in range(web_server.GUESSES_MAX):
+        assert guard.find_refusal(basic(number), f"2001:db8::{number}").status == 401
+        assert guard.find_refusal(basic("the old one"), "192.0.2.1").status == 401
+    assert guard.find_refusal(basic("sesame"), "2001:db8::99").status == 429
+    assert guard.find_refusal(basic("sesame"), "192.0.2.1") is None
+    monkeypatch.setattr(web_server, "GUESS_PERIOD_S", 0)
+    assert guard.find_refusal(basic("sesame"), "2001:db8::99") is None
+
+
+def test_web_server_without_buttons_accepts_only_get_and_head_requests(serve):
     ask = serve()
     status, text, answer = ask()
     assert (status, text) == (200, "<p>é</p>")
     assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
     assert ask(method="HEAD")[:2] == (200, "")
     assert ask("/etc/passwd")[0] == 404
-    assert ask(method="POST")[0] == 501
+    assert ask(method="PUT")[0] == 501
+    status, text = post(ask)
+    assert (status, text.startswith("This page only reads")) == (403, True)
 
 
 def test_status_page_is_rendered_once_for_all_concurrent_viewers(serve):
@@ -159,6 +209,8 @@ def test_web_listen_address_is_parsed_and_invalid_one_is_refused():
         (("--password-file", "{folder}/none"), "cannot be read"),
         (("--certificate", "{folder}/open"), "cannot be used"),
         (("--certificate-key", "{folder}/open"), "it goes with --certificate"),
+        (("--buttons",), "a page that acts needs a password"),
+        (("--buttons", "--listen", "0.0.0.0:0", "--password-file", "{folder}/word"), "--certificate FILE"),
     ],
 )
 def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, message):
@@ -166,6 +218,8 @@ def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, mess
     (tmp_path / "open").write_text("sesame\n")
     (tmp_path / "open").chmod(0o644)
     (tmp_path / "empty").touch(0o600)
+    (tmp_path / "word").touch(0o600)
+    (tmp_path / "word").write_text("sesame\n")
     with pytest.raises(HbError, match=re.escape(message)) as refused:
         run(["web", *(word.format(folder=tmp_path) for word in words)])
     assert "\n" not in str(refused.value)

@@ -24,7 +24,7 @@ def service(n1="STARTED", n2="STOPPED", target="on", **more):
 
 
 def document(*alarms, liveness="alive", is_dead=False, **services):
-    link = {"node": "n2", "device": "eth1", "status": "UP" if liveness == "alive" else "DOWN"}
+    link = {"node": "n2", "type": "net", "device": "eth1", "status": "UP" if liveness == "alive" else "DOWN"}
     return {
         "node": "n1",
         "phase": "running",
@@ -139,3 +139,9 @@ def test_service_row_shows_where_the_service_could_go_and_why_not():
     readiness = {"n2": {"answer": "not ready", "cause": "no image", "fix": "docker pull db"}}
     text = words(document(db=service(readiness=readiness)))
     assert "running not ready n2: not ready: no image; there: docker pull db" in text
+
+
+def test_page_calls_an_etcd_the_witness():
+    status = document(db=service())
+    status["links"].append({"node": "n2", "type": "etcd", "device": "https://192.0.2.9:2379", "status": "UP"})
+    assert "eth1 up witness up https://192.0.2.9:2379" in words(status)

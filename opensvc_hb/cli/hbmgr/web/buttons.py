@@ -1,0 +1,166 @@
+"""Which buttons does the page offer, and what does each say before it acts? Pure.
+
+A button is only an offer. The daemon judges the order as it judges a typed one, and may refuse it.
+"""
+
+from __future__ import annotations
+
+from html import escape
+from typing import NamedTuple, Sequence
+
+from opensvc_hb.admin.services.move_outcome import move_warnings
+from opensvc_hb.daemon.access.page_orders import Button, PageOrder
+from opensvc_hb.errors import WrongInvocation
+from opensvc_hb.node.finding.briefs.choice import brief_of
+from opensvc_hb.node.finding.entries import Entry
+from opensvc_hb.node.findings import entries_of
+from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+
+_FAILED_STATES = ("START_FAILED", "STOP_FAILED")
+
+
+class Preview(NamedTuple):
+    """The question that precedes an order."""
+
+    question: str
+    label: str  # of the button that agrees
+    effects: Sequence[str]
+    warnings: Sequence[str] = ()
+
+
+def cell_button(status: NodeStatus, name: str, node: str) -> str:
+    """Return the HTML of the button for a service on a node; "" if there is nothing to order."""
+    service = status["services"][name]
+    states = states_of(service)
+    has_died_here = service.get("readiness", {}).get(node, {"fix": ""})["fix"] == f"hbmgr retry {name}"
+    if states.get(node) in _FAILED_STATES or has_died_here:
+        return _button("Retry", Button.RETRY, name)
+    is_spare = states.get(node) == "STOPPED" and node not in status.get("standby", ())
+    if is_spare and "STARTED" in states.values():
+        return _button("Switch here", Button.SWITCH, name, node)
+    return ""
+
+
+def node_button(status: NodeStatus, node: str) -> str:
+    if node in status.get("standby", ()):
+        return _button("Online", Button.ONLINE, node=node)
+    return _button("Standby", Button.STANDBY, node=node) if status["peers"] else ""
+
+
+def alarm_buttons(status: NodeStatus, entry: Entry) -> str:
+    """Return the buttons that do what an alarm advises. Only its own daemon can dismiss a node's alarm."""
+    buttons = []
+    for finding in entry.findings:
+        if finding.fix and finding.fix.line == f"hbmgr retry {finding.service}":
+            buttons.append(_button(f"Retry {finding.service}", Button.RETRY, finding.service))
+    for node in _nodes_to_dismiss(entry):
+        if node == status["node"]:
+            buttons.append(_button("Dismiss", Button.DISMISS))
+        else:
+            buttons.append(f'<a data-node="{escape(node)}">Dismiss it on the page of {escape(node)}</a>')
+    return "".join(dict.fromkeys(buttons))
+
+
+def _nodes_to_dismiss(entry: Entry) -> list[str]:
+    return [each.node for each in entry.findings if each.fix and each.fix.line == "hbmgr dismiss"]
+
+
+def _button(label: str, button: Button, service: str = "", node: str = "") -> str:
+    data = f'data-button="{button.value}" data-service="{escape(service)}" data-node="{escape(node)}"'
+    return f"<button {data}>{escape(label)}</button>"
+
+
+def preview_of(status: NodeStatus, order: PageOrder) -> Preview:
+    """Return what an order would do now; raises WrongInvocation if its service or node is unknown."""
+    if order.service and order.service not in status["services"]:
+        raise WrongInvocation(f"{status['node']} has no such service any more")
+    if order.node and order.node not in (status["node"], *status["peers"]):
+        raise WrongInvocation("the cluster has no such node any more")
+    return _PREVIEWS[order.button](status, order)
+
+
+def _switch_preview(status: NodeStatus, order: PageOrder) -> Preview:
+    name = order.service
+    service = status["services"][name]
+    question = f"Switch {name} to {order.node}?"
+    sources = " and ".join(node for node in runs_on(service) if node != order.node)
+    if not sources:
+        return Preview(question, "Switch", [f"{name} runs on no other node now, so nothing will move."])
+    effects = [f"{name} stops on {sources}, and then starts on {order.node}. Its clients wait meanwhile."]
+    if service.get("copy_age_s"):
+        effects.append("Its data are copied first.")
+    related = _related_services(status, name)
+    if related:
+        effects.append(f"These related services may move or restart with it: {', '.join(related)}.")
+    warnings = [*_unready_texts(status, name, [order.node]), *move_warnings(status, [name])]
+    return Preview(question, "Switch", effects, warnings)
+
+
+def _related_services(status: NodeStatus, name: str) -> list[str]:
+    """Return the running services that relations tie to this one, also through a third one."""
+    pairs = [
+        {other, relation["service"]}
+        for other, service in status["services"].items()
+        for relation in service.get("relations", ())
+    ]
+    related = {name}
+    while further := {each for pair in pairs if pair & related for each in pair} - related:
+        related |= further
+    return sorted(other for other in related - {name} if runs_on(status["services"].get(other, {})))
+
+
+def _unready_texts(status: NodeStatus, name: str, nodes: Sequence[str]) -> list[str]:
+    """Return why these nodes are not ready for a service; nothing if one of them is."""
+    answers = status["services"][name].get("readiness", {})
+    answers = {node: answers[node] for node in nodes if node in answers}
+    if any(each["answer"] == "ready" for each in answers.values()):
+        return []
+    return [f"{node} may not be able to run {name}: {each['cause']}" for node, each in answers.items()]
+
+
+def _standby_preview(status: NodeStatus, order: PageOrder) -> Preview:
+    node = order.node
+    names = [name for name, service in status["services"].items() if node in runs_on(service)]
+    effects = [f"{node} starts no service until you bring it online again, not even if another node fails."]
+    warnings = move_warnings(status, names)
+    if names:
+        effects.insert(0, f"These services move to another node, and their clients wait: {', '.join(names)}.")
+        effects.append("If a service cannot move, the standby is called off.")
+    for name in names:
+        warnings += _unready_texts(status, name, status["services"][name]["nodes"])
+    if node != status["node"] and status["peers"][node]["liveness"] != "alive":
+        warnings.append(f"{node} is not heard. It obeys when it returns; this order takes nothing over.")
+    return Preview(f"Put {node} into standby?", "Standby", effects, warnings)
+
+
+def _online_preview(_status: NodeStatus, order: PageOrder) -> Preview:
+    effects = [
+        f"{order.node} can run services again, and starts those that wait for it.",
+        "A running service moves there only if its own settings ask for that, as failback does.",
+    ]
+    return Preview(f"Bring {order.node} online?", "Online", effects)
+
+
+def _retry_preview(_status: NodeStatus, order: PageOrder) -> Preview:
+    effects = [
+        f"The cluster forgets the failures of {order.service}, and tries the failed start or stop again.",
+        "If the cause is not repaired, it will fail again.",
+    ]
+    return Preview(f"Retry {order.service}?", "Retry", effects)
+
+
+def _dismiss_preview(status: NodeStatus, _order: PageOrder) -> Preview:
+    node = status["node"]
+    alarms = [brief_of(entry)[0].wrong for entry in entries_of(status) if node in _nodes_to_dismiss(entry)]
+    effects = [*alarms, "These alarms end, and the history keeps the events. No service is touched."]
+    question = f"Dismiss the alarms of {node} about the past?"
+    return Preview(question, "Dismiss", effects if alarms else ["No such alarm is left."])
+
+
+_PREVIEWS = {
+    Button.SWITCH: _switch_preview,
+    Button.STANDBY: _standby_preview,
+    Button.ONLINE: _online_preview,
+    Button.RETRY: _retry_preview,
+    Button.DISMISS: _dismiss_preview,
+}

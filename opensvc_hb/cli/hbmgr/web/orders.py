@@ -1,0 +1,97 @@
+"""How does a button reach the daemon? The browser gets a preview, gives the order, and polls its progress.
+
+An order may take minutes, and a connection only seconds. So a thread waits for the daemon's answer.
+
+Runs in: the server's threads, and a thread for each order.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import threading
+from dataclasses import dataclass
+from typing import Mapping, Optional
+
+from opensvc_hb.admin.services.move_outcome import failed_start_lines
+from opensvc_hb.cli.hbmgr.status.waiting import waiting_text
+from opensvc_hb.cli.hbmgr.web.buttons import preview_of
+from opensvc_hb.cli.hbmgr.web.server import Action
+from opensvc_hb.daemon.access.page_orders import Button, PageOrder
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon, query_status, require_current_daemon
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import escape_document, sanitize
+
+RUNNING_MAX = 8  # the unit limits the threads
+KEPT_MAX = 100
+_MOVES = (Button.SWITCH, Button.STANDBY)
+_UNKNOWN_TEXT = "The result is not known here: see the state on the page, or hbmgr events"
+
+
+@dataclass
+class _GivenOrder:
+    order: PageOrder
+    result: Optional[Mapping[str, object]] = None  # set once, by the order's thread
+
+
+class Orders:
+    """The orders that this server has given."""
+
+    def __init__(self, root: Root) -> None:
+        self._root = root
+        self._lock = threading.Lock()
+        self._given: dict[str, _GivenOrder] = {}  # by ticket, the oldest first
+
+    @property
+    def actions(self) -> Mapping[str, Action]:
+        return {"/preview": self._preview, "/order": self._give, "/progress": self._progress}
+
+    def _preview(self, fields: Mapping[str, object], visitor: str) -> Mapping[str, object]:
+        order = PageOrder.of_fields({**fields, "visitor": visitor})
+        return preview_of(escape_document(query_status(self._root)), order)._asdict()
+
+    def _give(self, fields: Mapping[str, object], visitor: str) -> Mapping[str, object]:
+        given = _GivenOrder(PageOrder.of_fields({**fields, "visitor": visitor}))
+        status = query_status(self._root)  # a daemon that is down or starts gets no order
+        if given.order.button in _MOVES:
+            require_current_daemon(self._root, status)
+        ticket = secrets.token_hex(8)
+        with self._lock:
+            ended = [key for key, each in self._given.items() if each.result is not None]
+            if len(self._given) - len(ended) >= RUNNING_MAX:
+                raise HbError(f"{RUNNING_MAX} orders of this page still run: wait for one of them")
+            for key in ended[:-KEPT_MAX]:
+                del self._given[key]
+            threading.Thread(target=self._await_result, args=(given,), name="order", daemon=True).start()
+            self._given[ticket] = given
+        return {"ticket": ticket}
+
+    def _await_result(self, given: _GivenOrder) -> None:
+        is_done = False
+        lines = [_UNKNOWN_TEXT]
+        try:
+            answer = query_daemon(self._root, given.order.as_fields(), COMMAND_LIMIT_S)
+            is_done = bool(answer.get("ok"))
+            lines = [str(answer.get("text") or answer.get("error") or "Done.")]
+            if not is_done and given.order.button in _MOVES:
+                with contextlib.suppress(HbError):  # the answer itself is known
+                    lines += failed_start_lines(lambda: query_status(self._root), _services_of(given.order))
+        except HbError as error:
+            lines.insert(0, str(error))
+        finally:
+            given.result = {"has_ended": True, "ok": is_done, "text": sanitize("\n".join(lines))}
+
+    def _progress(self, fields: Mapping[str, object], _visitor: str) -> Mapping[str, object]:
+        given = self._given.get(str(fields.get("ticket")))
+        if given is None:  # this server was restarted
+            return {"has_ended": True, "ok": False, "text": _UNKNOWN_TEXT}
+        text = ""
+        if given.result is None:
+            with contextlib.suppress(HbError):  # the order's thread reports a lost daemon
+                text = sanitize(waiting_text(query_status(self._root), _services_of(given.order)))
+        return given.result or {"has_ended": False, "text": text}
+
+
+def _services_of(order: PageOrder) -> Optional[list[str]]:
+    return [order.service] if order.service else None

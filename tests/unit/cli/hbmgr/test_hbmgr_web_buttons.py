@@ -1,0 +1,102 @@
+"""The buttons that the page offers for a simulated cluster, their questions, and the way of an order."""
+
+import re
+import threading
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.web import orders
+from opensvc_hb.cli.hbmgr.web.buttons import preview_of
+from opensvc_hb.cli.hbmgr.web.page import status_page
+from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.daemon.access.page_orders import Button, PageOrder
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.finding.encoding import encode_status
+from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.paths import Root
+from tests.waiting import wait_for
+from tests.web_cluster import WebCluster
+
+SWITCH = {"button": "switch", "service": "web", "node": "n2"}
+VISITOR = "192.0.2.7"
+
+
+@pytest.fixture
+def cluster():
+    return WebCluster(["web"])
+
+
+def buttons_of(status, has_buttons=True):
+    page = status_page(status, {}, {}, 0.0, has_buttons)
+    found = re.findall(r'data-button="(\w+)" data-service="(\w*)" data-node="(\w*)"', page)
+    return {" ".join(filter(None, button)) for button in found}
+
+
+def test_page_has_buttons_only_on_request(cluster):
+    assert buttons_of(cluster.status("n1"), has_buttons=False) == set()
+    assert buttons_of(cluster.status("n1")) == {"switch web n2", "standby n1", "standby n2"}
+
+
+def test_node_in_standby_gets_the_button_online_and_no_switch(cluster):
+    status = {**cluster.status("n1"), "standby": {"n2": {}}}
+    assert buttons_of(status) == {"standby n1", "online n2"}
+
+
+def test_silent_node_gets_no_switch_and_its_standby_has_a_warning(cluster):
+    cluster.world.kill("n2")
+    cluster.world.run(20)
+    status = cluster.status("n1")
+    assert buttons_of(status) == {"standby n1", "standby n2"}
+    assert "n2 is not heard" in preview_of(status, PageOrder(Button.STANDBY, node="n2")).warnings[0]
+    assert "n2 may not be able" in preview_of(status, PageOrder(Button.STANDBY, node="n1")).warnings[0]
+
+
+def test_failed_start_gets_the_button_retry(cluster):
+    cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
+    cluster.world.command("n1", "web", Verb.SWITCH)
+    cluster.world.run(10)
+    assert "retry web" in buttons_of(cluster.status("n1"))
+
+
+@pytest.mark.parametrize(("node", "has_button"), [("n1", True), ("n2", False)])
+def test_past_alarm_is_dismissed_on_the_page_of_its_own_node(cluster, node, has_button):
+    status = cluster.status("n1")
+    crash = Finding.of("daemon-crashed", WARNING, command("hbmgr", "dismiss"))._replace(node=node)
+    status["findings"] = [encode_status(crash)]
+    assert ("dismiss" in buttons_of(status)) is has_button
+    assert ("Dismiss it on the page of n2" in status_page(status, {}, {}, 0.0, True)) is not has_button
+
+
+def test_question_of_a_switch_names_both_nodes_and_the_related_services():
+    status = WebCluster(["web", "db", "cache", "mail"]).status("n1")
+    status["services"]["db"]["relations"] = [{"service": "web"}, {"service": "cache"}]
+    preview = preview_of(status, PageOrder(Button.SWITCH, "web", "n2"))
+    assert preview.effects[0].startswith("web stops on n1, and then starts on n2.")
+    assert (preview.effects[1].endswith(": cache, db."), preview.warnings) == (True, [])
+    with pytest.raises(HbError, match="no such service"):
+        preview_of(status, PageOrder(Button.SWITCH, "shop", "n2"))
+
+
+def test_order_is_in_progress_until_the_daemon_answers_and_few_run_at_once(cluster, monkeypatch, tmp_path):
+    may_answer = threading.Event()
+    requests = []
+
+    def query_daemon(_root, request, _limit_s):
+        requests.append(request)
+        may_answer.wait(60)
+        return {"ok": False, "error": "web: it stays here"}
+
+    monkeypatch.setattr(orders, "query_daemon", query_daemon)
+    monkeypatch.setattr(orders, "query_status", lambda _root: cluster.status("n1"))
+    monkeypatch.setattr(orders, "RUNNING_MAX", 1)
+    actions = orders.Orders(Root(tmp_path)).actions
+    ticket = actions["/order"]({**SWITCH, "visitor": "192.0.2.99", "force": True}, VISITOR)
+    assert not actions["/progress"](ticket, VISITOR)["has_ended"]
+    with pytest.raises(HbError, match="still run"):
+        actions["/order"](SWITCH, VISITOR)
+    may_answer.set()
+    wait_for(lambda: actions["/progress"](ticket, VISITOR)["has_ended"], "the order has ended")
+    result = actions["/progress"](ticket, VISITOR)
+    assert (result["ok"], result["text"]) == (False, "web: it stays here")
+    assert requests == [{"request": "page-order", **SWITCH, "visitor": VISITOR}]
+    assert "not known" in actions["/progress"]({"ticket": "of an earlier server"}, VISITOR)["text"]
