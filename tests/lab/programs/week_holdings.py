@@ -10,6 +10,8 @@ import os
 import re
 import sys
 
+SIGKILL_BIT = 1 << 8
+
 
 def read(path):
     with contextlib.suppress(OSError), open(path) as file:
@@ -20,9 +22,17 @@ def read(path):
 def has_processes(unit):
     """The group of a template's instance lies in a slice of its own."""
     slices = ("system.slice", f"system.slice/system-{unit.partition('@')[0]}.slice")
-    return any(
-        "populated 1" in read(f"/sys/fs/cgroup/{name}/{unit}.service/cgroup.events") for name in slices
-    )
+    for name in slices:
+        for group, _subgroups, _files in os.walk(f"/sys/fs/cgroup/{name}/{unit}.service"):
+            if any(map(can_run, read(f"{group}/cgroup.threads").split())):
+                return True
+    return False
+
+
+def can_run(thread):
+    """A killed process that hangs on its disk never runs its program again."""
+    masks = re.findall(r"(?:SigPnd|ShdPnd):\s*(\w+)", read(f"/proc/{thread}/status"))
+    return bool(masks) and not any(int(mask, 16) & SIGKILL_BIT for mask in masks)
 
 
 def holdings(services, devices):

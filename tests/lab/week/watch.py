@@ -91,6 +91,7 @@ class Watch(contextlib.ExitStack):
         self._looks: dict[str, list[Look]] = {node: [] for node in launchers}
         self._judged_at = now_s()
         self._excused: set[str] = set()
+        self._excused_mounts: set[str] = set()  # the nodes whose mounts do not count
         self._programs: dict[str, subprocess.Popen] = {}
         self._is_over = threading.Event()
         for node, launcher in launchers.items():
@@ -130,6 +131,15 @@ class Watch(contextlib.ExitStack):
         finally:
             self._excused.remove(node)
 
+    @contextlib.contextmanager
+    def excusing_mounts(self, node: str) -> Iterator[None]:
+        """A node that is cut off from its disk cannot unmount it. The judge then looks at the data."""
+        self._excused_mounts.add(node)
+        try:
+            yield
+        finally:
+            self._excused_mounts.remove(node)
+
     def _forget(self, node: str) -> None:
         """End the node's spans. This is no answer of the node, so it has no time of a question."""
         self._looks[node].append(Look(0.0, now_s(), frozenset()))
@@ -153,8 +163,11 @@ class Watch(contextlib.ExitStack):
                 answer = program.stdout.readline().decode()
                 if not answer.endswith("\n"):
                     return
+                held = answer.split()
+                if node in self._excused_mounts:
+                    held = [part for part in held if not part.endswith(":mount")]
                 if not was_excused and node not in self._excused:
-                    self._looks[node].append(Look(asked_at, now_s(), frozenset(answer.split())))
+                    self._looks[node].append(Look(asked_at, now_s(), frozenset(held)))
 
     def _end(self, node: str, thread: threading.Thread) -> None:
         self._is_over.set()

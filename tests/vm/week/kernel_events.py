@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
+from typing import Iterator
 
 from tests.lab.week.machine_events import cut_all_cables
-from tests.lab.week.week_base import type_on
+from tests.lab.week.week_base import WAKING_LIMIT_S, type_on
 from tests.nodes import on_each
 from tests.vm.vm import Vm
 from tests.vm.week.kernel_week import KernelWeek, SharedDiskWeek
@@ -36,10 +38,26 @@ def lose_some_packets(week: KernelWeek) -> None:
 
 def isolate_active_node(week: KernelWeek) -> None:
     """With its only cable the node also loses its data disk, or the disk's other copy."""
-    week.set_cable(week.active, is_connected=False)
-    week.wait_until_moved()
-    week.wait_until_served(3.0)
-    week.set_cable(week.active, is_connected=True)
+    with isolated(week):
+        week.wait_until_moved()
+        week.wait_until_served(3.0)
+
+
+@contextlib.contextmanager
+def isolated(week: KernelWeek) -> Iterator[None]:
+    """Pull the active node's cable. Its mount may stay until it is back, but no address and no program."""
+    node = week.active
+    boots = node.boots
+
+    def has_given_up() -> bool:
+        state = node.known_states(week.bed.service).get(node.name)
+        return node.boots > boots or state in ("STOPPED", "FROZEN_STOP")
+
+    with week._watch.excusing_mounts(node.name):
+        week.set_cable(node, is_connected=False)
+        yield
+        week.set_cable(node, is_connected=True)
+        node.wait_for(has_given_up, "it is reset, or has stopped the service", WAKING_LIMIT_S)
 
 
 def take_spare_address(week: KernelWeek) -> None:
