@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import TRANSITIONAL, UP
+from opensvc_hb.core.model.states import RUNNING, TRANSITIONAL, UP
 from opensvc_hb.daemon.comparison_pace import RECHECK_S, RecheckPace
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.records import Evidence
@@ -290,7 +290,7 @@ class NodeComparer(Worker):
             self._due_at = boottime() + self._interval_s(results.cpu_s)
             self._is_incomplete = False
             self._pace.note_round(boottime(), results.cpu_s or boottime() - began_at)
-            self._note_start_errors(results)
+            self._note_start_errors(results, _cut_off(state) | _cut_off(self._published.state or state))
         self._is_incomplete = self._is_incomplete or bool(unanswered)
         if self.start_errors or self._is_incomplete:
             self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
@@ -313,11 +313,11 @@ class NodeComparer(Worker):
             )
         self._publish_document(document)
 
-    def _note_start_errors(self, results: RoundResults) -> None:
+    def _note_start_errors(self, results: RoundResults, ignored_svcnames: set[str]) -> None:
         errors: dict[str, str] = {}
         for svcname, findings in results.checked.items():
             for finding in findings:
-                if svcname and finding.prevents:
+                if svcname and finding.prevents and svcname not in ignored_svcnames:
                     errors.setdefault(svcname, short_line(finding))
         changed = {svcname for svcname, _ in errors.items() ^ self.start_errors.items()}
         self.start_errors = errors
@@ -480,3 +480,14 @@ def _warnings_in(result: Sequence[Finding]) -> list[Finding]:
 
 def _about(node: str, result: Sequence[Finding]) -> list[Finding]:
     return [finding._replace(subject=node, node=node) for finding in result]
+
+
+def _cut_off(state: NodeState) -> set[str]:
+    """Return the svcnames that are active here without a lease.
+
+    Their errors are those of the outage. They would outlast it, and send the service to another node.
+    """
+    if not state.lease.is_expired:
+        return set()
+    active = (name for name, instance in state.instances.items() if instance.state in RUNNING)
+    return {state.config.services[name].svcname for name in active if name in state.config.services}

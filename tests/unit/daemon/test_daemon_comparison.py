@@ -34,6 +34,7 @@ class Node:
         config = replace(make_config(), node=name, services={"db": Service("db", "db", nodes)})
         instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
+        self.state.lease = Record(is_expired=False)
         board = Record(
             state=self.state,
             yield_to_actions=lambda: None,
@@ -244,6 +245,16 @@ def test_start_errors_follow_the_own_check(pair):
         assert n2.comparisons.start_errors == expected
         assert n1.comparisons.start_errors == {}
     assert changes == [["db"], ["db"]]
+
+
+def test_error_of_a_service_that_has_lost_its_lease_does_not_send_it_to_another_node(pair):
+    n1, n2 = pair
+    n1.problems = [{"subject": "fs#1.scsireserv", "cause": "no answer", "fix": "", "severity": "error"}]
+    for is_expired in (False, True):
+        n1.state.lease.is_expired = is_expired
+        n1.comparisons.refresh(lambda _reply: None)
+        exchange(n1, n2)
+        assert list(n1.comparisons.start_errors) == ([] if is_expired else ["db"])
 
 
 def test_data_on_a_node_that_is_down_are_still_reported(pair):
