@@ -142,7 +142,7 @@ class Node:
             cluster=cluster,
             force=force,
             service_resources=lambda: tuple(made),
-            **self.context_changes,
+            **{"runtime": str(self.disk.folder / self.name / "run"), **self.context_changes},
         )
         kind = driver("disk.vg")
         group = kind("vg#1", converted(kind, vgname="vg1"), driver_context)
@@ -189,6 +189,9 @@ class Node:
         """Come by other initiator ports from now on: by each path, or by these."""
         for path in paths or self.disk.paths:
             self.ports[path] += 1
+        connection = self.disk.sys / "devices/connection1/iscsi_connection" / self.name
+        connection.mkdir(parents=True, exist_ok=True)
+        (connection / "local_port").write_text(f"{sum(self.ports.values())}\n")
 
     def log(self, level: str) -> Callable[[str], None]:
         """Keep the log lines."""
@@ -279,7 +282,8 @@ class Node:
             lines = "".join(f"    0x{key:x}\n" for key in kept.keys)
             return 0, f"{generation}, {len(kept.keys)} registered reservation keys follow:\n{lines}", ""
         if "--report-capabilities" in words:
-            return 0, f"  Type Mask Valid(TMV): 1\n      {TYPES[5]}: {int(self.disk.knows_our_type)}\n", ""
+            types = f"  Type Mask Valid(TMV): 1\n      {TYPES[5]}: {int(self.disk.knows_our_type)}\n"
+            return 0, f"  Persist Through Power Loss Active(PTPL_A): {int(kept.is_kept)}\n{types}", ""
         if kept.holder is None:
             return 0, f"{generation}, there is NO reservation held\n", ""
         text = f"    Key=0x{kept.holder:x}\n    scope: LU_SCOPE,  type: {TYPES[kept.type]}\n"

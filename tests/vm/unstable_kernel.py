@@ -15,16 +15,16 @@ from tests.vm.kept import kept
 from tests.vm.user_mode import UserModeVm
 
 # The lists of unstable expire after a week, and a package cache may have older ones.
-# The kernel needs a newer C library than the host may have.
-DOWNLOAD = """
+UPDATE = """
 cd "$1"; mkdir -p lists/partial cache
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 echo "deb [signed-by=$keyring check-valid-until=no] http://deb.debian.org/debian sid main" >sources.list
 apt="apt-get -qq -o Dir::Etc::SourceList=$1/sources.list -o Dir::Etc::SourceParts=- -o Acquire::Languages=none
     -o Dir::State::Lists=$1/lists -o Dir::Cache=$1/cache -o APT::Sandbox::User=root"
-$apt update; $apt download user-mode-linux libc6/sid
-for package in *.deb; do dpkg-deb --extract "$package" "$2"; done
-"""
+$apt update"""
+EXTRACT = 'for package in *.deb; do dpkg-deb --extract "$package" "$2"; done'
+# The kernel needs a newer C library than the host may have.
+DOWNLOAD = f"{UPDATE}; $apt download user-mode-linux libc6/sid\n{EXTRACT}\n"
 ADD_MODULES = """
 mount -o loop "$1" /mnt
 for folder in "$2"/usr/lib/uml/modules/*; do

@@ -26,7 +26,8 @@ def configured_key(configuration: str, wwid: str) -> KeySetting:
 
 def key_problem(setting: KeySetting, own_key: int) -> str:
     """Return why each start would fail with this setting; "" if it would not."""
-    remedy = f"write reservation_key file into {setting.section} of multipath.conf"
+    edit = f"write reservation_key file into {setting.section} of multipath.conf"
+    remedy = f"{edit}, and run: multipathd reconfigure"  # multipathd keeps the key
     if not setting.text:
         return f"mpathpersist needs a key: {remedy}"
     fixed = re.fullmatch(r"(0x[0-9a-fA-F]+)(:aptpl)?", setting.text)

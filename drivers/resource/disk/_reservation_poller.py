@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from typing import Callable, Iterable, Mapping, NamedTuple, Sequence
 
-from ._scsi_disks import ScsiDisk
+from ._nvme_commands import read_report
+from ._reservable_disks import ReservableDisk
 from ._sg_io import ReservationState
 
 # How often this node itself may raise a disk's generation between two polls, per path (status and release).
@@ -45,27 +46,29 @@ class ReservationPoller:
         """Forget what is known by disk name, because names may change with a new login."""
         self._generations.clear()
 
-    def poll(self, disks: Sequence[ScsiDisk]) -> Poll:
+    def poll(self, disks: Sequence[ReservableDisk]) -> Poll:
         """Poll each disk by its first answering path; return the worst finding."""
         return _worst_poll(self._poll_disk(disk, self._check_still_ours) for disk in disks)
 
-    def poll_other_holders(self, disks: Sequence[ScsiDisk]) -> Poll:
+    def poll_other_holders(self, disks: Sequence[ReservableDisk]) -> Poll:
         return _worst_poll(self._poll_disk(disk, self._check_foreign) for disk in disks)
 
-    def _check_foreign(self, disk: ScsiDisk, disk_state: ReservationState) -> Poll:
+    def _check_foreign(self, disk: ReservableDisk, disk_state: ReservationState) -> Poll:
         foreign_keys = [key for key in (*disk_state.keys, disk_state.holder) if key not in (None, self._key)]
         return Poll(bool(foreign_keys), f"{disk.device} is another node's" if foreign_keys else "")
 
-    def _poll_disk(self, disk: ScsiDisk, check_disk: Callable[[ScsiDisk, ReservationState], Poll]) -> Poll:
+    def _poll_disk(
+        self, disk: ReservableDisk, check_disk: Callable[[ReservableDisk, ReservationState], Poll]
+    ) -> Poll:
         problems = []
         for path in disk.paths:
             try:
-                return check_disk(disk, self._read(path))
+                return check_disk(disk, read_report(path).state if disk.is_nvme else self._read(path))
             except OSError as error:
                 problems.append(f"{path} does not answer: {error.strerror or error}")
         return Poll(False, "; ".join(problems) or f"{disk.device} has no path")
 
-    def _check_still_ours(self, disk: ScsiDisk, disk_state: ReservationState) -> Poll:
+    def _check_still_ours(self, disk: ReservableDisk, disk_state: ReservationState) -> Poll:
         last_generation = self._generations.get(disk.name)
         if self._key in disk_state.keys:
             self._generations[disk.name] = disk_state.generation

@@ -10,9 +10,9 @@ from typing import Callable, Collection, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError
 
-from .._commands import os_errors_as
-from ._reservations import DiskView, Reservations
-from ._scsi_disks import ScsiDisk
+from ._disk_views import DiskView
+from ._reservable_disks import ReservableDisk
+from ._reservations import Reservations
 
 
 class DiskSurvey(NamedTuple):
@@ -28,7 +28,7 @@ class ReservationTrial:
     """The disks of a service, as one node reaches them."""
 
     reservations: Reservations
-    disks: Sequence[ScsiDisk]
+    disks: Sequence[ReservableDisk]
     keys: Collection[int]  # the keys of all nodes in the trial
     refuses_write: Callable[[str], bool]  # as in `_write_probe`
 
@@ -53,13 +53,19 @@ class ReservationTrial:
             self.reservations.require_exclusive(self.reservations.view(view.disk))
 
     def require_refused_write(self) -> None:
+        """A standby path answers reservations, but takes neither reads nor writes. One refusal is needed."""
         for view in self._views():
+            problems = []
             for path in view.live_paths:
-                with os_errors_as(f"a write to {path.path} cannot be tried"):
+                try:
                     if not self.refuses_write(path.path):
                         raise ActionError(
                             f"{path.path} accepts a write although another node has reserved it"
                         )
+                except OSError as error:
+                    problems.append(f"a write to {path.path} cannot be tried: {error.strerror or error}")
+            if len(problems) == len(view.live_paths):
+                raise ActionError("; ".join(problems))
 
     def release(self) -> None:
         for disk in self.disks:

@@ -12,6 +12,7 @@ While a silent node may still write, a stop keeps the reservation, which then co
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import time
 from itertools import chain
@@ -32,15 +33,17 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
-from opensvc_hb.linux.storage.lockouts import Lockout, LockoutRecord
+from opensvc_hb.linux.storage.lockouts import LastingDisks, Lockout, LockoutRecord
 
 from .._commands import os_errors_as
 from .._findings import findings_of
+from ._disk_views import OUR_TYPE_TEXT, DiskView, key_text
+from ._known_connections import KnownConnections
 from ._multipath_keys import configured_key, key_problem
+from ._reservable_disks import FoundDisks, ReservableDisk, claimed_above, disks_below
 from ._reservation_poller import Poll, ReservationPoller
 from ._reservation_trial import DiskSurvey, ReservationTrial
-from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
-from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below
+from ._reservations import Reservations, key_of_node
 from ._sg_io import read_reservation
 from ._write_probe import refuses_write
 
@@ -98,7 +101,7 @@ class DiskScsireserv(Resource):
 
     def status(self) -> Status:
         self.has_lapsed = False
-        if not self._has_tool(SG_PERSIST):
+        if self._lacks_tool():
             return self.report(Status.NA, NO_TOOL.text)
         try:
             found_disks = self._find_disks()
@@ -117,7 +120,7 @@ class DiskScsireserv(Resource):
             yield from (finding._replace(keyword="scsireserv") for finding in self._start_obstacles())
 
     def _start_obstacles(self) -> list[Finding]:
-        if not self._has_tool(SG_PERSIST):
+        if self._lacks_tool():
             return [NO_TOOL]
         try:
             scan = self._find_disks()
@@ -126,7 +129,7 @@ class DiskScsireserv(Resource):
         problems = [f"{device} takes no reservations: set scsireserv = false" for device in scan.unsupported]
         return findings_of(Severity.ERROR, problems) + self._disk_obstacles(scan.disks)
 
-    def _disk_obstacles(self, disks: Sequence[ScsiDisk]) -> list[Finding]:
+    def _disk_obstacles(self, disks: Sequence[ReservableDisk]) -> list[Finding]:
         maps = [disk for disk in disks if disk.is_multipath]
         findings = self._multipath_findings(maps) if maps else []
         return findings + findings_of(Severity.ERROR, map(self._reservations().obstacle, disks))
@@ -146,20 +149,20 @@ class DiskScsireserv(Resource):
     def trial(self, devices: Sequence[str], keys: Sequence[int]) -> ReservationTrial:
         return ReservationTrial(self._reservations(), self._require_disks(devices), keys, self.refuses_write)
 
-    def _require_disks(self, devices: Sequence[str]) -> Sequence[ScsiDisk]:
+    def _require_disks(self, devices: Sequence[str]) -> Sequence[ReservableDisk]:
         scan = disks_below(devices, self.sys_path)
         if scan.unsupported:
-            raise ActionError(f"{scan.unsupported[0]} is no SCSI disk")
+            raise ActionError(f"{scan.unsupported[0]} takes no reservations")
         if not scan.disks:
             raise ActionError("no block device of the service is found")
-        if not self._has_tool(SG_PERSIST):
+        if not all(disk.is_nvme for disk in scan.disks) and not self._has_tool(SG_PERSIST):
             raise ActionError(NO_TOOL.text)
         return scan.disks
 
     def start(self) -> None:
         """Reserve every disk, or none."""
         self.activated = False
-        if not self._has_tool(SG_PERSIST):
+        if self._lacks_tool():
             raise ActionError(NO_TOOL.text)
         scan = self._find_disks()
         if scan.unsupported:
@@ -173,10 +176,10 @@ class DiskScsireserv(Resource):
         reservations = self._reservations()
         was_kept = self.lockout is Lockout.KEPT
         self._record(Lockout.STARTED if self._must_lock_out() else Lockout.NONE)
-        changed_disks: list[ScsiDisk] = []
+        self._record_lasting([])
+        changed_disks: list[ReservableDisk] = []
         try:
-            for disk in scan.disks:
-                self._reserve_disk(reservations, disk, changed_disks)
+            views = [self._reserve_disk(reservations, disk, changed_disks) for disk in scan.disks]
         except ActionError:
             if self.lockout is Lockout.STARTED:
                 self._record(Lockout.KEPT)
@@ -185,6 +188,14 @@ class DiskScsireserv(Resource):
                     reservations.try_release(disk)
             raise
         self.activated = was_kept or bool(changed_disks)
+        with contextlib.suppress(ActionError):  # without the record, the node is only reset sooner
+            self._record_lasting([view.disk.name for view in views if reservations.outlasts_power_cut(view)])
+
+    def _record_lasting(self, disk_names: Sequence[str]) -> None:
+        """Tell the guardian for which disks it may wait (`core/lease/replica_wait.py`)."""
+        rids = [resource.rid for resource in self.context.service_resources()]
+        with os_errors_as("the reserved disks cannot be recorded"):
+            LastingDisks(self.context.runtime, self.context.svcname).write(self.rid, disk_names, rids)
 
     @property
     def _lockout_record(self) -> LockoutRecord:
@@ -208,6 +219,10 @@ class DiskScsireserv(Resource):
         if self.lockout is not Lockout.KEPT or view.holder != self.key:
             return False
         return not claimed_above(view.disk, self.sys_path, self.is_in_use)
+
+    def keep(self) -> None:
+        """Do what a stop does while a node is silent. No command goes to the disks, which may hang."""
+        self._record(Lockout.KEPT)
 
     @property
     def is_lockout_over(self) -> bool:
@@ -233,6 +248,8 @@ class DiskScsireserv(Resource):
             view = reservations.view(disk)
             if not view.has_lapsed(self.key):
                 continue
+            # A registration that hangs could arrive after a takeover, and let the queued writes through.
+            self._record_lasting([])
             # Asked last, because a disk may take longer to answer than a lease lasts.
             if not self._ask_permit().get("may_reserve"):
                 raise ActionError(f"{disk.device} is not reserved: another node may have taken over")
@@ -249,10 +266,11 @@ class DiskScsireserv(Resource):
 
         The next node's start preempts the unreachable ones, and aborts this node's pending commands.
         """
-        if not self._has_tool(SG_PERSIST):
+        if self._lacks_tool():
             self.context.info(f"{self.label} is already down")
             return
         reservations = self._reservations()
+        self._record_lasting([])
         if self.lockout is not Lockout.NONE:
             is_urgent = self.stop_by is None  # the daemon may hang
             self._record(Lockout.KEPT if is_urgent or self._must_lock_out() else Lockout.NONE)
@@ -283,15 +301,18 @@ class DiskScsireserv(Resource):
 
     def held(self) -> tuple[str, ...]:
         """Return the reachable disks on which this node is still registered."""
-        if not self._has_tool(SG_PERSIST):
+        if self._lacks_tool():
             return ()
         reservations = self._reservations()
         try:
             disks = self._find_disks().disks
         except TimedOutError:  # the disks are unreachable, and the next start preempts this node's key
             return ()
-        views = [view for view in map(reservations.view, disks) if not self._is_kept(view)]
-        return tuple(f"SCSI reservation of {view.disk.device}" for view in views if view.has_registration)
+        views = (reservations.view(disk, is_status=True) for disk in disks)
+        held_disks = (view.disk for view in views if view.has_registration and not self._is_kept(view))
+        return tuple(
+            f"{'NVMe' if disk.is_nvme else 'SCSI'} reservation of {disk.device}" for disk in held_disks
+        )
 
     def watch(self, was_reserved: bool) -> Callable[[], Poll]:
         """Return a function that checks quickly whether our disks are still reserved for us."""
@@ -307,10 +328,10 @@ class DiskScsireserv(Resource):
         return self._make_poller(poller.poll_other_holders, poller.forget_generations)
 
     def _make_poller(
-        self, poll_disks: Callable[[Sequence[ScsiDisk]], Poll], forget_state: Callable[[], None]
+        self, poll_disks: Callable[[Sequence[ReservableDisk]], Poll], forget_state: Callable[[], None]
     ) -> Callable[[], Poll]:
         """Return a function that polls the disks with `poll_disks`, and finds them again if they change."""
-        disks: list[ScsiDisk] = []
+        disks: list[ReservableDisk] = []
         sysfs_paths: dict[str, Path] = {}
         scanned_at = float("-inf")
 
@@ -340,10 +361,20 @@ class DiskScsireserv(Resource):
         """Return a device's resolved path in sysfs, which names its bus, session and LUN."""
         return (self.sys_path / "class/block" / Path(device).name).resolve()
 
+    def _lacks_tool(self) -> bool:
+        """Tell whether sg_persist is missing, unless all disks are known to be NVMe."""
+        if self._has_tool(SG_PERSIST):
+            return False
+        try:
+            disks = self._find_disks().disks
+        except ActionError:
+            return True
+        return not disks or not all(disk.is_nvme for disk in disks)
+
     def _has_tool(self, name: str) -> bool:
         return shutil.which(name, path=self.tools_path) is not None
 
-    def _multipath_findings(self, maps: Sequence[ScsiDisk]) -> list[Finding]:
+    def _multipath_findings(self, maps: Sequence[ReservableDisk]) -> list[Finding]:
         if not self._has_tool("mpathpersist"):
             fix = install_command("multipath-tools")
             return [Finding("mpathpersist is not installed", fix)]
@@ -370,11 +401,14 @@ class DiskScsireserv(Resource):
         nodes = (*self.context.nodes, *self.context.drpnodes)
         node_by_key: dict[int, str] = {key_of_node(node): node for node in nodes}
         node_by_key[self.key] = self.context.node
-        return Reservations(self.context, self.key, node_by_key, abort=not self.options["no_preempt_abort"])
+        connections = KnownConnections(self.context.runtime, self.sys_path, self.key)
+        return Reservations(
+            self.context, self.key, node_by_key, not self.options["no_preempt_abort"], connections
+        )
 
-    def _disk_status(self, disk: ScsiDisk) -> Status:
+    def _disk_status(self, disk: ReservableDisk) -> Status:
         reservations = self._reservations()
-        disk_view = reservations.view(disk)
+        disk_view = reservations.view(disk, is_status=True)
         for path in disk_view.paths:
             if path.problem:
                 self.say(path.problem)
@@ -407,14 +441,16 @@ class DiskScsireserv(Resource):
             self.say(f"{disk.device}: {reservations.owner(other_key)} is registered, too, and can write")
         return Status.WARN if disk_view.unregistered_paths or foreign_keys else Status.UP
 
-    def _reserve_disk(self, reservations: Reservations, disk: ScsiDisk, changed: list[ScsiDisk]) -> None:
-        """Reserve one disk. It is added to `changed` before the first change."""
+    def _reserve_disk(
+        self, reservations: Reservations, disk: ReservableDisk, changed: list[ReservableDisk]
+    ) -> DiskView:
+        """Reserve one disk, and return its new view. It is added to `changed` before the first change."""
         view = reservations.view(disk)
         if not view.live_paths:
             raise ActionError("; ".join(path.problem for path in view.paths))
         if view.is_exclusive(self.key):
             self.context.info(f"{disk.device} is already reserved for {self.context.node}")
-            return
+            return view
         owners = [reservations.owner(other_key) for other_key in view.other_keys(self.key)]
         if self.key in view.keys and self._may_share_key(view):
             owners.append(f"a node with the prkey of this one ({key_text(self.key)}), or {OLD_PORT_TEXT}")
@@ -432,13 +468,13 @@ class DiskScsireserv(Resource):
                 f"{remedy}"
             )
         changed.append(disk)
-        reservations.acquire(disk, view, must_register=not busy_devices)
+        return reservations.acquire(disk, view, must_register=not busy_devices)
 
     def _may_share_key(self, disk_view: DiskView) -> bool:
         """Tell whether another node may use our key, because node.conf was copied with its `prkey`."""
         return self.context.reservation_key is not None and not disk_view.has_registration
 
-    def _clear_former_ports(self, reservations: Reservations, disk: ScsiDisk) -> None:
+    def _clear_former_ports(self, reservations: Reservations, disk: ReservableDisk) -> None:
         """Remove registrations of former ports from a released disk, unless that could do harm."""
         disk_view = reservations.view(disk)
         if self.key not in disk_view.keys:

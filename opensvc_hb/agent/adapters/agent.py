@@ -21,6 +21,7 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.monitoring.checks import SharedResults
+from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
 from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, file_holdings, protect
@@ -117,6 +118,7 @@ class Agent(abc.ABC):
             service = self.loader().running(svcname)
             for application in belongings_of(service).values():
                 application.complete_kill()
+            keep_reservations(service, VERIFY_PROBE_LIMIT_S)
             return probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
         except HbError:  # the probe that follows reports the error
             return False

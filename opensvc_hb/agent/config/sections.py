@@ -355,7 +355,7 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
 RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
     _bool_keyword(
         "scsireserv",
-        "Reserve the disks of the resource (SCSI-3 persistent reservations), so that no other "
+        "Reserve the disks of the resource (SCSI-3 or NVMe reservations), so that no other "
         "node can write to them: docs/3-run/disks.md.",
         aliases=("scsi_reserve",),
     ),

@@ -3,9 +3,10 @@
 A reservation that the file has gained since the start is left to `hbmgr protect`: a node whose file lacks the
 line could not take the disk over.
 
-It also releases the disks of a stopped service, once they need not lock a silent node out.
+It also releases the disks of a stopped service, once they need not lock a silent node out. That includes a
+service that the guardian has ended.
 
-Runs in: a worker of the daemon's runner, after a status.
+Runs in: a worker of the daemon's runner, around a status.
 """
 
 from __future__ import annotations
@@ -16,8 +17,19 @@ from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.aggregate import ServiceStatus
+from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.core.model.states import Avail
 from opensvc_hb.errors import HbError
+
+
+def keep_reservations(service: Service, limit_s: float) -> None:
+    """If the guardian has left only the reservations of a service, let them count as stopped."""
+    reservations: list[Any] = [member.resource for member in service.reservations]
+    others = tuple(member for member in service.members if member.resource not in reservations)
+    if reservations and probe_leftovers(service._replace(members=others), limit_s).avail is Avail.DOWN:
+        for reservation in reservations:
+            reservation.keep()
 
 
 def end_lockouts(loader: Loader, service: Service) -> None:

@@ -1,6 +1,7 @@
 """Must a reservation outlast its service? It must while a silent node may still write to the disks.
 
 The daemon answers that at the start. The answer is kept in a file, so a stop needs no daemon.
+Another file tells the guardian which reservations also outlast a power cut of their array.
 """
 
 from __future__ import annotations
@@ -8,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import enum
 from pathlib import Path
-from typing import NamedTuple
+from typing import Collection, NamedTuple
 
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 
 
@@ -56,3 +57,29 @@ class LockoutRecord(NamedTuple):
             run_file.put(spare_path, lockout.value.encode())
         else:
             run_file.remove(spare_path)
+
+
+class LastingDisks(NamedTuple):
+    """The disks that a service's start has reserved, and whose array keeps that through a power cut."""
+
+    runtime: str
+    svcname: str
+
+    @property
+    def _folder(self) -> str:
+        return f"{self.runtime}/lasting-disks/{self.svcname}"
+
+    def read(self) -> set[str]:
+        """Return the kernel's names of the disks."""
+        names: set[str] = set()
+        for rid in names_in(self._folder):
+            names.update(text_of(f"{self._folder}/{rid}").split())
+        return names
+
+    def write(self, rid: str, names: Collection[str], all_rids: Collection[str]) -> None:
+        """Record one reservation's disks, and forget those of resources that are gone; raises OSError."""
+        for old_rid in names_in(self._folder):
+            if old_rid == rid or old_rid not in all_rids:
+                run_file.remove(f"{self._folder}/{old_rid}")
+        if names:
+            run_file.put(f"{self._folder}/{rid}", " ".join(names).encode())

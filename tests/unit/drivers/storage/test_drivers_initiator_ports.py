@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import errno
+
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Status
@@ -187,6 +190,29 @@ def test_check_predicts_reservation_failures_before_start(tmp_path, multipath):
     node.multipath_settings = ""
     multipath.knows_our_type = False
     assert checked(node.resources()[0]) == (
-        "mpathpersist needs a key: write reservation_key file into the defaults of multipath.conf",
+        "mpathpersist needs a key: write reservation_key file into the defaults of multipath.conf, "
+        "and run: multipathd reconfigure",
         "/dev/mapper/mpatha does not know reservations of the kind write exclusive, registrants only",
     )
+
+
+@pytest.mark.parametrize(
+    ("answers", "problem"),
+    [
+        (("standby", True), ""),
+        (("standby", "standby"), "cannot be tried"),
+        (("standby", False), "accepts a write"),
+    ],
+)
+def test_trial_passes_over_a_standby_path_if_another_path_refuses_the_write(multipath, answers, problem):
+    def refuses_write(path):
+        answer = answers[multipath.paths.index(path.removeprefix("/dev/"))]
+        if answer == "standby":
+            raise OSError(errno.EIO, "Input/output error")
+        return answer
+
+    reservation = Node(multipath, "deb1").resources()[0]
+    reservation.refuses_write = refuses_write
+    trial = reservation.trial([multipath.device], [])
+    with pytest.raises(ActionError, match=problem) if problem else contextlib.nullcontext():
+        trial.require_refused_write()

@@ -9,6 +9,7 @@ import pytest
 from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.node.paths import Root
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 
@@ -129,3 +130,43 @@ def test_line_that_was_added_after_the_start_neither_reserves_nor_moves(disk):
     disk.registrations.forget()
     owner.started_service = SimpleNamespace(reservations=[])
     assert (owner.monitor(), disk.keys) == (Status.WARN, [])
+
+
+def test_status_only_reads_except_once_after_a_new_login(disk):
+    owner = Owner(disk)
+    for _ in range(2):
+        generation = disk.registrations.generation
+        assert owner.monitor() is Status.UP
+        assert len(owner.resources()[0].held()) == 1
+        assert disk.registrations.generation == generation
+        owner.log_in_anew()
+        assert owner.monitor() is Status.UP
+        assert disk.registrations.generation > generation
+
+
+def lasting_disks(node):
+    context = node.resources()[0].context
+    return LastingDisks(context.runtime, context.svcname).read()
+
+
+def test_guardian_learns_of_a_reservation_that_outlasts_a_power_cut_until_the_stop(disk):
+    owner = Owner(disk)
+    assert lasting_disks(owner) == {disk.device.removeprefix("/dev/")}
+    owner.in_use = False
+    stop(owner)
+    assert lasting_disks(owner) == set()
+
+
+def test_guardian_learns_nothing_of_an_array_that_refuses_to_keep_reservations(disk):
+    disk.refused_options = {"--param-aptpl"}
+    assert lasting_disks(Owner(disk)) == set()
+
+
+def test_guardian_may_not_wait_from_the_moment_at_which_a_disk_is_registered_in_place(disk):
+    """That registration could hang, and arrive with the queued writes after a takeover."""
+    owner = Owner(disk)
+    disk.registrations.forget()
+    seen = []
+    owner.gate = lambda words: "--register-ignore" in words and seen.append(lasting_disks(owner))
+    assert owner.monitor() is Status.UP
+    assert (seen, lasting_disks(owner)) == ([set()], set())

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from typing import NamedTuple
 
 import pytest
 
-from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts
+from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, keep_reservations
 from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.node.paths import Root
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 
@@ -125,3 +127,22 @@ def test_start_succeeds_while_the_kept_disk_is_being_released(disk):
     node.gate = lambda words: "--preempt-abort" in words and keeper.monitor()
     start(node, cluster=True)
     assert (disk.holder, node.writes_on_all_paths) == (node.key, True)
+
+
+class Members(NamedTuple):
+    """Stands in for a service."""
+
+    members: tuple
+    reservations: tuple
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_reservation_that_the_guardian_has_left_counts_as_stopped_if_nothing_else_is_left(disk, is_released):
+    node = Taker(disk, "deb1")
+    reservation, group = node.resources()
+    group.held = lambda: () if is_released else ("logical volume vg1/lv1",)
+    members = (ServiceResource(reservation, "disk"), ServiceResource(group, "disk"))
+    keep_reservations(Members(members, members[:1]), limit_s=60.0)
+    assert node.monitor()[0] is (Status.DOWN if is_released else Status.UP)
+    node.answer = HEARD
+    assert (node.monitor()[1] == (), disk.keys == []) == (is_released, is_released)

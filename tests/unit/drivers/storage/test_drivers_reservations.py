@@ -23,7 +23,7 @@ def recorded():
 
 
 def test_recorded_sg_persist_keys_and_reservations_are_parsed():
-    reservations = module("disk._reservations")
+    reservations = module("disk._scsi_commands")
     keys = [
         reservations.parse_keys(text)
         for line, text, status in recorded()
@@ -41,13 +41,13 @@ def test_recorded_sg_persist_keys_and_reservations_are_parsed():
 def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
     refused = [(line.split()[2], status) for line, _, status in recorded() if status]
     assert refused == [("--reserve", 24), ("--reserve", 24), ("--in", 6), ("--release", 24)]
-    assert module("disk._reservations").UNIT_ATTENTION == 6
+    assert module("disk._scsi_commands").UNIT_ATTENTION == 6
 
 
 @pytest.mark.slow
 @given(st.text())
 def test_any_sg_persist_output_is_parsed_without_crash(text):
-    reservations = module("disk._reservations")
+    reservations = module("disk._scsi_commands")
     assert all(isinstance(key, int) for key in reservations.parse_keys(text))
     assert len(reservations.parse_reservation(text)) == 2
 
@@ -115,20 +115,20 @@ def sysfs(tmp_path):
     ],
 )
 def test_device_is_resolved_to_underlying_disks(sysfs, devices, disks, others):
-    found = module("disk._scsi_disks").disks_below(devices, sysfs.top)
+    found = module("disk._reservable_disks").disks_below(devices, sysfs.top)
     assert ([disk.device for disk in found.disks], list(found.unsupported)) == (disks, others)
 
 
 def test_multipath_device_is_resolved_with_its_paths(sysfs):
-    (disk,) = module("disk._scsi_disks").disks_below(["/x/dm-0"], sysfs.top).disks
+    (disk,) = module("disk._reservable_disks").disks_below(["/x/dm-0"], sysfs.top).disks
     assert (disk.paths, disk.is_multipath) == (("/dev/sdb", "/dev/sdc"), True)
 
 
 def test_disk_counts_as_in_use_only_if_topmost_device_stacked_on_it_is_in_use(sysfs):
-    scsi_disks = module("disk._scsi_disks")
-    (disk,) = scsi_disks.disks_below(["/x/dm-0"], sysfs.top).disks
-    assert scsi_disks.claimed_above(disk, sysfs.top, lambda device: device == "/dev/dm-1") == ("vg-lv",)
-    assert scsi_disks.claimed_above(disk, sysfs.top, lambda device: device == "/dev/dm-0") == ()
+    finder = module("disk._reservable_disks")
+    (disk,) = finder.disks_below(["/x/dm-0"], sysfs.top).disks
+    assert finder.claimed_above(disk, sysfs.top, lambda device: device == "/dev/dm-1") == ("vg-lv",)
+    assert finder.claimed_above(disk, sysfs.top, lambda device: device == "/dev/dm-0") == ()
 
 
 def reserving(tmp_path, devices, recorder=None, **changes):

@@ -1,7 +1,8 @@
-"""Which SCSI disks are below a block device, on which paths, and is anything above them in use?
+"""Which SCSI or NVMe disks are below a block device, on which paths, and is anything above them in use?
 
 Answers from sysfs alone. A volume, a partition or an encrypted device leads down to
 its disks; a multipath device is one disk with several paths.
+The kernel hides the paths of an NVMe disk.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from typing import Callable, Iterable
 
 from opensvc_hb.linux.storage.disks import DiskKind, disk_named, through_multipath
 
+_NVME_BUSES = ("nvme", "nvme-subsystem")
+
 
 @dataclass(frozen=True)
-class ScsiDisk:
+class ReservableDisk:
     """A disk that takes reservations."""
 
     device: str  # the disk's device node, such as /dev/sda or /dev/mapper/mpatha
@@ -22,36 +25,41 @@ class ScsiDisk:
     paths: tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
     is_multipath: bool = False
     wwid: str = ""  # the ID by which multipath.conf names a multipath device
+    is_nvme: bool = False
 
 
 @dataclass(frozen=True)
 class FoundDisks:
     """What is below some devices: disks by device, and what takes no reservation (`vda (virtio)`)."""
 
-    disks: tuple[ScsiDisk, ...]
+    disks: tuple[ReservableDisk, ...]
     unsupported: tuple[str, ...]
 
 
 def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
-    disks: set[ScsiDisk] = set()
-    non_scsi: set[str] = set()
+    disks: set[ReservableDisk] = set()
+    others: set[str] = set()
     named = (disk_named(Path(device).resolve().name, sys_path) for device in devices)
     pending = [disk for disk in named if disk is not None]
     while pending:
         disk = through_multipath(pending.pop())
-        if disk.kind is DiskKind.MULTIPATH:
+        if disk.kind is DiskKind.MULTIPATH and any(path.bus in _NVME_BUSES for path in disk.below):
+            others.add(f"{disk.path} (NVMe below multipathd)")
+        elif disk.kind is DiskKind.MULTIPATH:
             paths = tuple(path.path for path in disk.below)
-            disks.add(ScsiDisk(disk.path, disk.name, paths, is_multipath=True, wwid=disk.lasting_id))
+            disks.add(ReservableDisk(disk.path, disk.name, paths, is_multipath=True, wwid=disk.lasting_id))
         elif disk.below:
             pending += disk.below
         elif disk.bus == "scsi":
-            disks.add(ScsiDisk(disk.path, disk.name, (disk.path,)))
+            disks.add(ReservableDisk(disk.path, disk.name, (disk.path,)))
+        elif disk.bus in _NVME_BUSES:
+            disks.add(ReservableDisk(disk.path, disk.name, (disk.path,), is_nvme=True))
         else:
-            non_scsi.add(f"{disk.path} ({disk.bus})" if disk.bus else disk.path)
-    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(non_scsi)))
+            others.add(f"{disk.path} ({disk.bus})" if disk.bus else disk.path)
+    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(others)))
 
 
-def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> tuple[str, ...]:
+def claimed_above(disk: ReservableDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> tuple[str, ...]:
     """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
     bottom = disk_named(disk.name, sys_path)
     pending = [] if bottom is None else [bottom]

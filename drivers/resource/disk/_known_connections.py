@@ -1,0 +1,46 @@
+"""Has a path shown, since its last login, that it is registered? Then a status need not ask it again.
+
+The question is a registration, for which some arrays hold all commands of the disk and write a file. The
+answers are kept in `run/opensvc`. If one is lost, the path is only asked once more.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from pathlib import Path
+
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import text_of
+
+
+@dataclass(frozen=True)
+class KnownConnections:
+    """The paths on which one key was found registered."""
+
+    runtime: str
+    sys_path: Path
+    key: int
+
+    def has(self, path: str) -> bool:
+        try:
+            return text_of(self._file(path)) == self._connection(path)
+        except OSError:
+            return False
+
+    def note(self, path: str, is_registered: bool) -> None:
+        with contextlib.suppress(OSError):
+            if not is_registered:
+                run_file.remove(self._file(path))
+            elif not self.has(path):
+                run_file.put(self._file(path), self._connection(path).encode())
+
+    def _file(self, path: str) -> str:
+        return f"{self.runtime}/registered-paths/{Path(path).name}.{self.key:x}"
+
+    def _connection(self, path: str) -> str:
+        """A new login makes a new folder in sysfs. tgt also takes each new TCP connection for a new port."""
+        folder = self.sys_path / "class/block" / Path(path).name
+        session = (folder / "device").resolve().parent.parent
+        ports = sorted(map(text_of, session.glob("connection*/iscsi_connection/*/local_port")))
+        return " ".join([str(folder.stat().st_ino), *ports])
