@@ -22,7 +22,9 @@ _WITNESS = Spec(
 SET_UPS = {
     "witness": _WITNESS,
     "witness and DRBD": replace(_WITNESS, copies_s=0.5),
-    "NAS, reserved": replace(_WITNESS, links=_WITNESS.links.replace("etcd", "dio"), watch_s=1.0),
+    "NAS, reserved": replace(
+        _WITNESS, links=_WITNESS.links.replace("etcd", "dio"), watch_s=1.0, has_one_array=True
+    ),
 }
 
 # Each step is a line of a schedule, or a number of seconds.
@@ -60,8 +62,6 @@ def outcome(set_up: str, event: str) -> str:
     play(_BEGIN)
     starts = []
     world.on_occupied = lambda node, _service: starts.append(node)
-    if spec.watch_s:  # without its NAS, a node can end no program that writes
-        play(("action svc1 stop on deb1 hangs", "processes svc1 on deb1 stuck"))
     play(EVENTS[event])
     has_moved = bool(starts)
     world.run(2 * TIMEOUT_S)

@@ -229,7 +229,10 @@ class GuardianLoop:
         """Tell whether a wait goes on unchanged. Its scans would take the processor from the daemon."""
         if not self._only_waits() or now >= self._wait_scan_at:
             return False
-        return all(self._scanner.has_suspended_storage(name) for _, name in order.among(self._unstopped))
+        return all(
+            self._measures.releases.is_stopping(service) or self._scanner.has_suspended_storage(svcname)
+            for service, svcname in order.among(self._unstopped)
+        )
 
     def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
         """Look up what belongs to the services; return when that is due again, at the latest."""
@@ -272,7 +275,7 @@ class GuardianLoop:
         self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now, has_daemon)
         self._measures.begin(order, actions, now)
         self._measures.attend_waiting(order, observations, now)
-        self._report_waits(tuple(name for name in self._memory.waiting if name not in waited_before))
+        self._report_waits(order.among(self._memory.waiting.keys() - waited_before.keys()))
         self._update_notice(order, stopped_names, now)
         for action in actions:
             if isinstance(action, schedule.ResetNode):
@@ -296,7 +299,12 @@ class GuardianLoop:
             return max(next_at, self._release_scan_at)
         return next_at
 
-    def _report_waits(self, names: tuple[str, ...]) -> None:
+    def _report_waits(self, services: Sequence[tuple[str, str]]) -> None:
+        reserved = tuple(name for name, svcname in services if self._scanner.has_reserved_storage(svcname))
+        if reserved:
+            cause = f"only the reserved disks of {describe(reserved)} are still in use"
+            self._report(reserved, f"{cause}: the guardian waits until it can release them", alarm=True)
+        names = tuple(name for name, _ in services if name not in reserved)
         if names:
             cause = f"DRBD has suspended the writes of {describe(names)}, and nothing else of it is active"
             self._report(names, f"{cause}: the guardian waits for the other node", alarm=True)
@@ -304,7 +312,7 @@ class GuardianLoop:
     def _update_notice(self, order: GuardOrder, stopped_names: frozenset[str], now: float) -> None:
         waiting = self._memory.waiting
         if waiting and len(stopped_names.union(waiting)) == len(order.services):
-            self._notice.cancel("only replicated disks are left")
+            self._notice.cancel("only replicated or reserved disks are left")
         leftovers = {name: left for name, left in self._observer.leftovers.items() if name not in waiting}
         self._notice.update(order, leftovers, len(stopped_names) == len(order.services), now)
 

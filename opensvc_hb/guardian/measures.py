@@ -24,6 +24,7 @@ KILL_RETRY_S = 0.005
 # How often a stop is retried after a failed reset. A stop action ends sooner only if its service is killed.
 _STOP_RETRY_S = 15.0
 _RELEASE_RETRY_S = 2.0  # the least time between two releases after a wait for a replica
+_RESERVED_RELEASE_S = 600.0  # a reserved disk refuses what comes too late, so its release need not drop data
 
 
 class Report(Protocol):
@@ -209,13 +210,16 @@ class Measures:
             remains = observations[service]
             if remains.has_processes or remains.is_stopping:
                 self._scanner.kill(frozenset({svcname}))
-            if not remains.is_suspended and now >= self._release_retry_at.get(service, 0.0):
+            may_write = not remains.is_suspended or self._waits_for_reserved(service, svcname)
+            if may_write and now >= self._release_retry_at.get(service, 0.0):
                 self._release_retry_at[service] = now + _RELEASE_RETRY_S
                 self._begin_release(service, svcname, waiting[service] + schedule.LATE_RELEASE_S)
 
     def _begin_release(self, service: str, svcname: str, deadline: float) -> None:
         if service in self._released or self.releases.is_stopping(service):
             return
+        if self._waits_for_reserved(service, svcname):
+            deadline = self._clock() + _RESERVED_RELEASE_S
         left_s = deadline - self._clock()
         # On a suspended replica the release would hang, and drop the unsynced data for nothing.
         if left_s <= 0 or self._will_wait(service, svcname):
@@ -234,6 +238,10 @@ class Measures:
         return (
             order is not None and service in order.may_wait and self._scanner.has_suspended_storage(svcname)
         )
+
+    def _waits_for_reserved(self, service: str, svcname: str) -> bool:
+        order = self._memory().order
+        return order is not None and service in order.may_wait and self._scanner.has_reserved_storage(svcname)
 
     def _on_release_finished(self, job: StopResult) -> None:
         """After a failed release, the service's own stop gets the remaining time: its drivers know more."""

@@ -19,6 +19,7 @@ from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -39,9 +40,8 @@ class Leftovers(NamedTuple):
     has_stop_action: bool = False
     unanswered: tuple[str, ...] = ()  # devices without an answer yet; they count even after a successful stop
     unlisted: tuple[str, ...] = ()  # containers without their engine's answer yet; a successful stop suffices
-    is_suspended: bool = (
-        False  # only storage on suspended replicas is left, and processes that a kill reaches
-    )
+    # whether only storage on suspended replicas or reserved disks is left, and processes that a kill reaches
+    is_suspended: bool = False
 
 
 @dataclass(eq=False)
@@ -139,6 +139,7 @@ class LeftoverScanner:
         units = {name: units_of(self.holdings_of(name)) for name in svcnames}
         escaped = escaped_from(set(chain.from_iterable(units.values())))
         leftovers_by_name = {}
+        reserved_names = []
         for name in svcnames:
             processes = processes_by_name.get(name, ())
             living = [proc for proc in processes if not proc.is_stop]
@@ -155,7 +156,13 @@ class LeftoverScanner:
                 unlisted=unlisted,
                 is_suspended=not may_serve and self.has_suspended_storage(name),
             )
-        return self._with_devices(leftovers_by_name)
+            if not may_serve and self.has_reserved_storage(name):
+                reserved_names.append(name)
+        completed = self._with_devices(leftovers_by_name)
+        for name in reserved_names:
+            if completed[name].active or completed[name].unanswered:
+                completed[name] = completed[name]._replace(is_suspended=True)
+        return completed
 
     def _with_devices(self, leftovers_by_name: Mapping[str, Leftovers]) -> dict[str, Leftovers]:
         """Add the devices of those services of which nothing else is active."""
@@ -178,6 +185,11 @@ class LeftoverScanner:
 
     def has_suspended_storage(self, svcname: str) -> bool:
         return self.replicas.carry(self.holdings_of(svcname))
+
+    def has_reserved_storage(self, svcname: str) -> bool:
+        """Such a disk may hang, or only be slow. Its late writes are harmless either way."""
+        reserved_names = LastingDisks(self.processes.runtime, svcname).read()
+        return self.replicas.are_reserved(self.holdings_of(svcname), reserved_names)
 
     def holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._holdings.get(svcname, _UNKNOWN)

@@ -1,6 +1,6 @@
-"""Does all storage of a service lie on replicas whose writes DRBD has suspended?
+"""Does all storage of a service lie on replicas whose writes DRBD has suspended, or on reserved disks?
 
-Such storage cannot be released, and reaches no other node (`core/lease/replica_wait.py`). Only /proc, /sys
+Such storage harms no other node while it cannot be released (`core/lease/replica_wait.py`). Only /proc, /sys
 and names in /dev are read. If anything is unknown, the answer is no, and the node is reset. That includes
 DRBD 9, whose /proc/drbd lists no devices.
 
@@ -40,9 +40,22 @@ class SuspendedReplicas:
             minors = _SUSPENDED_MINOR.findall(text_of(self.top / "proc/drbd")) if replicas else []
             if not replicas or not replicas <= {f"drbd{minor}" for minor in minors}:
                 return False
-            return all(disk is not None and _lies_on(disk, replicas) for disk in self._disks_of(holdings))
+            return self._all_lie_on(holdings, replicas)
         except OSError:
             return False
+
+    def are_reserved(self, holdings: Sequence[Holding], reserved_names: AbstractSet[str]) -> bool:
+        """Tell whether all storage of these holdings is on the reserved disks."""
+        # For a service with replicas, the daemon has not checked that its peers keep a reservation.
+        if not reserved_names or names_of(holdings, HoldingKind.REPLICATED_DISK):
+            return False
+        try:
+            return self._all_lie_on(holdings, reserved_names)
+        except OSError:
+            return False
+
+    def _all_lie_on(self, holdings: Sequence[Holding], names: AbstractSet[str]) -> bool:
+        return all(disk is not None and _lies_on(disk, names) for disk in self._disks_of(holdings))
 
     def _replica_devices(self, holdings: Sequence[Holding]) -> set[str]:
         """Return the kernel's names of the replicas; raises OSError if udev has no link for one."""
@@ -76,7 +89,7 @@ class SuspendedReplicas:
         return disk_named((self.top / path.lstrip("/")).resolve().name, self.top / "sys")
 
 
-def _lies_on(disk: Disk, replicas: AbstractSet[str]) -> bool:
-    if disk.name in replicas:
+def _lies_on(disk: Disk, names: AbstractSet[str]) -> bool:
+    if disk.name in names:
         return True
-    return bool(disk.below) and all(_lies_on(lower, replicas) for lower in disk.below)
+    return bool(disk.below) and all(_lies_on(lower, names) for lower in disk.below)

@@ -81,6 +81,7 @@ entries = st.builds(
     followers=st.sampled_from(["", "web shop"]),
     stops_children=st.booleans(),
     has_copies=st.booleans(),
+    locks_out=st.booleans(),
     copy_gaps=st.sampled_from(["", "n2=0 n3=86400"]),
     has_down_resource=st.booleans(),
     file_unsent_to=st.sampled_from(["", "n2 n3"]),

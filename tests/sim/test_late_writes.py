@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from opensvc_hb.core.lease import replica_wait
@@ -13,7 +15,7 @@ from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET
 from opensvc_hb.sim.invariants.writes import LATE_WRITE, WriteChecker
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptRunner
-from opensvc_hb.sim.trial import Trial
+from opensvc_hb.sim.trial import Trial, draw_trial
 from tests.conversation import parse_spec
 from tests.sim.last_core import decides_on
 from tests.sim.mutants import Edit, Mutant, applied
@@ -23,6 +25,7 @@ pytestmark = pytest.mark.slow
 
 RESERVED = "watch_s=0.5"
 LATE = {("deb1", "svc1")}
+NEVER_LOCKS_OUT = Edit(reservations._has_no_writes, "return peer.confirmed_dead or", "return True or")
 
 
 class Pair:
@@ -97,8 +100,7 @@ def test_reservation_stops_a_node_that_wakes_after_the_new_owner_has_stopped(cas
     pair = play()
     assert (pair.late_writes, pair.world.nodes_running("svc1")) in ((set(), []), (set(), ["deb1"]))
     assert pair.world.reservations.holder("svc1") in (None, "deb1")
-    never_locks_out = Edit(reservations._has_no_writes, "return peer.confirmed_dead or", "return True or")
-    with broken(never_locks_out), pytest.raises(Violation, match=LATE_WRITE):
+    with broken(NEVER_LOCKS_OUT), pytest.raises(Violation, match=LATE_WRITE):
         play()
 
 
@@ -117,28 +119,99 @@ def test_node_of_the_last_release_is_locked_out_but_locks_nobody_out(older_node,
     assert (pair.late_writes, pair.world.nodes_running("svc1")) == (expected, ["deb1"])
 
 
-def isolate_with_queued_writes(has_release=False):
-    """deb1 loses its one network, and with it the reserved disk. deb2 takes over, and stops the service."""
-    pair = Pair(f"{RESERVED} holds_more=True", has_release)
-    hung_disks = pair.world.hosts["deb1"].runner.suspended
-    hung_disks.add("svc1")
-    pair.do("action svc1 stop on deb1 hangs", "cut net deb1<>deb2", "disk deb1 hangs", 10, *STOP)
-    hung_disks.clear()  # the kernel logs in again, before any heartbeat arrives
-    pair.world.on_awake()
-    return pair
+ONE_NETWORK = f"{RESERVED} has_one_array=True holds_more=True kill_s=0.05"
+ISOLATED = ("cut net deb1<>deb2", "disk deb1 hangs")
+# The kernel logs in again before any heartbeat arrives.
+RECONNECTED = ("disk all works", 0.5, "heal", 20)
+
+
+@pytest.mark.parametrize("away_s", [3.5, 4.2, 4.6, 8, 60])
+def test_node_waits_for_its_reserved_disk_while_the_network_is_away_for_all(away_s):
+    pair = Pair(ONE_NETWORK).do(*ISOLATED, "disk deb2 hangs", away_s, "heal", 2, "disk all works", 20)
+    assert (pair.world.resets_count, pair.late_writes) == (0, set())
+    assert [pair.world.state(node, "svc1") for node in pair.world.nodes_running("svc1")] == ["STARTED"]
+
+
+def test_node_that_does_not_wait_for_its_reserved_disk_is_found():
+    never_waits = Edit(replica_wait._locks_out, "return name in", "return False and name in")
+    with broken(never_waits), pytest.raises(Violation, match=NEEDLESS_RESET):
+        Pair(ONE_NETWORK).do(*ISOLATED, "disk deb2 hangs", 8)
+
+
+@pytest.mark.parametrize("case", WHILE_PAUSED)
+def test_reservation_refuses_the_writes_that_have_waited_through_a_takeover(case):
+    scene, steps = WHILE_PAUSED[case]
+
+    def play():
+        pair = Pair(f"{ONE_NETWORK} {scene}").do(
+            *ISOLATED, *("cut net deb1<>deb3",) * bool(scene), 10, *steps
+        )
+        assert pair.world.resets_count == 0
+        return pair.do(*RECONNECTED)
+
+    assert play().late_writes == set()
+    with broken(NEVER_LOCKS_OUT), pytest.raises(Violation, match=LATE_WRITE):
+        play()
+
+
+def test_new_owner_does_not_say_that_the_service_has_run_on_the_node_that_has_waited():
+    pair = Pair(ONE_NETWORK).do(*ISOLATED, 10, "heal", 1)
+    assert any("deb1: STARTED -> STOP_FAILED" in line.text for line in pair.world.log)
+    assert pair.world.hosts["deb2"].core.takeover is None
+
+
+def test_node_is_reset_if_only_its_own_reserved_disk_stays_away():
+    pair = Pair(ONE_NETWORK).do(*ISOLATED, "disk deb2 hangs", 8, "heal", 1, "disk deb2 works", 45)
+    assert (pair.world.resets_count, pair.world.nodes_running("svc1")) == (1, ["deb2"])
 
 
 @pytest.mark.usefixtures("released_cores")
-def test_node_with_a_hung_reserved_disk_must_be_reset_if_its_peer_may_release_the_disk():
-    pair = isolate_with_queued_writes()
-    assert (pair.world.resets_count, pair.late_writes) == (1, set())
-    first_line = "if not state.config.replicated or"
-    with broken(Edit(replica_wait.waiting_services, first_line, f"return ('svc1',)\n    {first_line}")):
-        pair = isolate_with_queued_writes()
-        assert (pair.world.resets_count, pair.late_writes) == (0, set())
+def test_node_with_a_hung_reserved_disk_is_reset_if_its_peer_may_release_the_disk():
+    def play():
         with decides_on({"deb2"}):
-            pair = isolate_with_queued_writes(has_release=True)
-    assert (pair.world.resets_count, pair.late_writes) == (0, LATE)
+            pair = Pair(ONE_NETWORK, has_release=True).do(*ISOLATED, 10, *STOP, *RECONNECTED)
+        return pair.world.resets_count, pair.late_writes
+
+    assert play() == (1, set())
+    with broken(Edit(replica_wait._locks_out, "return name in", "return True or name in")):
+        assert play()[1] == LATE
+
+
+def test_array_that_forgets_its_reservations_would_accept_the_writes_that_have_waited():
+    """That is why the real guardian waits only for disks whose array has promised to keep them."""
+    pair = Pair(ONE_NETWORK).do(*ISOLATED, 10)
+    pair.world.reservations.forget("svc1")
+    assert pair.do("disk all works").late_writes == LATE
+
+
+def late_writes_of_random_outages(number, older_nodes=()):
+    spec, schedule = draw_trial(Profile.COPIES, 1, number, ["network_away"])
+    spec = replace(spec, copies_s=0.0, watch_s=0.1 * spec.timeout_s, has_one_array=True, holds_more=True)
+    world, network = spec.world()
+    writes = WriteChecker(world, require)
+    world.on_occupied = writes.on_service_up
+    script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
+    with decides_on(older_nodes):
+        for script_line in schedule:
+            world.timeline.run_until(script_line.at)
+            script.do(script_line.line)
+        world.run(5 * spec.longest_timeout_s)
+    return writes.late_writes
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("released_cores")
+@pytest.mark.parametrize("number", range(12))
+@pytest.mark.parametrize("older_nodes", [(), ("deb1",), ("deb2",)], ids=["today", "deb1 older", "deb2 older"])
+def test_no_late_write_arrives_in_random_outages_of_the_one_network(number, older_nodes):
+    assert late_writes_of_random_outages(number, older_nodes) == set()
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("released_cores")
+def test_random_outages_find_a_node_that_locks_nobody_out():
+    with broken(NEVER_LOCKS_OUT), pytest.raises(AssertionError, match="writes to the disk"):
+        list(map(late_writes_of_random_outages, range(12)))
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,7 @@ from opensvc_hb.core.lease import stall
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import BeatRepeated
 from opensvc_hb.core.model.guardian_schedule import END_SHARE, RESET_SHARE
-from opensvc_hb.core.model.messages import Ack, Beat
+from opensvc_hb.core.model.messages import Ack, Beat, Entry
 from opensvc_hb.core.model.node_state import AcquiredLease, Peer, SeenPill, Takeover
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING, RUNS_OR_CHANGES, State
@@ -93,13 +93,18 @@ def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     taken = peer.acquired
     if taken is None or not taken.announced or taken.resumed or beat.incarnation > taken.incarnation:
         return peer
-    running_names = sorted(name for name, peer_entry in peer.table.items() if peer_entry.state in RUNNING)
+    running_names = sorted(name for name, peer_entry in peer.table.items() if _may_still_run(peer_entry))
     if not running_names or not peer.table_current:
         return peer
     message = f"{peer.node} is back, and still runs {', '.join(running_names)}"
     turn.journal("", "alarm", message, "its lease was acquired here meanwhile: it is told to end that")
     turn.state = replace(turn.state, takeover=Takeover(peer.node, turn.now, was_our_lease=False))
     return replace(peer, acquired=replace(taken, resumed=True))
+
+
+def _may_still_run(entry: Entry) -> bool:
+    """A node that waits for its reserved disk reports a failed stop, and the disk refuses its writes."""
+    return entry.state in RUNNING and not (entry.state is State.STOP_FAILED and entry.locks_out)
 
 
 def _clear_acked_pill(turn: Turn, peer: Peer) -> Peer:

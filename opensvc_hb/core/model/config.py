@@ -290,6 +290,11 @@ class Config:
         return tuple(name for name, service in self.services.items() if service.replicates)
 
     @cached_property
+    def has_waiting_disks(self) -> bool:
+        """Whether a service has disks for which the guardian may wait (`lease/replica_wait.py`)."""
+        return any(service.replicates or service.reserves for service in self.services.values())
+
+    @cached_property
     def relations(self) -> RelationGraph:
         by_service = {name: service.relations for name, service in self.services.items() if service.relations}
         return make_graph(by_service, {service.svcname: name for name, service in self.services.items()})

@@ -85,6 +85,8 @@ class Entry:
     # `NODE=SECONDS` for each node that gets no copies, with the sender's run time at the beginning of that
     # gap, separated by blanks. It bumps `state_sequence`; older releases do not send it.
     copy_gaps: str = ""
+    # Whether the sender reserves the disks, and keeps them while a node is silent; never in older releases.
+    locks_out: bool = False
 
     def copy_gap_since_s(self, node: str) -> Optional[int]:
         """Return the sender's run time since which a node has had no copy; None if it lacks none."""

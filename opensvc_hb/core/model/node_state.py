@@ -361,7 +361,7 @@ class Peer:
 
 @dataclass(frozen=True)
 class ReplicaWait:
-    """What a node with replicas knows while its lease is expired. Only `replica_wait` fills it."""
+    """What a node with disks that may wait knows while its lease is expired. Only `replica_wait` fills it."""
 
     peers: Mapping[str, Peer]  # the peers as they were at the expiry; empty if this daemon has not seen that
     ends_at: Optional[float] = None  # the end of the wait for all services; None while the peers are silent
@@ -463,7 +463,7 @@ class NodeState:
     run_time: RunTime = NO_RUN_TIME  # shows whether this node has gone back in time
     lease: Lease = Lease()  # this node's lease
     lease_since: Optional[float] = None  # the time since which our lease was held without a break
-    replica_wait: Optional[ReplicaWait] = None  # set while the lease is expired, if there are replicas
+    replica_wait: Optional[ReplicaWait] = None  # set while the lease is expired, if a disk may wait
     takeover: Optional[Takeover] = None  # the last takeover that the previous owner did not notice
     longer_t_sequence: int = 0  # our first heartbeat that announces a raised timeout; 0 if none was raised
     shorter_timeout_s: float = 0.0  # the shortest timeout that we announced before `longer_t_sequence`

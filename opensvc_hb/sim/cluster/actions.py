@@ -111,8 +111,8 @@ class Runner:
         self._broken_status: dict[str, ProbeStatus] = {}
         self.hidden: set[str] = set()  # services with leftover resources that no status shows
         self.killed: set[str] = set()  # killed services with resources such as mounts still active
-        self.suspended: set[str] = set()  # running services whose replica takes no writes
-        self.stranded: set[str] = set()  # killed services of which only the mount of a replica is left
+        self.suspended: set[str] = set()  # running services whose replica or reserved disk takes no writes
+        self.stranded: set[str] = set()  # killed services of which only the mount of such a disk is left
         self.unpromotable: set[str] = set()  # services whose replica is connected to one that is in use
         self._service_sets = (
             self.running,
@@ -234,7 +234,7 @@ class Runner:
 
     def occupies(self, service: str) -> bool:
         """Tell whether a service has resources up on this machine, or a start or restart running."""
-        # The mount of a replica reaches no other node, and `replicas` judges its writes.
+        # A stranded mount serves no client. `replicas` and `invariants/writes.py` judge its writes.
         is_up = service in self.running and service not in self.stranded
         return is_up or not self._running_verbs(service).isdisjoint(_STARTING_VERBS)
 

@@ -4,7 +4,7 @@ A start takes the disks of its service from their holder. A stop, or a failed st
 releases them; the death of a machine does not. They are kept while they must lock a silent node out.
 At its next poll a node learns that its disks were taken, if its daemon believes that it has them, or that no
 other host has them, if the service is frozen for their loss.
-A paused machine does not poll.
+A paused machine does not poll. If a node's disks hang, its writes wait, and go on when the disks are back.
 """
 
 from __future__ import annotations
@@ -125,8 +125,25 @@ class DiskReservations:
         else:
             self.unreserved_since[service] = self._sim_state.now
 
+    def forget(self, service: str) -> None:
+        """Free the disks of a service, as an array does that keeps no reservation through a power cut."""
+        self._holders.pop(service, None)
+        self._keepers.pop(service, None)
+        self.may_be_free.add(service)
+
+    def follow_paths(self) -> None:
+        """Let the writes of each node wait while it does not reach the array."""
+        sim_state = self._sim_state
+        if not sim_state.settings.has_one_array:
+            return
+        for host in sim_state.hosts.values():
+            for service in sorted(host.runner.running):
+                host.runner.follow_replica(service, host.path.hangs or host.path.fails, is_used_by_peer=False)
+        sim_state.on_awake()
+
     def _poll_disks(self) -> None:
         sim_state = self._sim_state
+        self.follow_paths()
         for node, service in sorted(self._lockouts):
             if not sim_state.hosts[node].asleep:
                 self._review_lockout(node, service)
@@ -145,7 +162,7 @@ class DiskReservations:
             instance = host.core.instances.get(service) if host.core is not None else None
             if instance is None or host.asleep or not instance.verified or instance.epoch != epoch_at_loss:
                 continue
-            if instance.state in HAS_DISKS:
+            if instance.state in HAS_DISKS and service not in host.runner.suspended:
                 holder = self._holders.get(service)
                 reason = "another node has had its disks" if holder is None else f"{holder} has its disks"
                 sim_state.post(node, DisksTaken(service, epoch_at_loss, reason))

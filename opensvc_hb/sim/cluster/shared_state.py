@@ -49,6 +49,7 @@ class SimSettings:
     resets: bool = True  # whether a guardian's reset really stops the machine
     fence_s: float = 0.0  # the time that a device takes to power a node off
     watch_s: float = 0.0  # the poll interval of reserved disks; 0: no disks are reserved
+    has_one_array: bool = False  # whether a node's reserved disks hang while its heartbeat disk is away
     # the interval at which replicated disks are polled and written; 0: there are none
     copies_s: float = 0.0
     copy_every_s: float = 0.0  # the interval at which the data of a [sync#N] are copied; 0: there are no data

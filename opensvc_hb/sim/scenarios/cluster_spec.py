@@ -66,6 +66,7 @@ class Spec:
     fence_s: float = 0.0
     # the poll interval of reserved disks, which all services then have; 0 for none
     watch_s: float = 0.0
+    has_one_array: bool = False  # whether a node's reserved disks hang while its heartbeat disk is away
     copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
     copy_limit_s: float = 0.0  # the time limit of a [sync#N], which all services then have; 0 for none
     copy_every_s: float = 0.0  # the interval of its copies; 0 if the data are not simulated

@@ -298,6 +298,7 @@ class ScriptRunner:
                 path.other = path.booted_with = None
             else:
                 path.clear()
+        self.world.reservations.follow_paths()
 
     def _do_store(self, node: str, mode: str, seconds: str = "0") -> None:
         store_faults = self._host(node).store

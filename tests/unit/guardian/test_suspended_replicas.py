@@ -1,4 +1,4 @@
-"""The guardian waits for storage on a suspended replica, and for nothing else."""
+"""The guardian waits for storage on a suspended replica or a reserved disk, and for nothing else."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, LATE_
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
+from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard
@@ -99,7 +100,7 @@ class RecordingResetter(Resetter):
         return super().reset(why, crashes)
 
 
-def outcome(top, then=lambda _send, _order: None, more=(), processor=None):
+def outcome(top, then=lambda _send, _order: None, more=(), processor=None, holdings=HOLDINGS, **parts):
     """Return (was reset, watchdog runs out) at the timeout, and again long after `then`."""
     processor = processor or OneProcessor()
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB, may_wait=("web",))
@@ -118,7 +119,7 @@ def outcome(top, then=lambda _send, _order: None, more=(), processor=None):
         yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
         yield send(None)
 
-    parts = {
+    parts |= {
         "holdings": NodeHoldings(f"{top}/proc", f"{top}/sys", dev=f"{top}/dev"),
         "replicas": SuspendedReplicas(top),
         "resetter": resetter,
@@ -128,7 +129,7 @@ def outcome(top, then=lambda _send, _order: None, more=(), processor=None):
         processor,
         wire.Ordered(2, order),
         happens,
-        {"web": (*HOLDINGS, *more)},
+        {"web": (*holdings, *more)},
         stop=("/bin/false",),
         **parts,
     )
@@ -165,3 +166,49 @@ def test_guardian_resets_if_it_cannot_release_a_replica_whose_writes_go_on(top):
 )
 def test_guardian_does_not_wait_while_the_service_may_still_answer(top, holding):
     assert outcome(top, more=(holding,)) == [RESETS, RESETS]
+
+
+SHARED = (Holding(HoldingKind.MOUNT_POINT, "/srv/shared"),)
+
+
+@pytest.mark.parametrize(
+    ("more", "is_reserved"),
+    [
+        ((), True),
+        ((Holding(HoldingKind.DEVICE, "/dev/sdb"),), True),
+        ((Holding(HoldingKind.DEVICE, "/dev/dm-1"),), False),
+        ((Holding(HoldingKind.MOUNT_POINT, "/srv/nfs"),), False),
+        ((Holding(HoldingKind.REPLICATED_DISK, "web"),), False),
+    ],
+)
+def test_all_storage_must_lie_on_the_reserved_disks(top, more, is_reserved):
+    assert SuspendedReplicas(top).are_reserved((*SHARED, *more), {"sdb"}) is is_reserved
+
+
+def outcome_with_reserved(top, disk_names, **options):
+    processor = OneProcessor()
+    processor.runtime = str(top / "run")
+    LastingDisks(processor.runtime, "web").write("fs#1pr", disk_names, ["fs#1pr"])
+    return outcome(top, processor=processor, holdings=SHARED, **options)
+
+
+@pytest.mark.slow
+def test_guardian_waits_for_a_reserved_disk_and_gives_its_release_time(top):
+    def release(order):
+        with (top / "deadlines").open("a") as deadlines:
+            print(order.deadline, file=deadlines)
+        return False
+
+    assert outcome_with_reserved(top, ["sdb"], release_holdings=release) == [WAITS, WAITS]
+    assert float((top / "deadlines").read_text().split()[0]) > OneProcessor().now + 10 * T
+
+
+@pytest.mark.slow
+def test_guardian_does_not_wait_for_a_disk_whose_reservation_may_not_last(top):
+    assert outcome_with_reserved(top, []) == [RESETS, RESETS]
+
+
+@pytest.mark.slow
+def test_guardian_does_not_wait_for_a_reserved_disk_while_an_address_is_left(top):
+    more = (Holding(HoldingKind.ADDRESS, "127.0.0.1"),)
+    assert outcome_with_reserved(top, ["sdb"], more=more) == [RESETS, RESETS]

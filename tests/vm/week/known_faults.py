@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Callable, NamedTuple
 
-from tests.lab.week import machine_events
 from tests.lab.week.week_judge import Fault
-from tests.vm.week import kernel_events
-from tests.vm.week.kernel_week import SharedDiskWeek
 
 
 class KnownFault(NamedTuple):
@@ -15,11 +12,5 @@ class KnownFault(NamedTuple):
     faults: set[Fault]  # any other fault still fails the test
 
 
-_HUNG_DISK = KnownFault(
-    "only a reset discards the writes that wait for the NAS; they could arrive after a takeover",
-    {Fault.RESET, Fault.MOVED},
-)
-KNOWN_FAULTS = {
-    (SharedDiskWeek, machine_events.reboot_switch): _HUNG_DISK,
-    (SharedDiskWeek, kernel_events.lose_network): _HUNG_DISK,
-}
+# By the class of the week, and the function of the event.
+KNOWN_FAULTS: dict[tuple[type, Callable], KnownFault] = {}
