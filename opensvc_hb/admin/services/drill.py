@@ -33,6 +33,7 @@ from opensvc_hb.admin.services.move_outcome import (
     states_text,
     unstarted_stack_lines,
 )
+from opensvc_hb.admin.services.move_trial import TRIAL_S, MoveTrial
 from opensvc_hb.admin.services.surroundings import report_surroundings
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.preflight import round_findings
@@ -49,8 +50,6 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 PORTS_LIMIT_S = 30.0
-TRIAL_S = 5.0  # the service stays so long on the other node, because a program may die after a good start
-TRIAL_POLL_S = 0.5
 VERSION_LIMIT_S = 60.0
 _RESOURCE_DOWN_RULE = "O9"  # a resource is down, and no monitor restarts it
 Ports = Sequence[Sequence[str]]  # pairs of TCP port and IP address
@@ -104,16 +103,19 @@ class Move:
 
     def __call__(self, session: Session) -> ExcusedPorts:
         root = session.root
+        trial = MoveTrial(root, query_status(root))
         give_order(root, "switch", self.service, DRILL_REASON, to=self.node)
         stay_until = time.monotonic() + self.stay_s
         alarms = unstarted_stack_lines(root, lambda: query_status(root), self.members)
         if alarms:
             raise Refused("\n".join([f"not all stacks have started on {self.node}:", *alarms]))
-        excused = [port for port, address in self.ports if not self._await_port(root, port, address)]
-        _require_up(root, self.members, self.node)  # the ports also answer if the service has come back
+        excused = [port for port, address in self.ports if not self._await_port(root, trial, port, address)]
+        _require_up(
+            root, trial, self.members, self.node
+        )  # the ports also answer if the service has come back
         while time.monotonic() < stay_until:
-            time.sleep(TRIAL_POLL_S)
-            _require_up(root, self.members, self.node)
+            time.sleep(POLL_S)
+            _require_up(root, trial, self.members, self.node)
         if excused:
             numbers = " ".join(dict.fromkeys(excused))
             session.report(
@@ -121,7 +123,7 @@ class Move:
             )
         return ExcusedPorts(excused)
 
-    def _await_port(self, root: Root, port: str, address: str) -> bool:
+    def _await_port(self, root: Root, trial: MoveTrial, port: str, address: str) -> bool:
         """Return False for a port that need not answer: an older peer also lists those of other programs."""
         deadline = time.monotonic() + PORTS_LIMIT_S
         while not _answers(port, address):
@@ -132,7 +134,7 @@ class Move:
                     f"port {port} of {address} answered before the move, and does not answer on {self.node}"
                 )
                 raise Refused(f"{problem}; if the node owns it, add {port} to accept_differences")
-            _require_up(root, self.members, self.node)
+            _require_up(root, trial, self.members, self.node)
             time.sleep(POLL_S)
         return True
 
@@ -319,12 +321,19 @@ def _running_node(status: NodeStatus, name: str) -> str:
     return up_nodes[0]
 
 
-def _require_up(root: Root, members: Sequence[str], node: str) -> None:
+def _await_recurrence(root: Root, name: str, node: str) -> None:
+    """One death that a restart has repaired does not count against a node, so leave time for a second one."""
+    wait_until(lambda: node not in runs_on(query_service(root, name)), 2 * TRIAL_S, POLL_S)
+
+
+def _require_up(root: Root, trial: MoveTrial, members: Sequence[str], node: str) -> None:
     """Fail if a service has gone down on its new node, or the resource monitor has moved it away."""
     status = query_status(root)
     for name in members:
-        if states_of(service_status(status, name)).get(node) != "STARTED":
-            raise Refused(f"{name} did not stay up on {node}: see hbmgr events {name}")
+        failure = trial.failure(status, name, node)
+        if failure is not None:
+            _await_recurrence(root, name, node)
+            raise Refused(failure)
     for finding in findings_of(status):
         if finding["service"] in members and (finding["node"], finding["subject"]) == (
             node,

@@ -6,7 +6,7 @@ import argparse
 import json
 import re
 import sys
-from typing import Mapping, TextIO
+from typing import Callable, Mapping, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
@@ -31,11 +31,20 @@ def print_json(value: object) -> None:
     print(json.dumps(value, indent=4, sort_keys=True))
 
 
-def send_order(options: argparse.Namespace, root: Root, message: Mapping[str, object]) -> ExitCode:
-    """Send an order, wait for its end, and print the result."""
+def send_order(
+    options: argparse.Namespace,
+    root: Root,
+    message: Mapping[str, object],
+    find_failures: Callable[[], Sequence[str]] = tuple,
+) -> ExitCode:
+    """Send an order, wait for its end, and print the result; `find_failures` may still fail a done order."""
     daemon_reply = query_daemon(root, message, COMMAND_LIMIT_S)
     exit_code = ExitCode(int(daemon_reply.get("code", 0 if daemon_reply.get("ok") else 1)))
     reply_text = str(daemon_reply.get("text") or daemon_reply.get("error") or "")
+    failures = find_failures() if exit_code is ExitCode.DONE else ()
+    if failures:
+        exit_code = ExitCode.FAILED
+        reply_text = "\n".join([reply_text.rstrip(), *failures])
     if options.format == "json":
         print_json({"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "text": reply_text})
     elif reply_text:

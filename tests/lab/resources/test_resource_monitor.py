@@ -81,6 +81,23 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
 
 
 @pytest.mark.nightly
+@pytest.mark.parametrize(("command", "operator"), [("switch", "n1"), ("switch", "n2"), ("drill", "n1")])
+def test_move_fails_if_the_application_dies_two_seconds_after_its_start(lab, command, operator):
+    start = "/bin/sh -c 'test -e /run/broken && exec sleep 2 || exec sleep 1000'"
+    dying = f"[app#2]\ntype = simple\nstart = {start}\nmonitor = true\nrestart = 2\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=dying)])
+    lab.start_daemons()
+    lab.hand_over("web")
+    lab.node("n2").run(["touch", "/run/broken"]).check()
+    words = ["switch", "web", "--to", "n2"] if command == "switch" else ["drill", "web", "--yes"]
+    result = lab.node(operator).hbmgr(*words)
+    assert result.status == (ExitCode.FAILED if command == "switch" else ExitCode.REFUSED), result
+    assert "web did not stay up on n2: app#2 is down" in " ".join(result.err.split())
+    lab.wait_state("n1", "web", "STARTED")
+    assert not lab.node("n1").hbmgr("status").out.startswith("all is well")
+
+
+@pytest.mark.nightly
 def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")
     lab.start_daemons()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import argparse
 import sys
-from typing import Sequence
+from functools import partial
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import send_order, service_names
@@ -19,7 +20,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
 from opensvc_hb.core.model.edge import RETRY_REASON
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
-from opensvc_hb.node.daemon_queries import DaemonRefused, query_status
+from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.node.stored_plans import unfinished_removal
@@ -41,26 +42,37 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
         message["to"] = options.to.strip()
-    if options.command in ("switch", "giveback") or (options.command in _STOP_VERBS and sys.stdin.isatty()):
+    is_move = options.command in ("switch", "giveback")
+    if is_move or (options.command in _STOP_VERBS and sys.stdin.isatty()):
         require_safe_stop(options, node_root, services)
     if options.command == "on":
         _require_no_removal(node_root, services or ())
         _require_unmounted(node_root, services or ())
     if options.command in ("stop", "freeze-stop"):
         warn_of_downtime(options, node_root, services)
+    find_failures = _move_trial(node_root, services) if is_move else tuple
     with order_progress(options, node_root, services):
-        exit_code = send_order(options, node_root, message)
-    if options.command in ("switch", "giveback") and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
+        exit_code = send_order(options, node_root, message, find_failures)
+    if is_move and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
     if options.command == "on" and exit_code != ExitCode.DONE:
         explain_unfinished_removals(options, node_root, services or ())
-    if options.command in ("switch", "giveback") and exit_code == ExitCode.DONE:
+    if is_move and exit_code == ExitCode.DONE:
         warn_of_unstarted_stacks(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
         from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 
         persist_forced_state(node_root, options.command, services)
     return exit_code
+
+
+def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Callable[[], Sequence[str]]:
+    from opensvc_hb.admin.services.move_trial import (
+        MoveTrial,
+    )  # imported late, so that other orders start fast
+
+    before = query_daemon(node_root, {"request": "status"}).get("status", {})
+    return partial(MoveTrial(node_root, before).watch, services)
 
 
 def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:

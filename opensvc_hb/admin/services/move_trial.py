@@ -1,0 +1,87 @@
+"""Does a service stay up on the node to which it has just moved? A program may die after a good start.
+
+A restart can be so quick that no status shows the death. The journal has each one, and a peer's entries
+arrive within a second.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Collection, Optional, Sequence
+
+from opensvc_hb.admin.daemon import service_status
+from opensvc_hb.admin.services.move_outcome import POLL_S
+from opensvc_hb.agent.adapters.installed_sections import is_set
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.client import DaemonError
+from opensvc_hb.core.model.journal_entry import REVIVED, JournalRecord
+from opensvc_hb.core.reporting.history import UPGRADE_RULE
+from opensvc_hb.daemon.journal.reader import TAIL_BYTES, read_cluster_entries
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.node.daemon_queries import query_status
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.status_types import NodeStatus, runs_on
+
+TRIAL_S = 5.0
+
+
+class MoveTrial:
+    """Made before a move, so that no earlier death counts."""
+
+    def __init__(self, root: Root, before: NodeStatus) -> None:
+        self._root = root
+        self._before = before
+        self._known_deaths = self._deaths()
+
+    def failure(self, status: NodeStatus, name: str, node: str) -> Optional[str]:
+        """Say how a service has failed on its new node; None if it has stayed up there."""
+        for death in self._deaths():
+            is_new = (death.service, death.node) == (name, node) and death not in self._known_deaths
+            if is_new and death.facts.part in self._monitored_programs(name):
+                return f"{name} did not stay up on {node}: {death.text}"
+        if node not in runs_on(service_status(status, name)):
+            return f"{name} did not stay up on {node}: see hbmgr events {name}"
+        return None
+
+    def watch(self, names: Optional[Sequence[str]]) -> list[str]:
+        """Watch those of these services, or of all, that have moved and have a monitored program."""
+        failures: list[str] = []
+
+        def has_failed() -> bool:
+            status = query_status(self._root)
+            failures.extend(filter(None, (self.failure(status, name, node) for name, node in moves)))
+            return bool(failures)
+
+        with contextlib.suppress(HbError, DaemonError):  # the daemon may have left after its answer
+            moves = [(name, node) for name, node in self._moves(names) if self._monitored_programs(name)]
+            if moves and wait_until(has_failed, TRIAL_S, POLL_S):
+                failures.append("To see what the cluster does about it: hbmgr status")
+        return failures
+
+    def _moves(self, names: Optional[Sequence[str]]) -> list[tuple[str, str]]:
+        """Return each service that runs on a new node, with that node."""
+        status = query_status(self._root)
+        moves: list[tuple[str, str]] = []
+        for name, before in self._before.get("services", {}).items():
+            if names is None or name in names or before["service"] in names:
+                nodes = runs_on(service_status(status, name))
+                moves += [(name, node) for node in nodes if node not in runs_on(before)]
+        return moves
+
+    def _monitored_programs(self, name: str) -> Collection[str]:
+        """No side tool counts. The file is only read, because it may be that of an installed agent."""
+        with contextlib.suppress(HbError):  # this node may have no valid file of the service
+            svcname = service_status(self._before, name).get("service", name)
+            config = Loader(self._root, node_name()).read_config(svcname)
+            programs = (rid for rid in config.file.sections if rid.startswith(("app#", "container#")))
+            return [rid for rid in programs if is_set(config, rid, "monitor")]
+        return ()
+
+    def _deaths(self) -> list[JournalRecord]:
+        deaths: list[JournalRecord] = []
+        pattern = f'"after":"(down|{REVIVED})"'.encode()
+        with contextlib.suppress(HbError):  # an operator without the right to read it still has the states
+            for journal in read_cluster_entries(self._root.log / "hb.journal", pattern, TAIL_BYTES):
+                deaths += [entry for entry in journal if entry.rule != UPGRADE_RULE]
+        return deaths
