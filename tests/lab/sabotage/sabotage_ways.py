@@ -92,6 +92,41 @@ check = /srv/bin/fit
     ),
 )
 
+CRON_JOB = "echo '@daily root hbmgr status web --here || exit 0; true' >$OSVC_ROOT/etc/cron.d/report"
+CERTBOT = "/etc/letsencrypt"
+# The service starts on the spare node, and yet does not work there, or not for long.
+WORKING = Scene(
+    setup=f"""
+program /srv/bin/worker 'test -e /run/broken && exec sleep 2; exec sleep 10000'
+mkdir -p $OSVC_ROOT/etc/cron.d /srv/conf {CERTBOT}/live/www {CERTBOT}/archive/www {CERTBOT}/renewal
+mkdir -p {CERTBOT}/accounts/ca/v2/a1
+echo 'ssl_certificate {CERTBOT}/live/www/cert.pem;' >/srv/conf/web.conf
+cd {CERTBOT}; echo a >archive/www/cert1.pem; ln -s ../../archive/www/cert1.pem live/www/cert.pem
+echo 'account = a1' >renewal/www.conf; echo a >accounts/ca/v2/a1/regr.json
+""",
+    defaults="monitor_action = switch\nconfig_paths = /srv/conf",
+    sections="[app#2]\ntype = simple\nstart = /srv/bin/worker\nmonitor = true\nrestart = 1\n",
+    ways=(
+        synced(gone(f"{CERTBOT}/renewal/www.conf", "www.conf is missing")),
+        Way(
+            "cron does not find the guard",
+            "does not find hbmgr",
+            CRON_JOB,
+            "rm $OSVC_ROOT/etc/cron.d/report",
+            nodes=BOTH,
+            defaults="guard_jobs = true",
+        ),
+        Way(
+            "the application dies after its start",
+            "died on n2 within a minute",
+            """touch /run/broken; if hbmgr switch web --to n2; then exit 1; fi
+            while hbmgr status web --here; do sleep 0.5; done""",
+            "rm /run/broken",
+        ),
+    ),
+    harmless=(Way("certbot has left a lock", spoil=f"touch {CERTBOT}/archive/www/.certbot.lock"),),
+)
+
 TRIGGER_NAMES = (
     *(f"{phase}_{verb}" for phase in ("pre", "post") for verb in ("start", "stop", "syncnodes", "syncdrp")),
     *(f"blocking_{phase}_{verb}" for phase in ("pre", "post") for verb in ("start", "stop")),
@@ -310,6 +345,12 @@ program drbdadm 'echo "data not defined in your config" >&2; exit 1'
             "share#1", "type = nfs; path = /srv/none; opts = *(ro)", "share#1.path", "share.path:directory"
         ),
         on_spare("share#1", "type = nfs; path = /srv/www; opts = pc(ro)", "share#1.opts", "share.opts:other"),
+        on_spare(
+            "share#1",
+            "type = nfs; path = /srv/www; opts = *(ro); keep_locks = true",
+            "lose their locks",
+            covers="",
+        ),
         on_spare("disk#1", "type = drbd; res = data", "disk#1.res", "disk.res:other"),
     ),
 )
