@@ -185,6 +185,11 @@ def test_alarms_have_the_full_width_on_a_wall_and_on_a_phone(browser, site, pict
         browser.open(url, width, 800)
         picture(f"alarm-{width}")
         assert browser.value(f"{FITS_WIDTH} && one('#alarms').offsetWidth > 0.9 * innerWidth")
+        command = "hbmgr confirm-dead n2.example.com --reason 'I have seen that it is powered off'  # on n1"
+        add_command = f"one('#alarms li').appendChild(document.createElement('code')).append({command!r})"
+        is_whole = "one('#alarms code:last-child').scrollWidth <= one('#alarms code:last-child').clientWidth"
+        assert browser.value(f"({add_command}, {is_whole} && {FITS_WIDTH})")
+        picture(f"command-{width}")
 
 
 def test_failing_service_is_listed_first_among_200_services(browser, site, picture):
