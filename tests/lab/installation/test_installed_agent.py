@@ -11,7 +11,7 @@ from uuid import UUID
 
 import pytest
 
-from opensvc_hb.node.installed_agent import Family
+from opensvc_hb.node.installed_agent import Family, find_agent
 from tests.evidence import LABS
 from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL, make_tree
@@ -20,6 +20,8 @@ from tests.lab.lease_scene import guardian_log
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]
+# Only agent 2.1 has namespaces. Beside any other real agent, their test takes the stand-in.
+WITH_NAMESPACES = REAL if REAL and find_agent(Path(REAL)).family is Family.V2 else "2.1"
 
 
 @pytest.fixture
@@ -31,7 +33,7 @@ def timeout_s():
 @pytest.fixture(params=VERSIONS)
 def lab(request, workdir, needs_root, tmp_path, timeout_s):
     """Two nodes with the agent and our driver in it, and the service `web`, which runs on n1."""
-    tree = Path(REAL) if REAL else make_tree(tmp_path / "agent", request.param)
+    tree = Path(REAL) if request.param == REAL else make_tree(tmp_path / "agent", request.param)
     with AgentLab(workdir, tree) as made:
         request.node.stash[LABS] = made
         device = "lo" if made.is_early else "eth1"
@@ -173,10 +175,8 @@ def test_daemon_restarts_failed_resource_through_opensvc_agent_then_moves_servic
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
-@pytest.mark.parametrize("lab", [REAL or "2.1"], indirect=True)
+@pytest.mark.parametrize("lab", [WITH_NAMESPACES], indirect=True)
 def test_service_of_same_name_in_another_namespace_is_managed_separately(lab):
-    if lab.kind.family is not Family.V2:
-        pytest.skip("only agent 2.1 has namespaces")
     n1, n2 = lab.nodes
     address = "[ip#1]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\n"
     text = (
