@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, cast
 
 from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import PERMISSIVE, UP
@@ -245,7 +246,11 @@ class Components:
             action_env,
             self._reports.wake,
             self._status_cache.probe_next,
+            self._write_journal,
         )
+
+    def _write_journal(self, entry: Journal) -> None:
+        self._journal.put(self._journal.stamp(entry))
 
     def _create_actors(self, loaded: Loaded, action_env: Mapping[str, str]) -> None:
         """Create the components that act, and the executor, which gives them the core's decisions."""
@@ -344,7 +349,7 @@ class Components:
             last_verdict=lambda: self._reports.verdict,
             acknowledge=self._acknowledge,
             rejoin=self._run_time.rejoin,
-            write_journal=lambda entry: self._journal.put(self._journal.stamp(entry)),
+            write_journal=self._write_journal,
             adapt_commands=self._adapt_commands,
         )
         self._request_handler = RequestHandler(self._inbox, self._sources, access_rights)

@@ -268,7 +268,7 @@ def test_message_counts_the_outage_from_the_loss_of_the_network_and_not_from_the
 
 
 def test_outage_that_a_probe_has_found_may_have_been_longer():
-    """The application may have hung for a minute before."""
+    """A check may have failed several times before."""
     cluster = Cluster(**SITES["replicated"])
     cluster.play("resource web down on deb1; 120")
     [message] = cluster.messages

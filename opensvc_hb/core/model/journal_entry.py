@@ -19,6 +19,7 @@ REMOVED = "removed"  # a service has left the configuration of a node
 REVIVED = "revived"  # the manager of a resource has restarted it between two probes
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 FIRST_COPY = "copy"  # the kind of the entry at the end of a planned stop's first copy
+HANG = "hang"  # the kind of the entry about a server that hangs; its clients have waited for up to `seconds`
 _STRING_FIELDS = ("node", "part", "before", "after", "who")
 
 

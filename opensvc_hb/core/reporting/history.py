@@ -17,6 +17,7 @@ from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.model.journal_entry import (
     BOOTED,
     FIRST_COPY,
+    HANG,
     HEARD,
     REMOVED,
     RESTARTED,
@@ -210,6 +211,7 @@ class _ServiceTrack:
         self.failures: deque[Failure] = deque(maxlen=max_entries)
         self.rid_outages: deque[Outage] = deque(maxlen=max_entries)  # finished outages of single resources
         self.ongoing: dict[str, dict[str, Outage]] = {}  # open outages of resources, by node and resource
+        self.hangs: dict[str, Moment] = {}  # from the first waiting client to the finding of the last hang
         self.last_order = ""  # the text of the last operator's order
         self.incarnations: dict[str, int] = {}  # the incarnation of the daemon that last reported the state
         self.is_off = False  # whether the service's target is off
@@ -246,6 +248,13 @@ class _ServiceTrack:
         """Record that a stop has only copied data so far, while the service still served."""
         if self.closed and self.closed[-1].node == node and self.states.get(node) == "STOPPING":
             self.closed[-1] = self.closed[-1]._replace(end=_exact_time(until_s))
+
+    def failed_at(self, node: str, found_at_s: float) -> Moment:
+        """Return when a resource that was found down has failed. If it hung, that was long before."""
+        hang = self.hangs.pop(node, None)
+        if hang is None or found_at_s - hang.latest_s > _SAME_EVENT_S:
+            return _exact_time(found_at_s)
+        return hang
 
     def note_isolation(self, node: str, since_s: float, stopped_at_s: float) -> None:
         """Record that a node had reached nobody before it stopped the service. Nor may its clients have."""
@@ -434,6 +443,8 @@ class HistoryBuilder:
             service.removed_on.add(node)
         elif record.kind == FIRST_COPY:
             service.prolong_run(node, at_s)
+        elif record.kind == HANG and facts.seconds is not None:
+            service.hangs[node] = Moment(at_s - facts.seconds, at_s - facts.seconds, at_s)
         elif record.kind == "adopt":
             self._on_adoption(service, node, at_s, facts)
         elif facts.who:
@@ -542,8 +553,10 @@ class HistoryBuilder:
             service.rid_outages.append(outage)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:
             cause = Cause(record.text, record.rule)
-            outage = Outage(_exact_time(at_s), None, record.node, record.node, cause, resource=facts.part)
-            open_outages[facts.part] = outage
+            begin = service.failed_at(record.node, at_s)
+            open_outages[facts.part] = Outage(
+                begin, None, record.node, record.node, cause, resource=facts.part
+            )
 
     # -- assembling the history of a service ------------------------------------------------
 

@@ -161,7 +161,7 @@ def _is_exact(outage: Outage) -> bool:
 
 
 def _is_found_by_probe(outage: Outage) -> bool:
-    """A program may hang, or a disk may fail, long before a probe calls it down."""
+    """A resource may fail some time before a probe or a check calls it down."""
     return _is_exact(outage) and bool(outage.resource or outage.fault)
 
 

@@ -2,7 +2,7 @@
 
 The kernel answers (`linux/hangs/finder`), so the agent does not matter. It has no event for a queue, so this
 polls. Each stall is an alarm. A hang is also recorded for the service's status, which knows what the file
-wants. Nothing is restarted here. Runs in: a thread of its own.
+wants, and journaled for the history. Nothing is restarted here. Runs in: a thread of its own.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.journal_entry import HANG, Facts
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.workers.health import is_shortage
@@ -23,7 +25,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.hangs.finder import RunningService, Stall, StallFinder
 from opensvc_hb.linux.hangs.namespaces import OtherNamespaces
-from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S
+from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS
 from opensvc_hb.linux.hangs.record import Hang, write_hangs
 from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
@@ -31,6 +33,9 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, ide
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
+
+# The longest wait before a stall is reported: its first client may have come just after a poll.
+_UNREPORTED_S = (STALL_POLLS + 1) * POLL_INTERVAL_S
 
 
 @dataclass(eq=False)
@@ -43,11 +48,13 @@ class HangWatch(Worker):
     environment: Mapping[str, str]  # of podman, which is asked for a container's ID
     on_change: Callable[[], None]  # called when `stalls` has changed
     probe_next: Callable[[str], None]  # gets the svcname of a service whose hang has begun or ended
+    write_journal: Callable[[Journal], None]
 
     def __post_init__(self) -> None:
         self.stalls: Sequence[Stall] = []  # any thread may read it
         self._namespaces = OtherNamespaces()
         self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
+        self._stalled_at: dict[str, float] = {}  # when each service's present stall was reported, by svcname
         self._last_warning = ""
         super().__init__("hangs", age_max_s=QUERIES_AGE_MAX_S)
 
@@ -78,15 +85,25 @@ class HangWatch(Worker):
         self.stalls = stalls
         if stalls != former:
             self.on_change()
+        self._stalled_at = {each.svcname: self._stalled_at.get(each.svcname, boottime()) for each in stalls}
         hangs: dict[str, list[Hang]] = {}
         for stall in stalls:
             if stall.is_hung:
                 hangs.setdefault(stall.svcname, []).append(Hang(stall.server, stall.port, boottime()))
         formerly_hung = {stall.svcname for stall in former if stall.is_hung}
+        for svcname in hangs.keys() - formerly_hung:
+            self._journal_hang(svcname, hangs[svcname][0])
         for svcname in hangs.keys() | formerly_hung:
             write_hangs(str(self.root.run), svcname, hangs.get(svcname, ()))
         for svcname in hangs.keys() ^ formerly_hung:
             self.probe_next(svcname)
+
+    def _journal_hang(self, svcname: str, hang: Hang) -> None:
+        service = self._services_here().get(svcname)
+        if service is not None:
+            waited_s = round(hang.seen_at - self._stalled_at[svcname] + _UNREPORTED_S)
+            text = f"port {hang.port} has accepted no client for up to {waited_s} s"
+            self.write_journal(Journal(service.name, HANG, "", text, "", facts=Facts(seconds=waited_s)))
 
     def _services_here(self) -> dict[str, Service]:
         state = self.state()

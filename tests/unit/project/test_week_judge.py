@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import math
 import time
 
 import pytest
@@ -180,8 +179,8 @@ def test_upper_bound_may_exceed_the_clients_wait(faults_of):
     [
         (17.0, {}, 1, (17, 17)),
         (17.0, {"cause": history.Cause(is_node_loss=True)}, 1, (0, 17)),
-        (17.0, {"resource": "app#1"}, 1, (17, math.inf)),
-        (17.0, {"fault": "fs#1 is down"}, 1, (17, math.inf)),
+        (17.0, {"resource": "app#1"}, 1, (17, 27)),
+        (17.0, {"fault": "fs#1 is down"}, 1, (17, 27)),
         (17.0, {}, 2, (0, 17)),
         (125.0, {}, 1, (90, 150)),
     ],

@@ -11,6 +11,7 @@ from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.model.journal_entry import (
     BOOTED,
     FIRST_COPY,
+    HANG,
     HEARD,
     REVIVED,
     SILENT,
@@ -60,6 +61,20 @@ def test_first_copy_of_a_move_is_not_counted_as_outage():
     ]
     [outage] = histories([first, [change("n2", 53, "STARTING", "STARTED")]])["web"].outages
     assert outage.away_s(BEGAN + 60) == 3
+
+
+@pytest.mark.parametrize(
+    ("down_at_s", "longest_s"), [(101, 58), (400, 2)], ids=["its restart", "a later crash"]
+)
+def test_outage_of_a_hang_begins_with_its_first_waiting_client(down_at_s, longest_s):
+    records = [
+        change("n1", 10, "STARTING", "STARTED"),
+        entry("n1", 100, HANG, Facts(seconds=55.0), "web"),
+        entry("n1", down_at_s, "monitor", Facts(part="app#1", after="down"), "web"),
+        entry("n1", down_at_s + 2, "monitor", Facts(part="app#1", after="up"), "web"),
+    ]
+    [outage] = histories([records])["web"].outages
+    assert outage.duration_range(0.0)[1] == longest_s
 
 
 @pytest.mark.parametrize(("was_seen_down", "length_s"), [(False, (0, 10)), (True, (2, 2))])
