@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.core.lease import renewal
 from opensvc_hb.sim.invariants import checker
 from opensvc_hb.sim.invariants.evaluations import MISSED_EVALUATION
 from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET, NEEDLESS_STOP
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import run_trial
-from tests.sim.mutants import MUTANTS, applied
+from tests.sim.mutants import MUTANTS, Edit, Mutant, applied
 
 pytestmark = pytest.mark.slow
 
@@ -51,24 +52,23 @@ def test_node_that_was_resumed_from_a_young_snapshot_does_not_catch_up():
 
 
 @pytest.mark.xfail(
-    reason="a peer that leaves right after a stall of both nodes", raises=KnownFaultSeen, strict=True
+    reason="a daemon that leaves exits without acknowledging the beat that the owner's recheck waits for",
+    raises=KnownFaultSeen,
+    strict=True,
 )
 def test_owner_keeps_its_services_if_its_peer_leaves_after_a_common_stall():
     expect_no_fault(run_trial(Profile.WEEK, 934784127456, 1, nodes=2), NEEDLESS_STOP)
 
 
-@pytest.mark.xfail(
-    reason="a link that returns after a lease has expired on the peer", raises=KnownFaultSeen, strict=True
-)
-def test_services_are_evaluated_as_soon_as_a_link_returns():
-    expect_no_fault(run_trial(Profile.LOSSY, 934784127484, 1, nodes=2), MISSED_EVALUATION)
+def test_offer_is_evaluated_if_the_peers_table_arrives_after_its_acknowledgement():
+    assert run_trial(Profile.LOSSY, 934784127484, 1, nodes=2).violation is None
 
 
-@pytest.mark.xfail(
-    reason="a start on a node that one peer of two does not hear", raises=KnownFaultSeen, strict=True
-)
-def test_node_that_cannot_write_its_area_is_not_reset_after_its_start():
-    expect_no_fault(run_trial(Profile.LEVELS, 934784127501, 0, nodes=3), NEEDLESS_RESET)
+def test_daemon_that_has_no_lease_yet_starts_nothing_and_is_not_reset():
+    assert run_trial(Profile.LEVELS, 934784127501, 0, nodes=3).violation is None
+    without_wait = Edit(renewal.lacks_lease, "has_none_yet or ", "")
+    with applied(Mutant("a start needs no first lease", "", Profile.LEVELS, (without_wait,))):
+        assert run_trial(Profile.LEVELS, 934784127501, 0, nodes=3).violation.invariant == NEEDLESS_RESET
 
 
 def test_daemon_that_is_killed_as_it_stops_keeps_its_services():

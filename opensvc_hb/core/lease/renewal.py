@@ -50,6 +50,12 @@ def loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     return LeaseLoss.NONE
 
 
+def lacks_lease(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether an instance has lost its lease, or needs one that this daemon has not got yet."""
+    has_none_yet = uses_lease(state) and state.lease.until is None and needs_lease(state, instance)
+    return has_none_yet or loss(state, instance, now) is not LeaseLoss.NONE
+
+
 def deadline(state: NodeState) -> Optional[float]:
     """Return when instances that need the lease must be stopped; None for never."""
     # A new daemon may find a running service that needed no lease according to the store. The daemon then

@@ -30,7 +30,6 @@ from opensvc_hb.core.rules import retry
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.related import PREFERS_PEER, relation_rule, relation_wait_s
 from opensvc_hb.core.rules.situation import (
-    LeaseLoss,
     Precedence,
     ProofState,
     ReservationState,
@@ -407,8 +406,8 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Start a service with a new highest epoch, which is stored before STARTING is announced."""
     # The decision table has obtained all proofs against silent peers by now. But if this node's own lease has
     # expired and is not renewed yet, wait for the next heartbeat: the guardian would stop the service at
-    # once.
-    if renewal.loss(turn.current(), replace(instance, state=State.STARTING), turn.now) is not LeaseLoss.NONE:
+    # once. So it would if a new daemon never got its first lease.
+    if renewal.lacks_lease(turn.current(), replace(instance, state=State.STARTING), turn.now):
         turn.put_quiet(next_start.pause(instance, turn.now + turn.config.beat_interval_s))
         return
     starts_from = turn.state.duplicates.starts_from
