@@ -212,6 +212,8 @@ class NextStart:
     retry_requested: bool = False  # an operator's order to retry a failure, or to probe a running service
     guardian_killed_at: Optional[float] = None  # when the guardian last killed the service, maybe mid-start
     awaited_file: str = ""  # the digest of the service's file, if the last start may have read half of it
+    # the node that ran the service before an outage of the networks, and the epoch of that run
+    interrupted_run: Optional[tuple[str, int]] = None
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,7 @@ from opensvc_hb.core.model.node_state import (
 )
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ACTIVE, RUNNING, State
-from opensvc_hb.core.peers import duplicate_node, openha_peer, restart_promises
+from opensvc_hb.core.peers import duplicate_node, interrupted_run, openha_peer, restart_promises
 from opensvc_hb.core.queries.evidence import age_text
 from opensvc_hb.core.queries.fence_turns import note_contact
 from opensvc_hb.core.queries.owners import is_configured_on
@@ -85,6 +85,7 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
     if is_first:
         peer = replace(_on_first_beat(turn, peer, beat), openha=None, awaits_first_table=has_restarted)
     else:
+        interrupted_run.note_own_runs(turn, peer)
         peer = duplicate_node.check_after_name_query(turn, peer)
     peer = _update_link(turn, peer, event)
     if event.heeds_promises and not peer.heeds_promises:
@@ -242,6 +243,7 @@ def _note_table_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: B
             turn.put(replace(instance, highest_epoch=epoch))
             turn.persist()
         if previous is None or previous.state is not entry.state:
+            interrupted_run.note_peer_run(turn, peer, entry)
             old_state = previous.state.name if previous else State.UNKNOWN.name
             beat_facts = Facts(peer.node, life=beat.incarnation, sent_at_s=beat.sent_at or None)
             facts = replace(beat_facts, before=old_state, after=entry.state.name)

@@ -17,7 +17,7 @@ from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import UP, ActionVerb, Avail, ProbeStatus, Role, State, Verb
-from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
+from opensvc_hb.core.peers import duplicate_node, fencing, interrupted_run, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
 from opensvc_hb.core.queries.owners import lists_same_nodes, rivals
@@ -251,6 +251,9 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
             error = instance.health.missing_prerequisite
             if rule.when.peer_first and error:
                 sentence = f"{prior_peer.node} may start it first, because this node has an error ({error})"
+                return replace(rule, statement=sentence)
+            if rule.when.peer_first and interrupted_run.first_node(instance) == prior_peer.node:
+                sentence = f"{prior_peer.node} ran it before the outage, so this node waits one timeout"
                 return replace(rule, statement=sentence)
             return _with_node_name(rule, prior_peer.node)
     return rule

@@ -1,8 +1,9 @@
 """Several nodes could start a service: which one goes first?
 
-The node to which it was switched, or else the best one (`ranking`) that is heard and can start it. A node
-whose own check has found an error comes last. The others wait for the timeout at most. Whatever the order, a
-node starts a service only with the others' permission, or after their leases have expired.
+The node to which it was switched, or else the best one (`ranking`) that is heard and can start it; after an
+outage, see `interrupted_run`. A node whose own check has found an error comes last. The others wait for the
+timeout at most. Whatever the order, a node starts a service only with the others' permission, or after their
+leases have expired.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Optional
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
+from opensvc_hb.core.peers import interrupted_run
 from opensvc_hb.core.queries.groups import with_followers
 from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.owners import listed_peers
@@ -25,14 +27,18 @@ def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional
     """Return the node that should start a service before this one does; None if it is this one's turn."""
     service = state.config.services[instance.service]
     comes_last = bool(instance.health.missing_prerequisite)
-    if not comes_last and not service.has_start_order and not with_followers(state, (service.name,))[1:]:
+    ran_on = interrupted_run.first_node(instance)
+    has_order = comes_last or service.has_start_order or bool(with_followers(state, (service.name,))[1:])
+    if not has_order and ran_on is None:
         return None
     peers = listed_peers(state, instance.service)
     live = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
     switch_targets = {peer.table[service.name].switchover_to for peer in live if service.name in peer.table}
     if state.config.node in switch_targets:
         return None
-    nodes = ranked_nodes(state, (service.name,))
+    # Among equally good nodes, the list begins with the one that ran the service.
+    after = service.nodes[service.nodes.index(ran_on) - 1] if ran_on in service.nodes else ""
+    nodes = ranked_nodes(state, (service.name,), after)
     if has_newest_data(state, service.name):  # the others wait for this node (R16)
         nodes.sort(key=lambda node: node != state.config.node)
     peer_by_node = {peer.node: peer for peer in peers}

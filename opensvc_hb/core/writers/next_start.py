@@ -82,6 +82,10 @@ def wait_for(instance: Instance, node: str, until: float) -> Instance:
     return replace(instance, next_start=replace(next_start, waits_for=(*next_start.waits_for, (node, until))))
 
 
+def note_interrupted_run(instance: Instance, node: str, epoch: int) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, interrupted_run=(node, epoch)))
+
+
 def note_guardian_kill(instance: Instance, killed_at: Optional[float]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, guardian_killed_at=killed_at))
 
