@@ -112,7 +112,7 @@ class Measures:
                 self.stops.add(action.service, action.svcname, limit_s, action.grace_s)
         if to_kill:
             text = f"not ended {age_s:.1f} s of {order.timeout_s:g} s after the last renewal: the guardian "
-            cause = ", whose writes DRBD has suspended" if now < order.at(KILL_SHARE) else ""
+            cause = ", for whose stop there is no time" if now < order.at(KILL_SHARE) else ""
             self._report(
                 tuple(to_kill), f"{text}kills the processes of {describe(to_kill)}{cause}", alarm=True
             )

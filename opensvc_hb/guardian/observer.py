@@ -15,6 +15,9 @@ from opensvc_hb.guardian.devices import HELD_RETRY_S
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 
+# A kill and the release of a replica take about 30 times as long as one search of the processes.
+_SEARCHES_PER_RELEASE = 40
+
 
 class Observer:
     """Scans the services that may have ended, and keeps the result of the last scan."""
@@ -38,8 +41,10 @@ class Observer:
 
     def scan_before_reset(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> frozenset[str]:
         """Return the services that one more scan proves stopped."""
-        stopped_names = proven_stopped(self._memory(), self.observe(order, now))
         deadline = order.at(schedule.DEVICE_ANSWER_SHARE)
+        if self._lacks_only_answers(set(action.services)):  # a scan would take the processor from the query
+            self._scanner.devices.query.wait(deadline)
+        stopped_names = proven_stopped(self._memory(), self.observe(order, now))
         # After a poison pill the reset is due at once, and the kernel has only just been asked.
         while self._lacks_only_answers(set(action.services) - stopped_names):
             if not self._scanner.devices.query.wait(deadline):
@@ -66,12 +71,7 @@ class Observer:
         }
         self._awaiting_answers.clear()
         self._fading.clear()
-        observations = {}
-        for service, svcname in order.among(set(order.may_wait)):
-            if self._is_stop_in_vain(service, svcname):  # a scan would only delay the kill
-                observations[service] = schedule.Observation(
-                    has_holdings=True, is_tracked=True, cannot_write=True
-                )
+        observations = self._observe_before_kill(order)
         for service, svcname in to_scan.items():
             observations[service] = self._note_scan(service, scans[svcname], order, now)
         return observations
@@ -96,11 +96,30 @@ class Observer:
         harmless_names = proven_stopped(memory, observations).union(memory.waiting)
         return {service for service, _ in order.services} - harmless_names
 
-    def _is_stop_in_vain(self, service: str, svcname: str) -> bool:
-        """Tell whether a service cannot write, is not killed yet, and needs no stop after its kill."""
-        if self._memory().level_of(service) >= Level.KILLED:
-            return False
-        return self._scanner.has_suspended_storage(svcname) and not self._scanner.invisible_parts(svcname)
+    def _observe_before_kill(self, order: GuardOrder) -> dict[str, schedule.Observation]:
+        """Return the facts that may bring a kill forward; a scan would only delay that kill."""
+        memory = self._memory()
+        visible = {
+            service: svcname
+            for service, svcname in order.among(set(order.may_wait))
+            if memory.level_of(service) < Level.KILLED and not self._scanner.invisible_parts(svcname)
+        }
+        awaits_stop = any(name not in memory.levels and name not in order.ending for name in visible)
+        is_slow = awaits_stop and self._is_slow(order, frozenset(visible.values()))
+        return {
+            service: schedule.Observation(
+                has_holdings=True,
+                is_tracked=True,
+                cannot_write=self._scanner.has_suspended_storage(svcname),
+                is_slow=is_slow,
+            )
+            for service, svcname in visible.items()
+        }
+
+    def _is_slow(self, order: GuardOrder, svcnames: frozenset[str]) -> bool:
+        began_at = self._clock()
+        self._scanner.processes.find(svcnames)
+        return (self._clock() - began_at) * _SEARCHES_PER_RELEASE > order.release_s
 
     def _is_fading(self, service: str, scan: Leftovers) -> bool:
         """Tell whether all that is left is a resumed daemon's late stop."""

@@ -132,8 +132,16 @@ def test_guardian_that_does_not_wait_resets_the_node():
 def test_slow_node_is_not_reset_because_it_spends_no_time_on_a_stop(released):
     slow = SCENE.replace("kill_s=0.05", "kill_s=0.9")
     assert world_after(AWAY_FOR_ALL + ALL_IS_BACK, released, slow).resets_count == 0
-    with broken(guardian_schedule._is_kill_due, "seen.cannot_write and", "False and"):
+    with broken(guardian_schedule._is_kill_due, "seen.cannot_write or", ""):
         assert world_after(AWAY_FOR_ALL + ALL_IS_BACK, released, slow).resets_count == 1
+
+
+def test_slow_node_whose_daemon_hangs_is_not_reset(released):
+    slow = SCENE.replace("kill_s=0.05", "kill_s=0.9 stop_launch_s=2")
+    world = world_after("10 daemon-pause deb1 \n 20 heal", released, slow)
+    assert (world.resets_count, world.nodes_running("svc1"), world.replicas.errors) == (0, ["deb2"], [])
+    with broken(guardian_schedule._is_kill_due, "seen.is_slow and", "False and"):
+        assert world_after("10 daemon-pause deb1 \n 20 heal", released, slow).resets_count == 1
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ services for a moment, in which the daemon may prove that nobody has taken over 
 
 If only storage on a suspended replica is left, the guardian waits instead of resetting the node, for as long
 as the daemon's order permits that (`core/lease/replica_wait.py`). No stop can succeed on such a replica, so
-the guardian kills that service as early as it would otherwise stop it.
+the guardian kills that service as early as it would otherwise stop it. A slow node does the same with a
+working replica, unless the daemon is stopping the service: the release needs that time.
 
 Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
 """
@@ -78,6 +79,7 @@ class Observation(NamedTuple):
     # whether all that is left is storage on suspended replicas, and killed processes that wait for it
     is_suspended: bool = False
     cannot_write: bool = False  # whether all its storage is on suspended replicas, whatever else is left
+    is_slow: bool = False  # whether a kill and a release may take this node longer than their time
 
 
 @dataclass(frozen=True)
@@ -100,6 +102,11 @@ class GuardOrder:
     def at(self, timeout_share: float) -> float:
         """Return the time at which the lease is `timeout_share` of T old."""
         return self.until + (timeout_share - END_SHARE) * self.timeout_s
+
+    @property
+    def release_s(self) -> float:
+        """The time from the kill's deadline to that of the reset."""
+        return (RESET_SHARE - KILL_SHARE) * self.timeout_s
 
     def among(self, names: AbstractSet[str]) -> list[tuple[str, str]]:
         """Return the name and the svcname of each of the services that is in `names`."""
@@ -331,8 +338,10 @@ def _stop_cleanly(
 def _is_kill_due(
     order: GuardOrder, service: str, level: Level, seen: Optional[Observation], now: float
 ) -> bool:
-    if seen is not None and seen.cannot_write and can_release(seen) and service in order.may_wait:
-        return True
+    if seen is not None and can_release(seen) and service in order.may_wait:
+        has_no_stop = level is Level.NOTHING and service not in order.ending
+        if seen.cannot_write or (seen.is_slow and has_no_stop):
+            return True
     return now >= order.at(KILL_SHARE) and not _in_stop(level, seen)
 
 

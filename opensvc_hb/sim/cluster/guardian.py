@@ -157,7 +157,9 @@ class Guardian:
         self._timer_number += 1
         until = self.memory.order.until
         scan_at = self.memory.order.at(schedule.SCAN_SHARE)
-        observations = {name: self._observe(name) for name, _ in self.memory.order.services}
+        observations = {
+            name: self._observe(name, self.memory.order) for name, _ in self.memory.order.services
+        }
         if self._waits_for_killed_stops(self.memory.order, observations):
             self.timeline.timer(self.timeline.now + RESCAN_S, self._on_check_due, self._timer_number)
             return
@@ -191,8 +193,10 @@ class Guardian:
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
         self._report_gone(observations)
 
-    def _observe(self, service: str) -> schedule.Observation:
-        return self.runner.observe_service(service)._replace(cannot_write=service in self.runner.suspended)
+    def _observe(self, service: str, order: schedule.GuardOrder) -> schedule.Observation:
+        return self.runner.observe_service(service)._replace(
+            cannot_write=service in self.runner.suspended, is_slow=2 * self.kill_s > order.release_s
+        )
 
     def _waits_for_killed_stops(
         self, order: schedule.GuardOrder, observations: Mapping[str, schedule.Observation]

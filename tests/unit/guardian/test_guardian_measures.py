@@ -1,6 +1,7 @@
 """A service becomes harmless without a wait for a child, a stop in vain, or a process that cannot exit."""
 
 import selectors
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -80,9 +81,11 @@ def test_address_stays_for_a_stop_that_is_needed(kill):
     assert measures.stops.is_stopping("web")
 
 
-def test_service_that_cannot_write_is_killed_instead_of_stopped(tmp_path):
+@pytest.mark.parametrize("is_suspended", [True, False], ids=["cannot write", "slow node"])
+def test_replicated_service_is_killed_instead_of_stopped(tmp_path, is_suspended):
     processor = OneProcessor()
     order = GuardOrder(processor.now - (STOP_SHARE - END_SHARE) * T, T, WEB, may_wait=("web",))
+    order = replace(order, ending=("web",) * is_suspended)
 
     def happens(send):
         while not processor.was_killed:
@@ -90,10 +93,10 @@ def test_service_that_cannot_write_is_killed_instead_of_stopped(tmp_path):
         yield send(wire.Ordered(3, GuardOrder(processor.now, T)))
         yield send(None)
 
-    suspended = SimpleNamespace(carry=lambda _holdings: True)
+    suspended = SimpleNamespace(carry=lambda _holdings: is_suspended)
     messages = guard(
         tmp_path, processor, wire.Ordered(2, order), happens, {"web": (MOUNT,)}, replicas=suspended
     )
     [first_step, *_] = (text for text in messages if ": the guardian " in text)
     assert first_step.startswith("not ended 6.")
-    assert first_step.endswith("kills the processes of web, whose writes DRBD has suspended")
+    assert first_step.endswith("kills the processes of web, for whose stop there is no time")
