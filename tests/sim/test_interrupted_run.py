@@ -36,6 +36,13 @@ def test_service_starts_where_it_ran(seconds, nodes):
     assert last_owner(outage(seconds, nodes), nodes) == "deb2"
 
 
+def test_table_may_arrive_after_the_first_beats():
+    text = outage(40).replace("60 disk", "62 disk") + "59 weather bare=1.0 \n 61.5 weather bare=0.0"
+    assert last_owner(text) == "deb2"
+    with broken(interrupted_run._is_table_from_before_outage, "return is_just_back and", "return False and"):
+        assert last_owner(text) == "deb1"
+
+
 def test_without_the_note_it_starts_on_its_first_node():
     with broken(interrupted_run.first_node, "run is not None", "False"):
         assert last_owner(outage(40)) == "deb1"
@@ -50,7 +57,7 @@ def test_run_that_has_outlasted_an_outage_does_not_delay_a_later_switch():
     """`owners` ends 20 s after the last line, so a power cut shows where the service was."""
     text = outage(2.2) + "30 switch svc1 on deb2 \n 33 kill deb1 \n 33 kill deb2"
     assert owners(text)[-2:] == [["deb1"], []]
-    with broken(interrupted_run.note_peer_run, " and _is_outage(turn, peer.ack.sent_at)", ""):
+    with broken(interrupted_run.note_peer_run, " and _is_table_from_before_outage(turn, peer)", ""):
         assert owners(text)[-2:] == [["deb2"], []]
 
 

@@ -35,10 +35,18 @@ def note_own_runs(turn: Turn, peer: Peer) -> None:
 
 def note_peer_run(turn: Turn, peer: Peer, entry: Entry) -> None:
     """If a peer's new entry shows that its run has ended in an outage, note that run."""
-    # The acknowledgement dates the old entry. Its arrival would not: a slot may be read long after its write.
     has_ended = peer.state_of(entry.service) is State.STARTED and entry.state in _HAS_ENDED
-    if has_ended and not entry.switchover_to and _is_outage(turn, peer.ack.sent_at):
+    if has_ended and not entry.switchover_to and _is_table_from_before_outage(turn, peer):
         turn.put_quiet(next_start.note_interrupted_run(turn.instances[entry.service], peer.node, entry.epoch))
+
+
+def _is_table_from_before_outage(turn: Turn, peer: Peer) -> bool:
+    # The acknowledgement dates the table. Its arrival would not: a slot may be read long after its write.
+    if _is_outage(turn, peer.ack.sent_at):
+        return True
+    # The first beat after a silence may bring a new acknowledgement, and its table only a moment later.
+    is_just_back = turn.now - peer.heard_since < _OUTAGE_SHARE * turn.config.longest_timeout_s
+    return is_just_back and not peer.table_current and renewal.uses_lease(turn.state)
 
 
 def _is_outage(turn: Turn, contact_at: Optional[float]) -> bool:
