@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.services import move_outcome
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
-from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.drivers.resource.fs._space import FullDiskNote, space_findings
 from opensvc_hb.linux.containers.docker_engine import parse_entry
 from opensvc_hb.linux.network.listeners import Listener, read_listeners
@@ -211,7 +211,7 @@ def test_full_disk_warns_before_a_move_and_is_mounted_on_only_one_node(tmp_path,
     monkeypatch.setattr(os, "statvfs", lambda _path: usage)
     mount = Mount(1, 0, "8:1", "/", "/srv", frozenset(["rw"]), "ext4", "/dev/sda1")
     (mounted,) = space_findings(mount)
-    assert orders._matters_after_move({"id": "needs-repair", "facts": {"kind": mounted.kind.value}})
+    assert move_outcome._matters_after_move({"id": "needs-repair", "facts": {"kind": mounted.kind.value}})
     note = FullDiskNote(SimpleNamespace(runtime=tmp_path, svcname="db"), "fs#1")
     note.renew(mount)
     (noted,) = note.findings("/srv")
