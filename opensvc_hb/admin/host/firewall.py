@@ -114,9 +114,8 @@ class Ufw(Firewall):
         return FirewallFacts("ufw", "Status: active" in status, tuple(own), tuple(settled), tuple(limited))
 
     def _add(self, opening: Opening) -> None:
-        position = (
-            ("prepend",) if opening.purpose is Purpose.SSH else ()
-        )  # the first rule that matches counts
+        # The first rule that matches counts, so ours must precede the limit.
+        position = ("prepend",) if opening.purpose is Purpose.SSH else ()
         self._output("ufw", *position, *self._rule(opening))
 
     def _delete(self, opening: Opening) -> None:

@@ -110,9 +110,8 @@ class Move:
         if alarms:
             raise Refused("\n".join([f"not all stacks have started on {self.node}:", *alarms]))
         excused = [port for port, address in self.ports if not self._await_port(root, trial, port, address)]
-        _require_up(
-            root, trial, self.members, self.node
-        )  # the ports also answer if the service has come back
+        # The ports also answer if the service has come back.
+        _require_up(root, trial, self.members, self.node)
         while time.monotonic() < stay_until:
             time.sleep(POLL_S)
             _require_up(root, trial, self.members, self.node)

@@ -67,9 +67,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
 
 
 def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Callable[[], Sequence[str]]:
-    from opensvc_hb.admin.services.move_trial import (
-        MoveTrial,
-    )  # imported late, so that other orders start fast
+    # Imported late, so that other orders start fast.
+    from opensvc_hb.admin.services.move_trial import MoveTrial
 
     before = query_daemon(node_root, {"request": "status"}).get("status", {})
     return partial(MoveTrial(node_root, before).watch, services)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Mapping, Optional
 
 from opensvc_hb.admin.services.move_outcome import failed_start_lines
+from opensvc_hb.admin.services.move_trial import MoveTrial
 from opensvc_hb.cli.hbmgr.status.waiting import waiting_text
 from opensvc_hb.cli.hbmgr.web.buttons import preview_of
 from opensvc_hb.cli.hbmgr.web.server import Action
@@ -32,6 +33,7 @@ _UNKNOWN_TEXT = "The result is not known here: see the state on the page, or hbm
 @dataclass
 class _GivenOrder:
     order: PageOrder
+    trial: Optional[MoveTrial]  # only for a switch
     result: Optional[Mapping[str, object]] = None  # set once, by the order's thread
 
 
@@ -52,10 +54,11 @@ class Orders:
         return preview_of(escape_document(query_status(self._root)), order)._asdict()
 
     def _give(self, fields: Mapping[str, object], visitor: str) -> Mapping[str, object]:
-        given = _GivenOrder(PageOrder.of_fields({**fields, "visitor": visitor}))
+        order = PageOrder.of_fields({**fields, "visitor": visitor})
         status = query_status(self._root)  # a daemon that is down or starts gets no order
-        if given.order.button in _MOVES:
+        if order.button in _MOVES:
             require_current_daemon(self._root, status)
+        given = _GivenOrder(order, MoveTrial(self._root, status) if order.button is Button.SWITCH else None)
         ticket = secrets.token_hex(8)
         with self._lock:
             ended = [key for key, each in self._given.items() if each.result is not None]
@@ -74,6 +77,10 @@ class Orders:
             answer = query_daemon(self._root, given.order.as_fields(), COMMAND_LIMIT_S)
             is_done = bool(answer.get("ok"))
             lines = [str(answer.get("text") or answer.get("error") or "Done.")]
+            if is_done and given.trial is not None:
+                failures = given.trial.watch(_services_of(given.order))
+                is_done = not failures
+                lines += failures
             if not is_done and given.order.button in _MOVES:
                 with contextlib.suppress(HbError):  # the answer itself is known
                     lines += failed_start_lines(lambda: query_status(self._root), _services_of(given.order))

@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from opensvc_hb.admin.services import move_trial
 from opensvc_hb.cli.hbmgr.web import orders
 from opensvc_hb.cli.hbmgr.web.buttons import preview_of
 from opensvc_hb.cli.hbmgr.web.page import status_page
@@ -100,3 +101,19 @@ def test_order_is_in_progress_until_the_daemon_answers_and_few_run_at_once(clust
     assert (result["ok"], result["text"]) == (False, "web: it stays here")
     assert requests == [{"request": "page-order", **SWITCH, "visitor": VISITOR}]
     assert "not known" in actions["/progress"]({"ticket": "of an earlier server"}, VISITOR)["text"]
+
+
+def test_switch_fails_if_the_service_does_not_stay_on_its_new_node(cluster, monkeypatch, tmp_path):
+    root = Root(tmp_path)
+    root.etc.mkdir(parents=True)
+    (root.etc / "web.env").write_text("[app#1]\nscript = /bin/true\nmonitor = true\n")
+    on_n1 = cluster.status("n1")
+    on_n2 = {"services": {"web": {"service": "web", "instances": {"n2": {"state": "STARTED"}}}}}
+    later_statuses = iter([on_n2, on_n1])
+    monkeypatch.setattr(orders, "query_daemon", lambda *_: {"ok": True, "text": "web runs on n2"})
+    monkeypatch.setattr(orders, "query_status", lambda _root: on_n1)
+    monkeypatch.setattr(move_trial, "query_status", lambda _root: next(later_statuses))
+    actions = orders.Orders(root).actions
+    ticket = actions["/order"](SWITCH, VISITOR)
+    wait_for(lambda: actions["/progress"](ticket, VISITOR)["has_ended"], "the order has ended")
+    assert actions["/progress"](ticket, VISITOR)["ok"] is False
