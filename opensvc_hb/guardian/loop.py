@@ -355,8 +355,10 @@ class GuardianLoop:
 
     def _report_gone(self, services: Sequence[tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
+        # The record of an earlier run or guardian still holds. It may say that the service was killed.
+        recorded = self._measures.revoked_starts | self._observer.proven_earlier
         for service, svcname in services:  # the daemon's own status check may be stale or missing
-            if service not in self._measures.revoked_starts:  # the record of its last run still holds
+            if service not in recorded:
                 self._record_stopped(svcname, service in self._measures.clean_stops)
         names = tuple(service for service, _ in services if service not in self._measures.clean_stops)
         if names:

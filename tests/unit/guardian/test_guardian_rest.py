@@ -188,6 +188,29 @@ def test_service_proven_stopped_by_previous_guardian_causes_no_node_reset(
     )
 
 
+def test_new_guardian_keeps_the_record_that_its_predecessor_has_killed_a_service(tmp_path):
+    """Without that record, a new daemon takes the killed stop for a failed one, and starts nothing."""
+    processor = OneProcessor()
+    processor.others_s = DIES_AFTER_S  # no process is left
+    recorded = []
+
+    def happens(send):
+        yield
+        processor.now += 3 * T
+        yield
+        yield
+        yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
+        yield send(None)
+
+    def record_stopped(svcname, _was_stopped):
+        recorded.append(svcname)
+
+    order = wire.Ordered(2, GuardOrder(processor.now + T, T, WEB))
+    held = {"web": (WHOLE_SCRIPT,)}
+    guard(tmp_path, processor, order, happens, held, was_shown_gone=True, record_stopped=record_stopped)
+    assert recorded == []
+
+
 @pytest.mark.parametrize("has_new_daemon", [False, True])
 def test_clean_stop_is_proof_unless_a_daemon_may_have_started_the_service_since(tmp_path, has_new_daemon):
     processor = OneProcessor()
