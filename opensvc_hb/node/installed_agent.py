@@ -99,6 +99,12 @@ class InstalledAgent(NamedTuple):
         folder = self._service_var_dir(svcname) if self.family is Family.V2 else self.var / svcname
         return folder / "status.json"
 
+    def log_file(self, svcname: str) -> Path:
+        is_in_tree = self.var.parent == self.tree
+        folder = self.tree / "log" if is_in_tree else self.var.parent.parent / "log/opensvc"
+        name, _, namespace = svcname.partition("@")
+        return (folder / "namespaces" / namespace / "svc" if namespace else folder) / f"{name}.log"
+
     def status_argv(self, svcname: str) -> list[str]:
         """Return the command line for a refreshed status; agent 1.5 always refreshes it."""
         names = [object_path(svcname)] if self.family is Family.V2 else ["-s", svcname]

@@ -32,6 +32,7 @@ from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.ended_programs import unit_wait_limit_s
+from opensvc_hb.linux.tracking.started_flag import is_flagged
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
@@ -120,8 +121,8 @@ class UnitApp(ExternallyManagedResource):
         if status is Status.DOWN and self.managed.was_stopped and may_run_here:
             self.say_stopped(busy_packager())
         failure = self.managed.last_failure(RECENT_RESTART_S) if may_run_here else None
-        if failure is not None:
-            self.say(failure)
+        if failure is not None:  # the daemon passes only the first message on
+            self.messages[:1] = ["; ".join([*self.messages[:1], failure])]
         return status
 
     def _run_check_command(self, status: Status) -> Status:
@@ -216,6 +217,8 @@ class UnitApp(ExternallyManagedResource):
         name = self.managed.name
         if not self.is_elsewhere or unit_groups.is_permitted(self.context.runtime, name):
             return
+        if is_flagged(self.context.runtime, self.context.svcname):
+            return  # the service's own stop has not ended, and its start may follow at once
         if self.managed.processes():
             yield f"{name} runs on this node, and its service does not: systemctl stop {name}"
             return

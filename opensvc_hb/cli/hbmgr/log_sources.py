@@ -18,6 +18,7 @@ from opensvc_hb.cli.docker_passthrough import DOCKER_TYPE, DockerResource
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.process.programs import STDOUT, Program
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_KINDS, HoldingKind
 from opensvc_hb.parsing.printable import sanitize
 
@@ -35,6 +36,9 @@ def log_commands(loader: Loader, svcname: str, line_count: int, follows: bool) -
     commands = {"cluster": [*tail, str(own_log)]} if follows or own_log.exists() else {}
     if find_script_service(loader.root, svcname) is not None:
         return commands
+    agent = choose_agent(loader.root).active
+    if agent is not None and agent.log_file(svcname).is_file():
+        commands["agent"] = [*tail, str(agent.log_file(svcname))]
     try:
         service = loader.running(svcname)
         for member in service.of_group("app"):

@@ -83,16 +83,21 @@ def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
 
 def was_killed_by_guardian(root: Root, svcname: str) -> bool:
     """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
-    return _has_flag(root, svcname, _ENDED_PREFIX)
+    return _has_flag(str(root.run), svcname, _ENDED_PREFIX)
 
 
 def was_proven_stopped(root: Root, svcname: str) -> bool:
     """Tell whether a guardian has shown the service gone, and nobody has started it since."""
-    return was_killed_by_guardian(root, svcname) or _has_flag(root, svcname, _STOPPED_PREFIX)
+    return was_killed_by_guardian(root, svcname) or _has_flag(str(root.run), svcname, _STOPPED_PREFIX)
 
 
 def is_started(root: Root, svcname: str) -> bool:
-    return _has_flag(root, svcname, "")
+    return is_flagged(str(root.run), svcname)
+
+
+def is_flagged(runtime_dir: str, svcname: str) -> bool:
+    """The same as `is_started`, for a driver, which knows only the runtime directory."""
+    return _has_flag(runtime_dir, svcname, "")
 
 
 def started_services(root: Root) -> list[str]:
@@ -131,6 +136,6 @@ def _revoked_file(runtime_dir: str, svcname: str) -> str:
     return f"{runtime_dir}/{svcname}.start-revoked"
 
 
-def _has_flag(root: Root, svcname: str, state_prefix: str) -> bool:
-    flag_bytes = bytes_of(_flag_file(root, svcname)).strip()
+def _has_flag(runtime_dir: str, svcname: str, state_prefix: str) -> bool:
+    flag_bytes = bytes_of(f"{runtime_dir}/{svcname}.started").strip()
     return bool(flag_bytes) and flag_bytes == f"{state_prefix}{boot_identity()}".encode("ascii")

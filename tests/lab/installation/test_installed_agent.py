@@ -127,6 +127,7 @@ def _edit(lab, old, new):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
 def test_service_commands_work_from_either_node_when_opensvc_agent_is_installed(lab):
+    assert not REAL or "agent " in lab.nodes[0].hbmgr("logs", "web").check().out  # a stand-in has no log
     n1, n2 = lab.nodes
     steps = [
         (n2, "switch --to n2", "n2"),
@@ -217,7 +218,8 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [5.0])
-def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_hangs(lab):
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["it goes on", "it is replaced"])
+def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_hangs(lab, is_replaced):
     n1, n2 = lab.nodes
     command = f"/{lab.kind.command.relative_to(lab.agent)}"
     n1.run(["sh", "-c", "cp $0 $0.kept; printf '#!/bin/sh\\nsleep 600' > $0", command]).check()
@@ -227,8 +229,14 @@ def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_ha
     assert "10.99.99.1" not in n1.run(["ip", "address"]).check().out
     lab.wait(lambda: "finds nothing left of web" in guardian_log(n1), "the guardian's proof")
     n1.run(["sh", "-c", "cat $0.kept > $0", command]).check()
-    n1.daemon.signal(signal.SIGCONT)
+    if is_replaced:
+        n1.stop_daemon(signal.SIGKILL)
+        lab.wait(lambda: "the guardian ends" in guardian_log(n1), "the next daemon needs a new guardian")
+        n1.start_daemon()
+    else:
+        n1.daemon.signal(signal.SIGCONT)
     lab.wait_states(n2, "web", {"n1": "STOPPED", "n2": "STARTED"})
+    n2.hbmgr("switch", "web").check()
 
 
 @pytest.mark.nightly

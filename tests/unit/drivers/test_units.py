@@ -43,8 +43,10 @@ from opensvc_hb.linux.managers.unit_groups import unit_of_group
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid, signal_process
+from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.protocol.status_codec import resource_reports
 from tests.unit.agent_site import BASE, Site
 from tests.unit.driver_loader import Recorder, context, converted, driver, module
@@ -584,6 +586,38 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
     [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
     assert report.status is answer
     assert manager in report.detail
+
+
+def test_alarm_about_a_failed_unit_quotes_its_last_line(tmp_path):
+    def run(argv, _limit_s):
+        failed = "LoadState=loaded\nActiveState=failed\nResult=exit-code\n"
+        return CommandResult(argv, 0, "FATAL: no licence\n" if argv[0] == "journalctl" else failed, "")
+
+    unit = driver("app.unit")
+    resource = unit(
+        "app#1",
+        converted(unit, unit="nowhere"),
+        context(tmp_path, Recorder([]), run=run, runtime=str(tmp_path)),
+    )
+    unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
+    assert resource.status() is Status.DOWN
+    shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
+    [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
+    assert report.detail.endswith("FATAL: no licence")
+
+
+@pytest.mark.parametrize("is_started", [False, True])
+def test_process_that_a_failed_stop_has_left_is_no_stray_unit(tmp_path, monkeypatch, is_started):
+    root = Root(tmp_path)
+    root.run.mkdir(parents=True)
+    if is_started:
+        started_flag.set_started(root, "svc1")
+    monkeypatch.setattr(Unit, "processes", lambda _unit: ["a process"])
+    unit = driver("app.unit")
+    driver_context = context(tmp_path, Recorder([]), runtime=str(root.run))
+    resource = unit("app#1", converted(unit, unit="nowhere"), driver_context)
+    resource.is_elsewhere = True
+    assert len(list(resource._stray_warnings())) == (not is_started)
 
 
 def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path, monkeypatch):

@@ -64,13 +64,17 @@ def _restart_programs(root: Root, svcname: str, reason: str) -> None:
     """While we hold the service's lock, the daemon takes no resource for failed. It still guards the node."""
     loader = Loader(root, node_name())
     rids: tuple[str, ...] = ()
-    if choose_agent(root).driver is Driver.EMBEDDED and find_script_service(root, svcname) is None:
+    agent = choose_agent(root)
+    if agent.driver is Driver.EMBEDDED and find_script_service(root, svcname) is None:
         # A changed file may name disks that are not mounted yet.
         service = loader.started_version(svcname) or loader.service(svcname, cluster=True)
         rids = tuple(member.rid for member in service.enabled if member.group in _PROGRAM_GROUPS)
     if not rids:
+        cause = f"{svcname} has no application or container that our agent runs"
+        if agent.active is not None:
+            cause = f"{agent.active.name} runs {svcname}, and only the embedded agent restarts in place"
         raise Refused(
-            f"nothing was restarted: {svcname} has no application or container that our agent runs; "
+            f"nothing was restarted: {cause}; "
             f"to restart all of it, on any node: hbmgr off {svcname} && hbmgr on {svcname}"
         )
 
@@ -107,6 +111,8 @@ def _show_logs(options: argparse.Namespace, root: Root) -> ExitCode:
         return _run_there(node, options, [f"--lines={options.lines}", *["--follow"] * options.follow])
     loader = select_agent(root, node, Loader(root, node)).loader()
     commands = log_commands(loader, svcname, options.lines, options.follow)
+    if not commands:
+        print(f"{options.service} has no log on {node}", file=sys.stderr)
     return print_logs(commands, options.follow, as_json=options.format == "json")
 
 

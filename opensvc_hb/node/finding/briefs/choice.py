@@ -43,8 +43,13 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
     if brief.wrong.endswith(":") and not brief.follows:  # a long text leads to its command
         return brief, remedy
     wrong, purpose = split_purpose(re.sub(":$", ".", brief.wrong))
-    step = NEXT_STEP if purpose is None else f"To {purpose}:"
+    step = _usual_step(remedy) if purpose is None else f"To {purpose}:"
     return brief._replace(wrong=wrong, step=step), remedy
+
+
+def _usual_step(remedy: Remedy) -> str:
+    """A retry repairs nothing. Typed too early, it only hides the fault."""
+    return "After the repair:" if remedy.line.startswith("hbmgr retry ") else NEXT_STEP
 
 
 def has_own_step(entry: Entry) -> bool:

@@ -9,8 +9,10 @@ from opensvc_hb.agent.config.names import NoSuchServiceError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr import log_sources
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 
 @pytest.fixture
@@ -51,3 +53,15 @@ def test_log_that_cannot_be_read_hides_no_other_one(capfd, follows):
     lines = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
     assert [each["log"] for each in lines] == ["gone", "app", "app"]
     assert [each["line"] for each in lines[1:]] == ["one", "\ufffdtwo"]
+
+
+@pytest.mark.parametrize(
+    ("version", "svcname", "path"),
+    [
+        ("1.5", "web", "opt/opensvc/log/web.log"),
+        ("1.8", "web", "var/log/opensvc/web.log"),
+        ("2.1", "web@test", "var/log/opensvc/namespaces/test/svc/web.log"),
+    ],
+)
+def test_installed_agent_has_its_own_log_of_a_service(tmp_path, version, svcname, path):
+    assert find_agent(make_tree(tmp_path, version)).log_file(svcname) == tmp_path / path
