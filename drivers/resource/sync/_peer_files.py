@@ -104,7 +104,9 @@ class PeerFiles:
         names = (
             f"sync/{self._node}/{synchronize.stamp_name(svcname, self._rid)}",
             synchronize.last_sent_name(svcname, self._rid),
-            synchronize.last_copy_name(self._node, svcname),
+            # Beside an installed agent, the stamps are in its folder, and this record is in ours.
+            self._var.with_name(Path(self._context.var).name)
+            / synchronize.last_copy_name(self._node, svcname),
             listing_name(svcname, self._rid),
             f"sync/{self._context.node}/{svcname}.{self._rid.replace('#', '.')}.sending",
         )

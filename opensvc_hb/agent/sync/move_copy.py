@@ -23,7 +23,7 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
-from opensvc_hb.agent.sync.action import VAR, PreemptedError, SyncRun, raise_on_sigterm
+from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigterm
 from opensvc_hb.agent.sync.routes import working_routes
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import NOT_COPIED, HbError
@@ -178,12 +178,13 @@ class MoveCopy:
         epoch = instance.get("epochs", {}).get(loader.node)
         if epoch is None:
             return
-        name = last_copy_name(loader.node, self._svcname)
+        path = loader.root.var / last_copy_name(loader.node, self._svcname)
         with contextlib.suppress(HbError, OSError):
-            (loader.root.var / name).parent.mkdir(parents=True, exist_ok=True)
-            replace_file(loader.root.var / name, f"{epoch}\n".encode(), 0o644)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            replace_file(path, f"{epoch}\n".encode(), 0o644)
             for peer in peers:
-                argv = ("sh", "-c", _WRITE_FILE, "note", str(Path(peer.top, VAR, name)), str(epoch))
+                peer_path = Path(peer.top, path.relative_to(loader.root.top))
+                argv = ("sh", "-c", _WRITE_FILE, "note", str(peer_path), str(epoch))
                 loader.run(remote.ssh_argv(peer.node, argv), remote.ANSWER_LIMIT_S)
 
 
