@@ -179,8 +179,8 @@ def with_checks(module):
     module.Node.create_service = create_service
 
 
-def with_turns(module):
-    """Patch `utilities.subsystems.docker`: in our daemon's starts, one docker engine starts at a time."""
+def with_patience(module):
+    """Patch `utilities.subsystems.docker`: our daemon's starts wait for a slow docker engine."""
     if os.environ.get(CALLER) == "1":
         import opensvc_hb_engines
 
@@ -327,7 +327,7 @@ COMPLETED = {
     "core.objects.builder": with_resources,
     "core.objects.svc": with_orders,
     "core.resource": with_permission,
-    "utilities.subsystems.docker": with_turns,
+    "utilities.subsystems.docker": with_patience,
 }
 
 

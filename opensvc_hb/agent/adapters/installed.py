@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest
 from opensvc_hb.agent.adapters.declare import valid_monitoring
 from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram
-from opensvc_hb.agent.adapters.installed_engine import forget_dead_engine
+from opensvc_hb.agent.adapters.installed_engine import engine_turn, forget_dead_engine
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_needs import pings_addresses
@@ -128,7 +128,7 @@ class InstalledAdapter(Agent):
             ServiceLog(svcname).error(refusal)
             return 1
         self._calls.wait_until_idle(svcname)
-        with self._address_proof(svcname):
+        with engine_turn(self._readable_service(svcname), str(self._root.run)), self._address_proof(svcname):
             return self._start_now(svcname) if may_begin() else 1
 
     def _disk_refusal(self, svcname: str) -> str:

@@ -7,6 +7,8 @@ the pid file that the agent has given it.
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
 from pathlib import PurePath
 from typing import Iterator, NamedTuple, Optional, Sequence
@@ -24,6 +26,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.private_engine import PrivateEngine, option_value
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.locks import lock_within, open_lock
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
@@ -31,6 +34,8 @@ from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, container_notes
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
+TURN_S = 60.0  # the longest wait for other starts; one that hangs must not keep a service down
+_TURN_POLL_S = 0.2
 _PUBLISH = re.compile(r"""(?<!\S)(?:-p|--publish)[=\s]*["']?([^\s"']+)""")
 _DEFAULT_ADDRESS = re.compile(r"(?<!\S)--ip[=\s]+(\S+)")
 _WITHOUT_IPTABLES = ("--iptables=false", "--iptables=0")
@@ -115,6 +120,23 @@ def forget_dead_engine(service: Optional[Service]) -> None:
     for member in () if service is None else service.members:
         if isinstance(member.resource, OwnEngineContainer) and member.resource.speaks_for_engine:
             member.resource.forget_dead_engine()
+
+
+@contextlib.contextmanager
+def engine_turn(service: Optional[Service], runtime: str) -> Iterator[None]:
+    """Let the services that have their own engines start one after the other.
+
+    The agent gives all engines the same bridge and packet filter. An engine sets both up anew when it starts,
+    which fails another engine or its container at that moment.
+    """
+    members = () if service is None else service.members
+    with contextlib.ExitStack() as cleanup:
+        if any(isinstance(member.resource, OwnEngineContainer) for member in members):
+            with contextlib.suppress(OSError):  # the start usually succeeds without its turn
+                lock_fd = open_lock(f"{runtime}/docker-engines.lock")
+                cleanup.callback(os.close, lock_fd)
+                lock_within(lock_fd, TURN_S, _TURN_POLL_S)
+        yield
 
 
 def _is_docker_container(config: ResolvedConfig, section: str) -> bool:

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_limits, installed_names, installed_recovery
+from opensvc_hb.agent.adapters import installed_engine, installed_limits, installed_names, installed_recovery
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
@@ -28,6 +28,7 @@ from opensvc_hb.daemon.watchers.interfaces import services_on
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.private_engine import PrivateEngine
+from opensvc_hb.linux.locks import try_lock
 from opensvc_hb.linux.managers.slow_start import last_wait_at
 from opensvc_hb.linux.managers.unit_groups import is_permitted
 from opensvc_hb.linux.tracking import started_flag
@@ -504,3 +505,20 @@ def test_check_names_what_keeps_agent_1_8_at_warn_or_from_a_start(tmp_path, monk
     assert named() == [("container#1", "run_image"), ("fs#1", "")]
     engine.containers.clear()
     assert ("container#1", "type") in named()
+
+
+@pytest.mark.parametrize(
+    ("resource", "has_turn"), [(installed_engine.OwnEngineContainer, True), (object, False)]
+)
+def test_services_with_their_own_engines_start_in_turn_and_a_hung_one_stops_no_other(
+    tmp_path, monkeypatch, resource, has_turn
+):
+    monkeypatch.setattr(installed_engine, "TURN_S", 0.0)
+    service = SimpleNamespace(members=[SimpleNamespace(resource=object.__new__(resource))])
+    with (
+        installed_engine.engine_turn(service, str(tmp_path)),
+        (tmp_path / "docker-engines.lock").open("a") as lock,
+    ):
+        assert try_lock(lock.fileno()) is not has_turn
+        with installed_engine.engine_turn(service, str(tmp_path)):
+            pass

@@ -690,18 +690,14 @@ def test_allupservices_of_agent_1_8_chooses_by_avail(tmp_path, python):
 
 
 ENGINES = """
-import fcntl, opensvc_hb_engines as engines
+import opensvc_hb_engines as engines
 engines.PAUSE_S = 0.0
-engines.TURN_S = 0.01
-def is_locked():
-    with open(engines.LOCK, "a") as file:
-        return not engines.try_lock(file)
 class Engine(object):
     docker_daemon_private = True
     def __init__(self, *answers):
         self.answers, self.is_running = list(answers), False
     def docker_start(self):
-        print("starts locked" if is_locked() else "starts")
+        print("starts")
         self.is_running = True
     def docker_running(self):
         return self.is_running
@@ -716,20 +712,11 @@ slow = Engine("silent", "ready")
 slow.docker_start()
 slow.docker_start()
 Engine("exits").docker_start()
-with open(engines.LOCK, "a") as hung:
-    fcntl.flock(hung, fcntl.LOCK_EX)
-    Engine("ready").docker_start()
 """
 
 
-def test_engine_starts_in_its_turn_and_is_awaited_while_it_runs_and_a_hung_one_stops_no_other(tmp_path):
-    environment = {"OPENSVC_HB_SOCKET": str(tmp_path / "hb.sock")}
+def test_engine_is_awaited_while_it_runs():
     argv = [sys.executable, "-Bc", ENGINES]
-    output = subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True, timeout=LIMIT_S)
-    slow, running, exiting, after_hung = (
-        "starts locked silent ready",
-        "starts",
-        "starts locked exits",
-        "starts locked ready",
-    )
-    assert output.split() == f"{slow} {running} {exiting} {after_hung}".split()
+    output = subprocess.check_output(argv, cwd=DRIVER.parent, env={}, text=True, timeout=LIMIT_S)
+    slow, running, exiting = "starts silent ready", "starts", "starts exits"
+    assert output.split() == f"{slow} {running} {exiting}".split()
