@@ -101,19 +101,18 @@ class PeerFiles:
 
     def records(self) -> PeerRecords:
         svcname = self._context.svcname
-        names = (
-            f"sync/{self._node}/{synchronize.stamp_name(svcname, self._rid)}",
-            synchronize.last_sent_name(svcname, self._rid),
-            # Beside an installed agent, the stamps are in its folder, and this record is in ours.
-            self._var.with_name(Path(self._context.var).name)
-            / synchronize.last_copy_name(self._node, svcname),
-            listing_name(svcname, self._rid),
-            f"sync/{self._context.node}/{svcname}.{self._rid.replace('#', '.')}.sending",
+        # Beside an installed agent, the stamps are in its folder, and the record of a last copy is in ours.
+        own_var = self._var.with_name(Path(self._context.var).name)
+        paths = (
+            self._var / f"sync/{self._node}/{synchronize.stamp_name(svcname, self._rid)}",
+            self._var / synchronize.last_sent_name(svcname, self._rid),
+            own_var / synchronize.last_copy_name(self._node, svcname),
+            self._var / listing_name(svcname, self._rid),
+            self._var / f"sync/{self._context.node}/{svcname}.{self._rid.replace('#', '.')}.sending",
         )
-        paths = [str(self._var / name) for name in names]
-        answer = self._run(_RECORDS_SCRIPT, [self._dst, *paths], b"", self._unknown)
+        answer = self._run(_RECORDS_SCRIPT, [self._dst, *map(str, paths)], b"", self._unknown)
         lines = list(_RECORD_LINE.finditer(answer))
-        if len(lines) != len(names):
+        if len(lines) != len(paths):
             raise ActionError(f"{self._unknown}: its answer is incomplete")
         stamp, last_sent, last_copy_epoch, head, sending = ((line[2] or b"") for line in lines)
         return PeerRecords(
