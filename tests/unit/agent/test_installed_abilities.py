@@ -507,18 +507,13 @@ def test_check_names_what_keeps_agent_1_8_at_warn_or_from_a_start(tmp_path, monk
     assert ("container#1", "type") in named()
 
 
-@pytest.mark.parametrize(
-    ("resource", "has_turn"), [(installed_engine.OwnEngineContainer, True), (object, False)]
-)
-def test_services_with_their_own_engines_start_in_turn_and_a_hung_one_stops_no_other(
-    tmp_path, monkeypatch, resource, has_turn
+@pytest.mark.parametrize("has_own_engine", [True, False])
+def test_services_with_own_engines_start_in_turn_and_a_hung_one_stops_no_other(
+    tmp_path, monkeypatch, has_own_engine
 ):
     monkeypatch.setattr(installed_engine, "TURN_S", 0.0)
-    service = SimpleNamespace(members=[SimpleNamespace(resource=object.__new__(resource))])
-    with (
-        installed_engine.engine_turn(service, str(tmp_path)),
-        (tmp_path / "docker-engines.lock").open("a") as lock,
-    ):
-        assert try_lock(lock.fileno()) is not has_turn
-        with installed_engine.engine_turn(service, str(tmp_path)):
-            pass
+    resource = object.__new__(installed_engine.OwnEngineContainer if has_own_engine else object)
+    service = SimpleNamespace(members=[SimpleNamespace(resource=resource)])
+    turn = partial(installed_engine.engine_turn, service, str(tmp_path))
+    with turn(), turn(), (tmp_path / "docker-engines.lock").open("a") as lock:
+        assert try_lock(lock.fileno()) is not has_own_engine
