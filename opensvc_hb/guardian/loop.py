@@ -33,7 +33,7 @@ from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 from opensvc_hb.guardian.observer import Observer
-from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device_uses
+from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device_uses, read_containers
 from opensvc_hb.guardian.release import Release
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
@@ -86,7 +86,7 @@ class GuardianLoop:
     ) -> None:
         self._selector = selector
         self._processes = dependencies.processes
-        containers = ChildQuery(selector, clock, find_containers)
+        containers = ChildQuery(selector, clock, find_containers, read_reply=read_containers)
         device_query = ChildQuery(
             selector, clock, partial(find_device_uses, dependencies.runtime), interval_s=0.0, is_urgent=True
         )

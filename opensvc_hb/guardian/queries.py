@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import json
 import os
-import pickle
 import select
 import selectors
 from dataclasses import dataclass
-from typing import Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
+from typing import Any, Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
 from opensvc_hb.linux.containers.declared import Containers, includes, known_without_engine
@@ -71,6 +71,10 @@ def find_containers(holding: Holding) -> Sequence[Found]:
     ]
 
 
+def read_containers(rows: Sequence[Sequence[Any]]) -> Sequence[Found]:
+    return [Found(*row) for row in rows]
+
+
 def find_device_uses(runtime: str, device: ServiceDevice) -> Sequence[str]:
     lock = MountLock(runtime, device.svcname, wait_s=_LOCK_WAIT_S)
     return DeviceProbe(lock.is_claimed).uses_by_name(device.dev, _run_command)
@@ -85,6 +89,8 @@ class ChildQuery(Generic[Subject, Reply]):
     find: Callable[[Subject], Reply]  # runs in the child
     interval_s: float = QUERY_INTERVAL_S
     is_urgent: bool = False  # on a busy node, a late answer would cause a reset
+    # Makes a reply from its JSON. The module pickle would need no help, but 0.2 MiB of locked memory.
+    read_reply: Callable[[Any], Reply] = lambda reply: reply
 
     def __post_init__(self) -> None:
         self.answer: Mapping[Subject, Reply] = {}
@@ -121,7 +127,8 @@ class ChildQuery(Generic[Subject, Reply]):
             if self.is_urgent:
                 realtime.make_thread_realtime(1, self._child_pid)  # its tools keep the ordinary priority
             self._read_fd = read_fd
-            self.selector.register(read_fd, selectors.EVENT_READ, lambda: self._receive(read_fd, buffer))
+            receive = functools.partial(self._receive, tuple(subjects), read_fd, buffer)
+            self.selector.register(read_fd, selectors.EVENT_READ, receive)
 
     def _write_answer(self, subjects: Sequence[Subject], write_fd: int) -> None:
         os.dup2(write_fd, 1)
@@ -129,14 +136,14 @@ class ChildQuery(Generic[Subject, Reply]):
         if not self.is_urgent:
             realtime.drop_priority()
         os.environ["PATH"] = SYSTEM_PATH
-        answer = {}
-        for subject in subjects:
+        replies = []
+        for index, subject in enumerate(subjects):
             with contextlib.suppress(Exception):  # after any error, this subject's state stays unknown
-                answer[subject] = self.find(subject)
+                replies.append((index, self.find(subject)))
         with open(1, "wb", closefd=False) as stdout:
-            pickle.dump(answer, stdout)
+            stdout.write(json.dumps(replies).encode())
 
-    def _receive(self, read_fd: int, buffer: bytearray) -> None:
+    def _receive(self, subjects: Sequence[Subject], read_fd: int, buffer: bytearray) -> None:
         chunk = os.read(read_fd, 65536)
         buffer += chunk
         if chunk:
@@ -145,5 +152,6 @@ class ChildQuery(Generic[Subject, Reply]):
         os.close(read_fd)
         _, status = os.waitpid(self._child_pid, 0)  # does not block: the pipe closes when the child exits
         self._child_pid = 0
-        self.answer = pickle.loads(buffer) if status == 0 else {}  # noqa: S301  # written by our own fork
+        replies = json.loads(buffer) if status == 0 else []
+        self.answer = {subjects[index]: self.read_reply(reply) for index, reply in replies}
         self.queried_at = self._query_began_at

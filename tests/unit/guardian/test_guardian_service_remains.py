@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.guardian.devices import DeviceProofs
-from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
+from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice, read_containers
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import observed
@@ -111,7 +111,7 @@ def test_failing_container_engine_leaves_only_its_own_containers_unknown():
         return {SHOP: [Found("a", False)]}[declared]
 
     with selectors.DefaultSelector() as selector:
-        query = ChildQuery(selector, time.monotonic, find)
+        query = ChildQuery(selector, time.monotonic, find, read_reply=read_containers)
         query.begin([Holding(HoldingKind.CONTAINER, "podman:web"), SHOP])
         while selector.get_map():
             ((key, _),) = selector.select(LIMIT_S)
