@@ -12,7 +12,7 @@ from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard, waits_for_
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
 from opensvc_hb.node.finding.edge import split_purpose
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
-from opensvc_hb.node.finding.record import Finding, filled
+from opensvc_hb.node.finding.record import Finding, command, filled
 from opensvc_hb.node.finding.traits import Topic
 
 NAMES_MAX = 3
@@ -43,13 +43,14 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
     if brief.wrong.endswith(":") and not brief.follows:  # a long text leads to its command
         return brief, remedy
     wrong, purpose = split_purpose(re.sub(":$", ".", brief.wrong))
-    step = _usual_step(remedy) if purpose is None else f"To {purpose}:"
+    step = _usual_step(root) if purpose is None else f"To {purpose}:"
     return brief._replace(wrong=wrong, step=step), remedy
 
 
-def _usual_step(remedy: Remedy) -> str:
+def _usual_step(finding: Finding) -> str:
     """A retry repairs nothing. Typed too early, it only hides the fault."""
-    return "After the repair:" if remedy.line.startswith("hbmgr retry ") else NEXT_STEP
+    retry = command("hbmgr", "retry", finding.service)
+    return "After the repair:" if finding.fix and finding.fix.line == retry.line else NEXT_STEP
 
 
 def has_own_step(entry: Entry) -> bool:

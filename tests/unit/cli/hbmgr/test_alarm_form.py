@@ -181,3 +181,8 @@ def test_node_that_a_service_has_just_left_does_not_differ_from_itself():
     (entry,) = make_entries([finding.with_facts(peer="n2")], "n1")
     brief, remedy = brief_of(entry)
     assert (brief.wrong, remedy) == ("The nodes differed when db left n1.", None)
+
+
+def test_retry_is_advised_only_for_the_time_after_a_repair():
+    alarm = finding_of("not-protected", "")._replace(fix=command("hbmgr", "retry", "web"))
+    assert "After the repair" in " ".join(lines_of(alarm))
