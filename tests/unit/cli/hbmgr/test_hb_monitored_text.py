@@ -43,7 +43,7 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
     assert page.startswith(
         "1 alarm; 1 service is not protected by choice "
         "ALARM svc1 on deb1: app#1 is down: it does not answer. "
-        "It cannot move, and waits for your repair. Next step: hbmgr retry svc1"
+        "It cannot move, and waits for your repair. After the repair: hbmgr retry svc1"
     )
     assert "the monitored resource is down" not in page
     page = page_of(state, shows_all=True)
