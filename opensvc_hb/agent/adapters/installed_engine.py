@@ -126,7 +126,7 @@ def forget_dead_engine(service: Optional[Service]) -> None:
 def engine_turn(service: Optional[Service], runtime: str) -> Iterator[None]:
     """Let the services that have their own engines start one after the other.
 
-    The agent gives all engines the same bridge and packet filter. An engine sets both up again when it starts,
+    The agent gives all engines the same bridge and packet filter. Each engine's start sets both up again,
     which fails another engine or its container at that moment.
     """
     members = () if service is None else service.members
