@@ -4,6 +4,9 @@ The kernel is asked when nothing else is left of the service, and only an answer
 counts. An unmount ends its claim only after the mount has vanished. So "in use" counts only if the kernel was
 asked after the last stop or release had ended.
 
+A release asks the kernel as its last step. That answer counts if the next scan finds nothing else: on a slow
+node, one more child would answer after the reset.
+
 Runs in: the guardian process.
 """
 
@@ -13,6 +16,7 @@ from dataclasses import dataclass
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.guardian.queries import ChildQuery, ServiceDevice
+from opensvc_hb.linux.storage.disk_names import disk_name
 
 HELD_RETRY_S = 0.05  # the pause after an answer that proves no release
 
@@ -34,6 +38,11 @@ class DeviceProofs:
     def note_end_of_job(self, svcname: str) -> None:
         """Ask again for each device of this service that was in use: a stop or a release has just ended."""
         self._job_ended_at[svcname] = self.clock()
+
+    def note_release(self, devices: Sequence[ServiceDevice]) -> None:
+        """Count these devices as free: their release has succeeded."""
+        # For a tag, the release has asked only about the disk to which udev's link leads.
+        self._released.update(device for device in devices if disk_name(device.dev) is None)
 
     def uses(self, devices: Sequence[ServiceDevice]) -> Mapping[ServiceDevice, Optional[Sequence[str]]]:
         """Return the uses of each device that is not proven released, None if unknown; forget all others."""
@@ -67,4 +76,4 @@ class DeviceProofs:
         """Forget the answers for all services except these, because the others may start again."""
         for device in [device for device in self._asked_since if device.svcname not in svcnames]:
             del self._asked_since[device]
-            self._released.discard(device)
+        self._released = {device for device in self._released if device.svcname in svcnames}

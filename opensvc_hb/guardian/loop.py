@@ -45,7 +45,7 @@ from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
-_SCAN_CPU_SHARE = 0.1  # of the time in which a stop action or a release runs, or a replica waits
+_SCAN_CPU_SHARE = 0.1  # of the time in which a stop, a release or a device's query runs, or a replica waits
 _LATE_REST_FACTOR = 3  # after the last deadline, a rest is this many times as long as the turn before it
 _LATE_REST_MAX_S = 0.4  # a new daemon waits only a second for an answer, and the watchdog must be fed
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
@@ -292,7 +292,8 @@ class GuardianLoop:
         if self._only_waits() and now >= order.at(1.0):
             self._wait_scan_at = now + min((self._clock() - now) / _SCAN_CPU_SHARE, _WAIT_SCAN_MAX_S)
             return now + _WAIT_POLL_S
-        has_children = self._measures.stops.busy or self._measures.releases.busy
+        children = (self._measures.stops, self._measures.releases, self._scanner.devices.query)
+        has_children = any(each.busy for each in children)
         if next_at is not None and has_children:  # the end of each one wakes the loop
             rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
             self._release_scan_at = min(rested_at, order.next_deadline(now))

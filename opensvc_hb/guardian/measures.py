@@ -12,6 +12,7 @@ from typing import AbstractSet, Callable, Mapping, Optional, Protocol, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level
+from opensvc_hb.guardian.queries import ServiceDevice
 from opensvc_hb.guardian.release import Release, storage_among
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
@@ -65,6 +66,7 @@ class Measures:
         self._closing: set[str] = set()  # killed services whose processes may still close their connections
         self._stop_retry_at = 0.0
         self._release_retry_at: dict[str, float] = {}  # by service
+        self._devices_in_release: dict[str, list[ServiceDevice]] = {}  # by service, for its last release
 
     @property
     def is_busy(self) -> bool:
@@ -230,6 +232,7 @@ class Measures:
         # If an address has stayed, the release fails, and the service's own stop gets its turn.
         holdings += self._scanner.holdings.still_held(self._addresses(svcname))
         if holdings:
+            self._devices_in_release[service] = self._scanner.devices_of(svcname)
             release = partial(self._release_holdings, Release(svcname, holdings, deadline))
             self.releases.add_release(service, svcname, _STOP_RETRY_S + left_s, release)
 
@@ -249,6 +252,7 @@ class Measures:
         details = f": {job.last_line}" if job.last_line else ""
         if job.status == 0:
             self._released.add(job.service)
+            self._scanner.devices.note_release(self._devices_in_release[job.service])
             text = f"the guardian has released the resources of {job.service} in {job.took_s:.2f} s"
             self._report((job.service,), f"{text}{details}")
             return

@@ -99,6 +99,10 @@ class ChildQuery(Generic[Subject, Reply]):
         self._child_pid = 0
         self._read_fd = -1  # the pipe from the child, while there is one
 
+    @property
+    def busy(self) -> bool:
+        return bool(self._child_pid)
+
     def wait(self, deadline: float) -> bool:
         """Wait for the running query; return False if there is none, or it has not ended by `deadline`."""
         if not self._child_pid:

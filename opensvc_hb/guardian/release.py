@@ -5,7 +5,7 @@ the guardian, which has all its code loaded, asks the kernel directly. A hung di
 Volume groups, arrays, pools, DRBD and loop devices go by their tools, which start within milliseconds.
 
 An unmount writes to the disk. So no step on storage begins after the deadline, when another node may have the
-disk. The result proves nothing: `service_remains` looks again.
+disk. A success proves only that the devices were free: `service_remains` looks for the rest again.
 
 If the reset is refused, the file systems are shut down, so that no later unmount writes their stale cache.
 That is no fence: the shutdown itself may write a few blocks.
@@ -102,7 +102,7 @@ class Releaser:
     def release_all(self) -> list[str]:
         """Return what is left, with the reasons."""
         if not self._may_write():
-            return self._still_held()
+            return self._left()
         queues = Queues(self.runtime, self.run, self.notes.append, self.sys_path)
         with queues.failing_after(0.0, maps_of(self._holdings, self.sys_path)):
             now = boottime()
@@ -125,7 +125,7 @@ class Releaser:
             self._errors.clear()
             self._errors += self._unmounting().unmount_all(with_force=give_up_at is not None)
             self._deactivate_disks()
-            left = self._still_held() or self._device_uses()
+            left = self._left()
             now = boottime()
             give_up_at = give_up_at or now + RELEASE_WAIT_S
             if not left:
@@ -135,9 +135,9 @@ class Releaser:
             # This process has real-time priority, and those that it has killed need a processor to exit.
             time.sleep(min(max(RELEASE_STEP_S, now - began_at), RELEASE_WAIT_S / 10))
 
-    def _still_held(self) -> list[str]:
+    def _left(self) -> list[str]:
         listed = [holding for holding in self._holdings if holding.kind.endangers]
-        return [str(holding) for holding in self.node.still_held(listed)]
+        return [str(holding) for holding in self.node.still_held(listed)] or self._device_uses()
 
     # -- file systems and disks -----------------------------------------------------------------------
 

@@ -169,9 +169,7 @@ class LeftoverScanner:
         devices = []
         for name, leftovers in leftovers_by_name.items():
             if not leftovers.active:
-                devices += [
-                    ServiceDevice(name, dev) for dev in names_of(self.holdings_of(name), HoldingKind.DEVICE)
-                ]
+                devices += self.devices_of(name)
         completed = dict(leftovers_by_name)
         for device, uses in self.devices.uses(devices).items():
             leftovers = completed[device.svcname]
@@ -193,6 +191,10 @@ class LeftoverScanner:
 
     def holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._holdings.get(svcname, _UNKNOWN)
+
+    def devices_of(self, svcname: str) -> list[ServiceDevice]:
+        names = names_of(self.holdings_of(svcname), HoldingKind.DEVICE)
+        return [ServiceDevice(svcname, dev) for dev in names]
 
     def invisible_parts(self, svcname: str) -> tuple[str, ...]:
         """Return the parts of a service that only its own stop ends for certain."""

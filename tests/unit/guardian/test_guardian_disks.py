@@ -66,5 +66,11 @@ def test_no_tool_runs_after_the_deadline(tmp_path, monkeypatch):
     assert (node.release(POOL, left_s=0.0), node.commands) == (["pool tank"], [])
 
 
+def test_late_release_does_not_succeed_without_the_proof_for_its_device(tmp_path, monkeypatch):
+    monkeypatch.setattr(release.DeviceProbe, "claimed", lambda _probe, path: {"147:0": path})
+    node = Node(tmp_path, monkeypatch)
+    assert node.release(Holding(HoldingKind.DEVICE, "/dev/drbd0"), left_s=0.0) == ["device /dev/drbd0"]
+
+
 def test_release_gets_only_the_storage():
     assert storage_among([WHOLE_SCRIPT, Holding(HoldingKind.ADDRESS, "192.0.2.10"), POOL]) == (POOL,)

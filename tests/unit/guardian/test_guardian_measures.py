@@ -37,6 +37,7 @@ def kill(tmp_path):
             kill=lambda _: {"web": survivors},
             invisible_parts=lambda _: invisible_parts,
             holdings_of=lambda _: holdings,
+            devices_of=lambda _: [],
             holdings=SimpleNamespace(still_held=lambda asked: tuple(held.intersection(asked))),
         )
 

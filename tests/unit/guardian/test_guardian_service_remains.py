@@ -166,6 +166,28 @@ def test_claim_that_was_seen_during_an_unmount_is_asked_for_again(answer, left):
     assert devices.uses([WEB_DISK]) == ({WEB_DISK: answer} if answer else {})
 
 
+@pytest.mark.parametrize(("dev", "is_proven"), [("/dev/drbd0", True), ("LABEL=web", False)])
+def test_successful_release_proves_a_device_without_another_child(dev, is_proven):
+    device = ServiceDevice("web", dev)
+    asked = []
+    devices = DeviceProofs(SimpleNamespace(begin=asked.extend, answer={}, queried_at=0.0), lambda: KILLED_AT)
+    devices.note_release([device])
+    assert list(devices.uses([device])) == asked == ([] if is_proven else [device])
+
+
+@pytest.mark.parametrize(
+    "end_proof",
+    [lambda devices: devices.uses([]), lambda devices: devices.forget_others(frozenset())],
+    ids=["a scan finds something else", "the lease is renewed"],
+)
+def test_proof_of_a_release_ends_if_the_service_may_have_used_the_device_since(end_proof):
+    device = ServiceDevice("web", "/dev/drbd0")
+    devices = DeviceProofs(SimpleNamespace(begin=list, answer={}, queried_at=0.0), lambda: KILLED_AT)
+    devices.note_release([device])
+    end_proof(devices)
+    assert devices.uses([device]) == {device: None}
+
+
 def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
     processes = Processes(runtime=str(tmp_path))
     observed.write(processes.runtime, "db", ["su"])
