@@ -118,6 +118,8 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         reply = _target_reply(turn, instance, instance.target.state)
         if reply is not None and _is_early_refusal(turn, name, waiter, reply):
             continue
+        if reply is not None and waiter.verb is Verb.RETRY:
+            reply = _with_repeated_stop(instance, reply)
         if reply is None and turn.now > waiter.deadline:
             hint = f"hbmgr events {name} shows why it fails"
             reply = ExitCode.TIMED_OUT, f"target {instance.target.state.value}, and still retried: {hint}"
@@ -131,6 +133,16 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         instance = turn.instances[name]
         open_waiters = tuple(waiter for waiter in instance.pending if waiter not in replies)
         turn.put(replace(instance, pending=open_waiters))
+
+
+def _with_repeated_stop(instance: Instance, reply: _Reply) -> Optional[_Reply]:
+    """A retry is done only when its stop has succeeded here, even if the service runs on another node."""
+    exit_code, reply_text = reply
+    if exit_code is not ExitCode.DONE:
+        return reply
+    if instance.state is State.STOPPING:
+        return None
+    return (ExitCode.FAILED, reply_text) if instance.state is State.STOP_FAILED else reply
 
 
 def _is_early_refusal(turn: Turn, name: str, waiter: Waiter, reply: _Reply) -> bool:

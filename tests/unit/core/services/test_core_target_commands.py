@@ -126,6 +126,20 @@ def test_retrying_failed_stop_keeps_service_turned_off():
     assert (target.state, target.reason) == (TargetState.OFF, OFF.reason)
 
 
+@pytest.mark.parametrize(
+    ("result", "avail", "code"),
+    [(ActionResult.DONE, Avail.DOWN, ExitCode.DONE), (ActionResult.FAILED, Avail.MIXED, ExitCode.FAILED)],
+)
+def test_retry_reports_its_own_stop_although_the_service_runs_on_the_peer(result, avail, code):
+    state, effects = command(node(State.STOP_FAILED, peer_state=State.STARTED), Verb.RETRY)
+    order = state.instances["svc1"].target
+    state, later = receive(state, make_beat(state.config, [make_entry(State.STARTED, target=order)]))
+    assert not [effect for effect in (*effects, *later) if isinstance(effect, fx.Reply)]
+    stop = state.instances["svc1"].action
+    _, effects = step(state, ActionFinished("svc1", stop.action_id, stop.verb, result, avail, 0), NOW)
+    assert reply_code(effects) is code
+
+
 def test_turning_service_on_suggests_thaw_when_opensvc_agent_froze_it_on_all_nodes():
     """`hbmgr unfreeze` would not: it is the agent that refuses."""
     frozen = node(State.FROZEN_STOP, freeze=AGENT_FREEZE, liveness=Liveness.UNKNOWN)
