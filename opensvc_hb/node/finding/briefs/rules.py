@@ -72,7 +72,7 @@ RULE_BRIEFS = {
     ),
     "O7": Brief(
         "{service} failed to stop on {node}<: {detail}>.",
-        "No other node starts it while a part may be active.",
+        "No node that hears {node} starts it while a part may be active.",
     ),
     "O9": Brief(
         "{service} [runs|run] only in part on {node}: {state}.",

@@ -146,8 +146,8 @@ ALARMS = {
         LongCase(
             "slow-stop",
             "its longest stop took {took_s} s. If the lease expires, a stop must succeed within {limit_s} "
-            "s, or this node is reset, because the guardian cannot see the work of {work}. A timeout of "
-            "{timeout_s} s would be enough",
+            "s, or this node is reset, because the guardian cannot see the work of {work}. With a timeout of "
+            "{timeout_s} s that stop is in time, unless it hangs on a disk that is away",
         ),
         LongCase(
             "timeout-long",

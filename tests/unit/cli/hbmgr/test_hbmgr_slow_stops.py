@@ -40,4 +40,4 @@ def test_check_warns_if_service_stop_takes_too_long_for_heartbeat_timeout(tmp_pa
     for note in notes:
         assert "its longest stop took 8.1 s" in note.line
         assert "a stop must succeed within 1.5 s" in note.line
-        assert f"A timeout of {timeout_s} s would be enough" in note.line
+        assert f"With a timeout of {timeout_s} s that stop is in time" in note.line
