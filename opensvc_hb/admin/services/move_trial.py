@@ -7,7 +7,7 @@ arrive within a second.
 from __future__ import annotations
 
 import contextlib
-from typing import Collection, Optional, Sequence
+from typing import Callable, Collection, Optional, Sequence
 
 from opensvc_hb.admin.daemon import service_status
 from opensvc_hb.admin.services.move_outcome import POLL_S
@@ -44,7 +44,7 @@ class MoveTrial:
             return f"{name} did not stay up on {node}: see hbmgr events {name}"
         return None
 
-    def watch(self, names: Optional[Sequence[str]]) -> list[str]:
+    def watch(self, names: Optional[Sequence[str]], warn: Callable[[str], None]) -> list[str]:
         """Watch those of these services, or of all, that have moved and have a monitored program."""
         failures: list[str] = []
 
@@ -53,10 +53,12 @@ class MoveTrial:
             failures.extend(filter(None, (self.failure(status, name, node) for name, node in moves)))
             return bool(failures)
 
-        with contextlib.suppress(HbError, DaemonError):  # the daemon may have left after its answer
+        try:
             moves = [(name, node) for name, node in self._moves(names) if self._monitored_programs(name)]
             if moves and wait_until(has_failed, TRIAL_S, POLL_S):
                 failures.append("To see what the cluster does about it: hbmgr status")
+        except (HbError, DaemonError) as error:  # the daemon may have left after its answer
+            warn(f"It is unknown whether the service has stayed up: {error}")
         return failures
 
     def _moves(self, names: Optional[Sequence[str]]) -> list[tuple[str, str]]:

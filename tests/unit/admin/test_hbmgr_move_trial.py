@@ -5,6 +5,7 @@ import pytest
 from opensvc_hb.admin.services import move_trial
 from opensvc_hb.core.model.journal_entry import REVIVED, Facts, JournalRecord
 from opensvc_hb.daemon.journal.format import copy_path, encode_record
+from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 
 FILE = "[app#1]\nscript = /bin/true\nmonitor = true\n[app#2]\nscript = /bin/true\nrestart = 2\n"
@@ -23,6 +24,7 @@ class Switch:
             folder.mkdir(parents=True)
         (self.root.etc / "web.env").write_text(FILE)
         self.places = ["n2"]
+        self.warnings = []
         self.note("app#1", "down", "an earlier death")
         self.trial = move_trial.MoveTrial(self.root, running_on("n1"))
 
@@ -37,7 +39,7 @@ class Switch:
             journal.write(encode_record(entry))
 
     def failures(self):
-        return self.trial.watch(["web"])[:1]
+        return self.trial.watch(["web"], self.warnings.append)[:1]
 
 
 @pytest.fixture
@@ -74,3 +76,11 @@ def test_service_without_a_monitored_program_is_not_watched(switch):
     (switch.root.etc / "web.env").write_text(FILE.replace("monitor = true", ""))
     switch.places = ["n2", "n1"]
     assert switch.failures() == []
+
+
+def test_watch_that_the_daemon_does_not_answer_ends_with_a_warning(switch, monkeypatch):
+    def refuse(_root):
+        raise HbError("the daemon does not run")
+
+    monkeypatch.setattr(move_trial, "query_status", refuse)
+    assert (switch.failures(), len(switch.warnings)) == ([], 1)

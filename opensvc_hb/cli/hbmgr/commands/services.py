@@ -8,7 +8,7 @@ from functools import partial
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import send_order, service_names
+from opensvc_hb.cli.hbmgr.asking import print_text, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
     explain_unfinished_removals,
@@ -71,7 +71,7 @@ def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Callable[
     from opensvc_hb.admin.services.move_trial import MoveTrial
 
     before = query_daemon(node_root, {"request": "status"}).get("status", {})
-    return partial(MoveTrial(node_root, before).watch, services)
+    return partial(MoveTrial(node_root, before).watch, services, partial(print_text, stream=sys.stderr))
 
 
 def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:

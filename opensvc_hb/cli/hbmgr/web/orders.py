@@ -10,7 +10,8 @@ from __future__ import annotations
 import contextlib
 import secrets
 import threading
-from dataclasses import dataclass
+from concurrent.futures import Future
+from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
 from opensvc_hb.admin.services.move_outcome import failed_start_lines
@@ -34,7 +35,7 @@ _UNKNOWN_TEXT = "The result is not known here: see the state on the page, or hbm
 class _GivenOrder:
     order: PageOrder
     trial: Optional[MoveTrial]  # only for a switch
-    result: Optional[Mapping[str, object]] = None  # set once, by the order's thread
+    result: Future[Mapping[str, object]] = field(default_factory=Future)  # from the order's thread
 
 
 class Orders:
@@ -61,7 +62,7 @@ class Orders:
         given = _GivenOrder(order, MoveTrial(self._root, status) if order.button is Button.SWITCH else None)
         ticket = secrets.token_hex(8)
         with self._lock:
-            ended = [key for key, each in self._given.items() if each.result is not None]
+            ended = [key for key, each in self._given.items() if each.result.done()]
             if len(self._given) - len(ended) >= RUNNING_MAX:
                 raise HbError(f"{RUNNING_MAX} orders of this page still run: wait for one of them")
             for key in ended[:-KEPT_MAX]:
@@ -78,7 +79,7 @@ class Orders:
             is_done = bool(answer.get("ok"))
             lines = [str(answer.get("text") or answer.get("error") or "Done.")]
             if is_done and given.trial is not None:
-                failures = given.trial.watch(_services_of(given.order))
+                failures = given.trial.watch(_services_of(given.order), lines.append)
                 is_done = not failures
                 lines += failures
             if not is_done and given.order.button in _MOVES:
@@ -87,17 +88,18 @@ class Orders:
         except HbError as error:
             lines.insert(0, str(error))
         finally:
-            given.result = {"has_ended": True, "ok": is_done, "text": sanitize("\n".join(lines))}
+            given.result.set_result({"has_ended": True, "ok": is_done, "text": sanitize("\n".join(lines))})
 
     def _progress(self, fields: Mapping[str, object], _visitor: str) -> Mapping[str, object]:
         given = self._given.get(str(fields.get("ticket")))
         if given is None:  # this server was restarted
             return {"has_ended": True, "ok": False, "text": _UNKNOWN_TEXT}
+        if given.result.done():
+            return given.result.result()
         text = ""
-        if given.result is None:
-            with contextlib.suppress(HbError):  # the order's thread reports a lost daemon
-                text = sanitize(waiting_text(query_status(self._root), _services_of(given.order)))
-        return given.result or {"has_ended": False, "text": text}
+        with contextlib.suppress(HbError):  # the order's thread reports a lost daemon
+            text = sanitize(waiting_text(query_status(self._root), _services_of(given.order)))
+        return {"has_ended": False, "text": text}
 
 
 def _services_of(order: PageOrder) -> Optional[list[str]]:
