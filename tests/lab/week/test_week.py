@@ -6,14 +6,11 @@ With `AGENT=DIRECTORY`, that real OpenSVC agent runs the services.
 
 from __future__ import annotations
 
-import os
-import re
-
 import pytest
 
 from tests.lab.week import week_events
 from tests.lab.week.week_base import busy_processors
-from tests.lab.week.week_judge import play
+from tests.lab.week.week_judge import Site, play
 from tests.lab.week.week_site import Week
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -28,8 +25,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
     ],
 )
 def test_no_event_loses_a_row_or_needs_an_operator(workdir, needs_root, events):
-    playable = week_events.playable(Week.traits, events)
-    chosen = [event for event in playable if re.search(os.environ.get("WEEK", ""), event.act.__name__)]
+    chosen = week_events.program_of(Site.LAB, Week.traits, events)
     if not chosen:
         pytest.skip("WEEK matches none of these events")
     faults = []

@@ -1,41 +1,75 @@
-"""The one list of the events of an administrator's week. Each site plays those for which it has the traits.
+"""The one list of the events of an administrator's week.
+
+A site can play each event for which it has the traits. Its stage plays only those that meet other code there:
+an event of the lease runs with a heartbeat disk and with a witness, and a takeover with each kind of data.
+If an event has found a fault on a cluster of the README, it stays there.
+Each event that the lab leaves out is played on the README's cluster with a shared disk.
 
 Nobody types a command of the cluster to recover from an event, except from a mistake.
 """
 
 from __future__ import annotations
 
+import os
+import re
 from typing import Callable, Iterable
 
 from tests.lab.week import application_events as applications
 from tests.lab.week import machine_events as machines
 from tests.lab.week.advice import mistake
 from tests.lab.week.week_base import Trait
-from tests.lab.week.week_judge import Event, Outcome
+from tests.lab.week.week_judge import Event, Outcome, Site
 from tests.vm.week import kernel_events as kernels
 from tests.vm.week import restore_events as restores
 
+LAB, SHARED_DISK, REPLICATED, COPIES = Site.LAB, Site.SHARED_DISK, Site.REPLICATED, Site.COPIES
+
 LEASE_EVENTS = (
-    Event("our daemon crashes", machines.crash_daemon, Outcome.UNTOUCHED),
-    Event("our daemon is stopped", machines.stop_daemon, Outcome.MAY_MOVE),
+    Event("our daemon crashes", machines.crash_daemon, Outcome.UNTOUCHED, sites=LAB | REPLICATED),
+    Event("our daemon is stopped", machines.stop_daemon, Outcome.MAY_MOVE, sites=~LAB),
     Event("our daemon hangs", machines.hang_daemon, Outcome.MAY_MOVE),
-    Event("both daemons restart", machines.restart_both_daemons, Outcome.UNTOUCHED),
-    Event("both daemons are away for 8 s", machines.restart_both_daemons_slowly, Outcome.UNTOUCHED),
-    Event("all machines pause for 5 s", machines.pause_all, Outcome.UNTOUCHED),
+    Event("both daemons restart", machines.restart_both_daemons, Outcome.UNTOUCHED, sites=LAB | COPIES),
+    Event(
+        "both daemons are away for 8 s",
+        machines.restart_both_daemons_slowly,
+        Outcome.UNTOUCHED,
+        sites=SHARED_DISK | COPIES,
+    ),
+    Event("all machines pause for 5 s", machines.pause_all, Outcome.UNTOUCHED, sites=LAB | COPIES),
     Event(
         "the spare is off, and the heartbeat disk fails",
         machines.fail_heartbeat_disk_without_spare,
         Outcome.UNTOUCHED,
+        sites=SHARED_DISK | COPIES,
     ),
-    Event("the only switch reboots", machines.reboot_switch, Outcome.STAYS),
-    Event("the network is away for 4 s", kernels.lose_network_briefly, Outcome.UNTOUCHED, Trait.KERNELS),
-    Event("the network is away for 20 s", kernels.lose_network, Outcome.STAYS, Trait.KERNELS),
-    Event("both nodes pause, 0.6 s apart", kernels.pause_unevenly, Outcome.UNTOUCHED, Trait.KERNELS),
+    Event("the only switch reboots", machines.reboot_switch, Outcome.STAYS, sites=~LAB),
+    Event(
+        "the network is away for 4 s",
+        kernels.lose_network_briefly,
+        Outcome.UNTOUCHED,
+        Trait.KERNELS,
+        sites=SHARED_DISK | REPLICATED,
+    ),
+    Event(
+        "the network is away for 20 s",
+        kernels.lose_network,
+        Outcome.STAYS,
+        Trait.KERNELS,
+        sites=SHARED_DISK | REPLICATED,
+    ),
+    Event(
+        "both nodes pause, 0.6 s apart",
+        kernels.pause_unevenly,
+        Outcome.UNTOUCHED,
+        Trait.KERNELS,
+        sites=SHARED_DISK | REPLICATED,
+    ),
     Event(
         "the witness is away, and the spare reboots",
         kernels.reboot_spare_without_witness,
         Outcome.UNTOUCHED,
         Trait.WITNESS,
+        sites=REPLICATED,
     ),
 )
 PATIENCE_EVENTS = (
@@ -57,7 +91,12 @@ PATIENCE_EVENTS = (
         Outcome.MAY_MOVE,
         Trait.PLAIN_SERVER,
     ),
-    Event("the network is restarted four times", machines.restart_network, Outcome.UNTOUCHED),
+    Event(
+        "the network is restarted four times",
+        machines.restart_network,
+        Outcome.UNTOUCHED,
+        sites=SHARED_DISK | COPIES,
+    ),
     Event("the database recovers for 140 s", applications.recover_slowly, Outcome.STAYS, Trait.PLAIN_SERVER),
     Event(
         "all workers are busy for 55 s",
@@ -80,7 +119,7 @@ ROUTINE_EVENTS = (
         Outcome.UNTOUCHED,
         Trait.PLAIN_SERVER,
     ),
-    Event("three restarts by hand", machines.restart_three_times, Outcome.STAYS),
+    Event("three restarts by hand", machines.restart_three_times, Outcome.STAYS, sites=LAB | SHARED_DISK),
     Event("a stop by hand for 18 s", applications.stop_and_start, Outcome.STAYS, Trait.PLAIN_SERVER),
     Event(
         "an upgrade of the applications", applications.upgrade_applications, Outcome.STAYS, Trait.PLAIN_SERVER
@@ -94,14 +133,37 @@ ROUTINE_EVENTS = (
     ),
     Event("a restart of all units", applications.restart_everything, Outcome.STAYS, Trait.PLAIN_SERVER),
     Event(
-        "the network loses 3 % of the packets", kernels.lose_some_packets, Outcome.UNTOUCHED, Trait.KERNELS
+        "the network loses 3 % of the packets",
+        kernels.lose_some_packets,
+        Outcome.UNTOUCHED,
+        Trait.KERNELS,
+        sites=REPLICATED,
     ),
-    Event("a firewall drops the heartbeats", machines.drop_heartbeats, Outcome.UNTOUCHED),
-    Event("the heartbeat disk fails", machines.fail_heartbeat_disk, Outcome.UNTOUCHED),
-    Event("the nodes' own disks are full", machines.fill_own_disks, Outcome.UNTOUCHED),
-    Event("the spare boots in a loop", machines.let_spare_boot_in_a_loop, Outcome.UNTOUCHED),
     Event(
-        "the spare's address is away for 15 s", kernels.take_spare_address, Outcome.UNTOUCHED, Trait.KERNELS
+        "a firewall drops the heartbeats",
+        machines.drop_heartbeats,
+        Outcome.UNTOUCHED,
+        sites=SHARED_DISK | COPIES,
+    ),
+    Event(
+        "the heartbeat disk fails",
+        machines.fail_heartbeat_disk,
+        Outcome.UNTOUCHED,
+        sites=SHARED_DISK | COPIES,
+    ),
+    Event("the nodes' own disks are full", machines.fill_own_disks, Outcome.UNTOUCHED, sites=~SHARED_DISK),
+    Event(
+        "the spare boots in a loop",
+        machines.let_spare_boot_in_a_loop,
+        Outcome.UNTOUCHED,
+        sites=LAB | REPLICATED,
+    ),
+    Event(
+        "the spare's address is away for 15 s",
+        kernels.take_spare_address,
+        Outcome.UNTOUCHED,
+        Trait.KERNELS,
+        sites=REPLICATED,
     ),
     Event("the NAS reboots", kernels.reboot_nas, Outcome.UNTOUCHED, Trait.NAS),
     Event(
@@ -123,22 +185,31 @@ MISTAKES = (
         mistake("freeze_spare", on_spare="hbmgr freeze-stop {service}"),
         Outcome.STAYS,
         Trait.KERNELS,
+        sites=COPIES,
     ),
     Event(
         "the spare's unit is masked",
         mistake("mask_unit", on_spare="systemctl mask {unit}"),
         Outcome.STAYS,
         Trait.KERNELS,
+        sites=SHARED_DISK,
     ),
     Event(
         "only one node gets a setting",
         mistake("add_setting", on_active=ADD_SETTING),
         Outcome.STAYS,
         Trait.KERNELS,
+        sites=SHARED_DISK,
     ),
 )
 FAILURE_EVENTS = (
-    Event("the database crashes", machines.crash_application, Outcome.STAYS, is_reported=True),
+    Event(
+        "the database crashes",
+        machines.crash_application,
+        Outcome.STAYS,
+        is_reported=True,
+        sites=LAB | SHARED_DISK,
+    ),
     Event(
         "the database hangs",
         applications.hang_database,
@@ -159,7 +230,7 @@ FAILURE_EVENTS = (
         "the data disk fails", machines.fail_data_disk, Outcome.MAY_MOVE, Trait.DATA_DISK, is_compared=False
     ),
     Event("a power cut", machines.cut_power, Outcome.MAY_MOVE, is_reported=True),
-    Event("a power cut of all nodes", machines.cut_all_power, Outcome.MAY_MOVE, is_reported=True),
+    Event("a power cut of all nodes", machines.cut_all_power, Outcome.MAY_MOVE, is_reported=True, sites=~LAB),
     Event(
         "a power cut of all, and the NAS boots last",
         kernels.boot_nas_last,
@@ -186,6 +257,7 @@ FAILURE_EVENTS = (
         machines.pause_active_node,
         Outcome.MAY_RESET,
         is_reported=True,
+        sites=~LAB,
     ),
 )
 
@@ -209,6 +281,14 @@ EVENTS = (*LEASE_EVENTS, *PATIENCE_EVENTS, *ROUTINE_EVENTS, *MISTAKES, *RESTORE_
 
 def playable(traits: Trait, events: Iterable[Event] = EVENTS) -> list[Event]:
     return [event for event in events if event.needs in traits]
+
+
+def program_of(site: Site, traits: Trait, events: Iterable[Event]) -> list[Event]:
+    """Return the events that a site plays. `WEEK=PATTERN` chooses by their functions' names instead."""
+    pattern = os.environ.get("WEEK")
+    if pattern:
+        return [event for event in playable(traits, events) if re.search(pattern, event.act.__name__)]
+    return [event for event in playable(traits, events) if site in event.sites]
 
 
 def busy_processes_for(event: Event) -> int:

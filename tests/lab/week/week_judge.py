@@ -30,6 +30,16 @@ class Outcome(enum.Enum):
         return self in (Outcome.MAY_MOVE, Outcome.MAY_RESET)
 
 
+class Site(enum.Flag):
+    """The clusters on which a week is played."""
+
+    LAB = enum.auto()  # containers with a shared disk and two services
+    SHARED_DISK = enum.auto()
+    REPLICATED = enum.auto()
+    COPIES = enum.auto()
+    ALL = LAB | SHARED_DISK | REPLICATED | COPIES
+
+
 class Fault(enum.Enum):
     TWICE = "a service was on both nodes"
     LONG_WAIT = "a client has waited too long"
@@ -55,6 +65,7 @@ class Event(NamedTuple):
     is_reported: bool = False  # True if a failure ends the application, so that a message must come
     incidents: int = 1
     extra_wait_s: float = 0.0  # what the application or its check needs, beyond an ordinary start
+    sites: Site = Site.ALL  # on the others, the event would only repeat what these show
 
     def wait_limit_s(self, timeout_s: float) -> float:
         slack_s = UNTOUCHED_SLACK_S if self.outcome is Outcome.UNTOUCHED else START_SLACK_S

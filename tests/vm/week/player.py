@@ -9,14 +9,16 @@ from typing import Callable, Iterable, Optional
 import pytest
 
 from tests.lab.week.week_base import Trait, busy_processors
-from tests.lab.week.week_events import EVENTS, RESTORE_EVENTS, busy_processes_for, playable
-from tests.lab.week.week_judge import Event, Fault, play
+from tests.lab.week.week_events import EVENTS, RESTORE_EVENTS, busy_processes_for, program_of
+from tests.lab.week.week_judge import Event, Fault, Site, play
 from tests.vm.readme_beds import ReadmeBed
-from tests.vm.week.kernel_week import KernelWeek
+from tests.vm.week.copies_week import CopiesWeek
+from tests.vm.week.kernel_week import KernelWeek, ReplicatedWeek, SharedDiskWeek
 from tests.vm.week.known_faults import KNOWN_FAULTS
 
 # The restores have a stage of their own, so that no stage takes too long.
 ORDINARY_EVENTS = [event for event in EVENTS if event not in RESTORE_EVENTS]
+SITES = {SharedDiskWeek: Site.SHARED_DISK, ReplicatedWeek: Site.REPLICATED, CopiesWeek: Site.COPIES}
 
 
 class KnownFaultSeen(AssertionError):
@@ -26,7 +28,7 @@ class KnownFaultSeen(AssertionError):
 def each_event(kind: type[KernelWeek], events: Iterable[Event] = ORDINARY_EVENTS):
     """Return the mark that gives a test each event of a cluster. A known fault must show."""
     cases = []
-    for event in playable(kind.traits, events):
+    for event in program_of(SITES[kind], kind.traits, events):
         known = KNOWN_FAULTS.get((kind, event.act))
         marks = [pytest.mark.xfail(reason=known.reason, raises=KnownFaultSeen, strict=True)] if known else []
         cases.append(pytest.param(event, id=event.act.__name__, marks=marks))
@@ -43,7 +45,7 @@ class Player(contextlib.ExitStack):
         self._bed: Optional[ReadmeBed] = None
         self._sound_week: Optional[KernelWeek] = None
 
-    def play(self, kind: type[KernelWeek], event: Event) -> None:
+    def play(self, kind: type[KernelWeek], event: Event) -> KernelWeek:
         week = self._sound_week if isinstance(self._sound_week, kind) else self._begin(kind)
         self._sound_week = None
         with busy_processors(busy_processes_for(event) if Trait.WITNESS in kind.traits else 0):
@@ -53,6 +55,7 @@ class Player(contextlib.ExitStack):
         self._sound_week = week
         if faults:
             raise KnownFaultSeen(faults)
+        return week
 
     def save_evidence(self, folder: Path) -> None:
         self._sound_week = None
