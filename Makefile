@@ -71,7 +71,6 @@ test: venv ## lint, the quick tests, and real nodes for the main promises (root 
 
 test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages; CI runs it after `test` (root)
 	$(call run_for_each_change,$(SLOW_STAGES))
-	$(call run_for_each_change,vm-readme)
 
 test-release: venv setup-all ## the stages that a release needs, on one commit (root; hours; AGENTS=DIR with the real agents in 1.8 and 2.1)
 	@$(RUN_STAGES) --only-these --release-after $$($(BIN)/python -c 'from tests.released import LAST; print(LAST)')

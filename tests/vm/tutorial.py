@@ -6,6 +6,7 @@ for anything else here but the ids of two images, which cannot be chosen. Output
 byte but for ids, dates, durations, pids and the width at which docker cuts a command.
 
 `tests/lab/installation/test_tutorial_services.py` replays the same on namespaces, faster, with stand-ins.
+Only that test also replays the first part, in which the services run without a cluster.
 """
 
 from __future__ import annotations

@@ -107,14 +107,14 @@ def test_each_pattern_of_a_stage_fits_a_file():
         ("docs/3-run/drbd.md", "vm-drbd lab-systems", "vm-week-* lab-stock"),
         ("debian/opensvc-hb.postinst", "lab* vm-*", "sim-* decisions"),
         ("opensvc_hb/core/step.py", "*", ""),
-        ("tests/lab/programs/week_clients.py", "lab-week vm-week-* vm-readme", "lab-docker sim-*"),
+        ("tests/lab/programs/week_clients.py", "lab-week vm-week-*", "lab-docker sim-*"),
         ("tests/lab/agents/one/svcmgr.py", "lab* agent-*", "vm-* sim-*"),
         ("tests/vm/guest/usr/local/sbin/vm-array", "vm-*", "lab-docker sim-*"),
         ("tests/vm/image-packages.txt", "vm-*", "lab-docker sim-*"),
         ("tests/vm/test_vm_san.py", "vm-san", "vm-disks vm-week-* lab*"),
         ("tests/stages.ini", "suite", "lab* vm-* sim-*"),
         ("tests/vm/conftest.py", "vm-*", "lab-docker"),
-        ("tests/data/tutorial/services.txt", "vm-docker vm-tutorial lab-systems", "vm-week-copies"),
+        ("tests/data/tutorial/services.txt", "vm-tutorial lab-systems", "vm-week-copies"),
     ],
 )
 def test_change_of_a_file_voids_the_stages_that_use_it_and_no_others(file, voided, kept):
@@ -242,7 +242,7 @@ def test_release_always_needs_the_stages_of_ci_the_weeks_and_the_upgrades():
     of_ci = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", (TOP / "Makefile").read_text()))
     weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores"
     others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long sim-fresh agent-1.8 agent-2.1"
-    assert always == set(f"{of_ci} vm-readme {weeks} {others}".split())
+    assert always == set(f"{of_ci} {weeks} {others}".split())
 
 
 @pytest.mark.slow
