@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from tests.vm.cluster import Cluster
+from tests.vm.qemu import QemuVm
 from tests.vm.services import MAKE_IMAGE, MOUNT_POINT, ON_AN_IMAGE, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
 
@@ -13,8 +14,10 @@ HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inne
 BY_SYSRQ = "reset = sysrq\n"
 BY_WATCHDOG = "reset = watchdog\nwatchdog = /dev/watchdog0\n"
 """softdog's."""
-TIMEOUT_S = 110
-"""The guardian has 0.15 of it to release a service. On a busy host, an emulated machine is very slow."""
+TIMEOUT_S = 30
+"""The guardian has 0.15 of it to release a service."""
+EMULATED_TIMEOUT_S = 110
+"""On a busy host, an emulated machine is very slow."""
 KEPT_DEAD = "/etc/systemd/system/opensvc-hb.service.d/kept-dead.conf"
 
 
@@ -25,7 +28,7 @@ def kill_daemon(node):
 
 
 def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
-    cluster = Cluster(bed, TIMEOUT_S)
+    cluster = Cluster(bed, EMULATED_TIMEOUT_S if bed.machine_kind is QemuVm else TIMEOUT_S)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, ON_AN_IMAGE, settings=BY_SYSRQ)
     for node in bed.nodes:
