@@ -69,11 +69,12 @@ endef
 test: venv ## lint, the quick tests, and real nodes for the main promises (root for the nodes; about 6 minutes)
 	$(call run_for_each_change,$(QUICK_STAGES))
 
-test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages; CI runs it after `test` (root)
-	$(call run_for_each_change,$(SLOW_STAGES))
+test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages (root; STAGE='a b': only these)
+	$(call run_for_each_change,$(or $(STAGE),$(SLOW_STAGES)))
 
-test-release: venv setup-all ## the stages that a release needs, on one commit (root; hours; AGENTS=DIR with the real agents in 1.8 and 2.1)
-	@$(RUN_STAGES) --only-these --release-after $$($(BIN)/python -c 'from tests.released import LAST; print(LAST)')
+test-release: venv $(if $(PLAN),,setup-all) ## the stages that a release needs, on one commit (root; hours; AGENTS=DIR with the real agents in 1.8 and 2.1; PLAN=1: run nothing; STAGE='a b')
+	@$(RUN_STAGES) $(if $(PLAN),--plan) $(STAGE) --only-these \
+		--release-after $$($(BIN)/python -c 'from tests.released import LAST; print(LAST)')
 
 test-all: venv setup-all ## each stage that has not passed for its files (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)

@@ -10,7 +10,6 @@ Exit status: 0 if each stage that was asked for has passed, 1 if one has failed,
 from __future__ import annotations
 
 import argparse
-import configparser
 import contextlib
 import dataclasses
 import os
@@ -21,9 +20,18 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Callable, Optional, Sequence
 
-from stage_inputs import matches, tests_of, used_files
+from stage_inputs import used_files
+from stage_plan import (
+    STAGES_FILE,
+    Stage,
+    has_room_in_release,
+    is_needed_for_release,
+    plan,
+    read_stages,
+    release_order,
+)
 from stage_results import (
     Outcome,
     Record,
@@ -37,7 +45,6 @@ from stage_results import (
     table,
 )
 
-STAGES_FILE = "tests/stages.ini"
 POLL_S = 0.1
 PROGRESS_S = 30.0
 CLEAN_UP_LIMIT_S = 60.0
@@ -50,43 +57,10 @@ CALLERS_VARIABLES = (
 """A stage does not get these: `make test-all STEPS=1` must not record a short run as a pass."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Stage:
-    """A section of tests/stages.ini, which explains the fields."""
-
-    name: str
-    run: str
-    needs: str
-    repeats: str
-    uses: Sequence[str]
-    subject: Sequence[str]
-
-
-def read_stages(top: Path) -> dict[str, Stage]:
-    """Return the stages by name, in the order in which they run."""
-    parser = configparser.ConfigParser()
-    parser.read_string((top / STAGES_FILE).read_text(encoding="utf-8"), STAGES_FILE)
-    stages = {}
-    for name in parser.sections():
-        section = parser[name]
-        command = section["run"].replace("\n", " ")
-        needs, repeats = section.get("needs", ""), section.get("repeats", "")
-        uses, subject = section.get("uses", "*").split(), section.get("subject", "").split()
-        stages[name] = Stage(name, command, needs, repeats, uses, subject)
-    return stages
-
-
 def inputs_of(stage: Stage, tree: Optional[Tree] = None) -> Tree:
     """Return the part of a tree on which the result of a stage depends; by default, as it is now."""
     tree = tree or current_tree(Path.cwd())
     return tree.part(used_files(Path.cwd(), tree.files, stage.uses, stage.run), stage.run)
-
-
-def is_needed_for_release(stage: Stage, changed: Sequence[str]) -> bool:
-    """Tell whether a release needs a stage, if these files have changed since the last release."""
-    if not stage.subject or tests_of(stage.run, changed):
-        return True
-    return any(matches(file, stage.subject) for file in changed)
 
 
 def obstacle(stage: Stage) -> str:
@@ -110,6 +84,12 @@ def judge(status: int, output: str, folder: Path) -> tuple[Outcome, str]:
     reasons = sorted(set(re.findall(r"(?m)^SKIPPED \[\d+\] \S+ (.*)$", plain)))
     outcome = Outcome.INCOMPLETE if re.search(r"\b\d+ passed\b", plain) else Outcome.NOT_RUN
     return outcome, f"{skipped} skipped: {'; '.join(reasons)}"
+
+
+def busy_processor_s() -> float:
+    """Return the time for which this machine's processors have worked. `time` misses orphaned processes."""
+    _name, user, nice, system, _idle, _waiting, *interrupts = Path("/proc/stat").read_text().split()[:8]
+    return sum(map(int, (user, nice, system, *interrupts))) / os.sysconf("SC_CLK_TCK")
 
 
 class RunningStage:
@@ -166,17 +146,19 @@ class Run:
         self.ended: dict[str, Result] = {}
         self.running: list[RunningStage] = []
         self.is_interrupted = False
+        self.began = time.monotonic()
+        self.busy_before_s = busy_processor_s()
 
     def interrupt(self, *_signal: object) -> None:
         self.is_interrupted = True
 
-    def run(self, stages: Sequence[Stage], at_once: int) -> None:
+    def run(self, stages: Sequence[Stage], has_room: Callable[[Stage, Sequence[Stage]], bool]) -> None:
         """Run the stages in their order, until all have ended or a signal interrupts the run."""
         waiting = list(stages)
         progress_at = time.monotonic() + PROGRESS_S
         try:
             while (waiting or self.running) and not self.is_interrupted:
-                if waiting and len(self.running) < at_once:
+                if waiting and has_room(waiting[0], [running.stage for running in self.running]):
                     self._start(waiting.pop(0))
                     continue
                 time.sleep(POLL_S)
@@ -196,6 +178,10 @@ class Run:
         if recorded is None:
             return None
         return dataclasses.replace(recorded, commit=tree.commit)  # its inputs are those of this commit
+
+    def cost(self) -> str:
+        busy_s = busy_processor_s() - self.busy_before_s
+        return f"This run took {minutes(time.monotonic() - self.began)}, and {busy_s:.0f} processor seconds."
 
     def _start(self, stage: Stage) -> None:
         reason = obstacle(stage)
@@ -236,11 +222,15 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("stages", nargs="*", metavar="STAGE", help="default: all stages")
     parser.add_argument("--release-after", metavar="COMMIT", help="the stages that the next release needs")
+    parser.add_argument("--plan", action="store_true", help="run nothing, only print the release's plan")
     parser.add_argument("--again", action="store_true", help="also run stages that have passed for this tree")
     parser.add_argument("--at-once", type=int, choices=range(1, 9), default=1, help="stages side by side")
     parser.add_argument("--table", action="store_true", help="run nothing, only print the table")
     parser.add_argument("--only-these", action="store_true", help="leave the other stages out of the table")
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    if arguments.plan and not arguments.release_after:
+        parser.error("--plan needs --release-after")
+    return arguments
 
 
 def has_passed(result: Optional[Result]) -> bool:
@@ -255,8 +245,10 @@ def report(run: Run, shown: Sequence[Stage], asked: Sequence[str]) -> int:
     print(table([row(name, result, run.record) for name, result in results.items()]))
     passed = [name for name, result in results.items() if has_passed(result)]
     print(f"\n{len(passed)} of {len(shown)} stages have passed for this tree ({tree.commit}).")
+    total_s = sum(result.took_s for result in results.values() if result)
+    print(f"The results' times add up to {minutes(total_s)}. {run.cost()}")
     if run.is_interrupted:
-        print("The run was interrupted. `make test-all` continues with the stages that have not passed.")
+        print("The run was interrupted. The same command continues with the stages that have not passed.")
         return 130
     failed = [name for name in asked if results[name] and results[name].outcome is Outcome.FAILED]
     if failed:
@@ -269,15 +261,15 @@ def report(run: Run, shown: Sequence[Stage], asked: Sequence[str]) -> int:
     return 0
 
 
-def stages_of_release(stages: Sequence[Stage], last_release: str) -> list[str]:
-    """Return the names of the stages that a release of the last commit needs; raise ValueError if unknown."""
-    if current_tree(Path.cwd()).commit.endswith("+"):
+def stages_of_release(stages: Sequence[Stage], last_release: str, is_plan: bool) -> list[str]:
+    """Return the stages that a release of the last commit needs, in order; raise ValueError if unknown."""
+    if not is_plan and current_tree(Path.cwd()).commit.endswith("+"):
         raise ValueError("a release is tested on one commit: commit or remove what `git status` shows")
     try:
         changed = changed_since(Path.cwd(), last_release)
     except (OSError, subprocess.CalledProcessError):
         raise ValueError(f"git does not have the last release, {last_release}: fetch its history") from None
-    needed = [stage.name for stage in stages if is_needed_for_release(stage, changed)]
+    needed = [stage.name for stage in release_order(stages) if is_needed_for_release(stage, changed)]
     left_out = [stage.name for stage in stages if stage.name not in needed]
     print(f"Left out, because their subject is as in {last_release}: {' '.join(left_out) or 'none'}")
     return needed
@@ -294,7 +286,9 @@ def main() -> int:
             return 2
     if arguments.release_after:
         try:
-            asked = stages_of_release([stages[name] for name in asked], arguments.release_after)
+            asked = stages_of_release(
+                [stages[name] for name in asked], arguments.release_after, arguments.plan
+            )
         except ValueError as error:
             print(error, file=sys.stderr)
             return 2
@@ -312,7 +306,13 @@ def main() -> int:
     if not arguments.table:
         tree = current_tree(Path.cwd())
         due = [stage for stage in chosen if arguments.again or not has_passed(run.result_of(stage, tree))]
-        run.run(due, arguments.at_once)
+        if arguments.release_after:
+            print(plan(due))
+            if arguments.plan:
+                return 0
+            run.run(due, has_room_in_release)
+        else:
+            run.run(due, lambda _stage, running: len(running) < arguments.at_once)
     return report(run, chosen if arguments.only_these else list(stages.values()), asked)
 
 

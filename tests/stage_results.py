@@ -179,6 +179,9 @@ def row(stage: str, result: Optional[Result], record: Record) -> list[str]:
 
 def table(rows: Sequence[Sequence[str]]) -> str:
     """Return the rows below their heading, in columns."""
-    lines = [["stage", "result", "time", "commit", ""], *rows]
+    return columns([["stage", "result", "time", "commit", ""], *rows])
+
+
+def columns(lines: Sequence[Sequence[str]]) -> str:
     widths = [max(len(cell) for cell in column) for column in zip(*lines)]
     return "\n".join("  ".join(map(str.ljust, line, widths)).rstrip() for line in lines)

@@ -1,7 +1,7 @@
 """The User-mode Linux of Debian unstable, for `VM_KERNEL=unstable`.
 
 It catches system calls by seccomp instead of ptrace, so it starts a program in less than half the time.
-It has no iptables. It changes without notice, so CI never uses it.
+It has no iptables, and it changes without notice.
 """
 
 from __future__ import annotations

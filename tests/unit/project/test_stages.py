@@ -13,10 +13,15 @@ from pathlib import Path
 
 import psutil
 import pytest
-from run_stages import is_needed_for_release, judge, read_stages
+from run_stages import judge
 from stage_inputs import matches, used_files
+from stage_plan import is_needed_for_release, read_stages, release_groups, release_order, total_minutes
 from stage_results import Outcome, Record, Result, row
 
+from tests.lab.week.week_events import EVENTS, playable, program_of
+from tests.lab.week.week_judge import Site
+from tests.lab.week.week_site import Week
+from tests.vm.week.player import SITES
 from tests.waiting import LIMIT_S, wait_for
 
 TOP = Path(__file__).resolve().parents[3]
@@ -41,7 +46,7 @@ def selection(command):
     files = set()
     ignored = set()
     for before, word in zip(["", *words], words):
-        if before == "-m":
+        if before == "-m" and not word.startswith("tests."):  # Python has this option too
             marks = word
         elif word.startswith("tests/"):
             path = TOP / word
@@ -62,7 +67,7 @@ def test_every_test_belongs_to_exactly_one_stage():
     assert wrong == [], "change tests/stages.ini"
 
 
-def test_ci_runs_every_test_that_is_not_nightly():
+def test_make_test_and_test_slow_run_every_test_that_is_not_nightly():
     makefile = (TOP / "Makefile").read_text()
     named = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", makefile)).split()
     stages = read_stages(TOP)
@@ -71,6 +76,15 @@ def test_ci_runs_every_test_that_is_not_nightly():
         if name not in named and not stage.repeats and not name.startswith("vm-"):
             assert {kind for _file, kind in selection(stage.run)} <= {"nightly"}, name
     assert re.findall(r"(?m)^timeout .* make (\S+)", (TOP / ".ci/run").read_text()) == ["test", "test-slow"]
+
+
+def test_each_event_of_the_week_is_played_on_a_site(monkeypatch):
+    monkeypatch.delenv("WEEK", raising=False)
+    traits = {Site.LAB: Week.traits, **{site: kind.traits for kind, site in SITES.items()}}
+    programs = {site: program_of(site, traits[site], EVENTS) for site in traits}
+    assert [event.name for event in EVENTS if not any(event in events for events in programs.values())] == []
+    left_out_of_lab = set(playable(Week.traits)) - set(programs[Site.LAB])
+    assert left_out_of_lab <= set(programs[Site.SHARED_DISK])
 
 
 @functools.cache
@@ -237,11 +251,100 @@ def test_release_needs_one_commit_and_runs_a_stage_with_a_subject_only_if_that_h
     assert f"as in {last_release}: three\n" in done.stdout
 
 
+def declared(*stages):
+    """Each stage is its name, its minutes and further lines. It notes its start and its end."""
+    run = "echo +{0} >>../ran; sleep 0.3; echo -{0} >>../ran"
+    return "".join(
+        f"[{name}]\nminutes = {minutes}\n{lines}\nrun = {run.format(name)}\n"
+        for name, minutes, lines in stages
+    )
+
+
+MIXED_STAGES = declared(
+    ("short", 1, ""),
+    ("busy", 2, "alone = yes"),
+    ("disks", "about 170", "subject = disks"),
+    ("long", 30, ""),
+    ("middle", 20, ""),
+    ("emulated", 3, "subject = disks\nalone = yes"),
+)
+
+
+def change_disks(project, stages):
+    """Return the options for the release after that change."""
+    last_release = project.create(stages)
+    (project.top / "disks").touch()
+    project.commit()
+    return "--only-these", "--release-after", last_release
+
+
+@pytest.mark.slow
+def test_plan_of_a_release_runs_nothing_and_leaves_out_what_has_passed(project):
+    release = change_disks(project, MIXED_STAGES)
+    done = project.run("--plan", *release)
+    assert (done.returncode, project.ran()) == (0, [])
+    assert [" ".join(line.split()) for line in done.stdout.splitlines()[2:]] == [
+        "0 h 00 min busy 2 alone",
+        "0 h 02 min long 30",
+        "0 h 02 min middle 20",
+        "0 h 22 min short 1",
+        "0 h 23 min disks about 170",
+        "3 h 13 min emulated 3 alone",
+        "",
+        "Planned: 6 stages in 3 h 16 min. That is more than the 3 hours that a release should take.",
+    ]
+    project.run("disks")
+    assert project.run("--plan", *release).stdout.endswith("Planned: 5 stages in 0 h 35 min.\n")
+
+
+@pytest.mark.slow
+def test_release_runs_two_stages_at_once_unless_one_must_be_alone(project):
+    release = change_disks(project, MIXED_STAGES)
+    assert project.run(*release).returncode == 0
+    running = set()
+    seen = []
+    for note in project.ran():
+        running ^= {note[1:]}
+        seen.append(set(running))
+    assert max(map(len, seen)) == 2
+    assert [names for names in seen if names & {"busy", "emulated"}] == [{"busy"}, {"emulated"}]
+
+
+@pytest.mark.slow
+def test_release_goes_on_after_a_failure_and_its_repetition_runs_only_the_failed_stage(project):
+    failing = "[failing]\nalone = yes\nrun = echo failing >>../ran; false\n"
+    release = change_disks(project, f"{failing}[two]\nrun = echo two >>../ran\n")
+    assert project.run(*release).returncode == 1
+    done = project.run(*release)
+    assert (done.returncode, project.ran()) == (1, ["failing", "two", "failing"])
+    assert re.search(r"add up to \d+:\d\d\. This run took \d+:\d\d, and \d+ processor seconds", done.stdout)
+
+
+def test_each_stage_has_its_time():
+    sections = re.split(r"(?m)^(?=\[)", (TOP / "tests/stages.ini").read_text())[2:]
+    assert [section.split()[0] for section in sections if "\nminutes = " not in section] == []
+
+
+def test_contributing_has_the_time_of_each_stage(golden):
+    stages = read_stages(TOP).values()
+    lines = ["| a release runs them | stages, with their minutes |", "|---|---|"]
+    for title, group in release_groups(stages).items():
+        lines.append(f"| {title} | {', '.join(f'`{stage.name}` {stage.shown_minutes}' for stage in group)} |")
+    least = total_minutes(release_order(stage for stage in stages if not stage.subject))
+    most = total_minutes(release_order(stages))
+    lines += ["", f"By these times, a release takes {least} minutes, and {most} if each subject has changed."]
+    page = TOP / "CONTRIBUTING.md"
+    block = r"(?s)(?<=<!-- times begin -->\n\n).*(?=\n\n<!-- times end -->)"
+    text, count = re.subn(block, "\n".join(lines), page.read_text(encoding="utf-8"))
+    assert count == 1
+    golden(page, text)
+
+
 def test_release_always_needs_the_stages_of_ci_the_weeks_and_the_upgrades():
     always = {name for name, stage in read_stages(TOP).items() if is_needed_for_release(stage, [])}
     of_ci = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", (TOP / "Makefile").read_text()))
     weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores"
-    others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long sim-fresh agent-1.8 agent-2.1"
+    others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long agent-1.8 agent-2.1"
     assert always == set(f"{of_ci} {weeks} {others}".split())
 
 
