@@ -4,8 +4,9 @@ The kernel is asked when nothing else is left of the service, and only an answer
 counts. An unmount ends its claim only after the mount has vanished. So "in use" counts only if the kernel was
 asked after the last stop or release had ended.
 
-A release asks the kernel as its last step. That answer counts if the next scan finds nothing else: on a slow
-node, one more child would answer after the reset.
+On a slow node, one more child would answer only after the reset. So the answer that a release gets as its last
+step counts too. And a proof outlasts a later process, such as the ExecStop= that systemd runs for a killed
+unit. It ends if the service's storage is active again, or if the service may have been started.
 
 Runs in: the guardian process.
 """
@@ -45,10 +46,9 @@ class DeviceProofs:
         self._released.update(device for device in devices if disk_name(device.dev) is None)
 
     def uses(self, devices: Sequence[ServiceDevice]) -> Mapping[ServiceDevice, Optional[Sequence[str]]]:
-        """Return the uses of each device that is not proven released, None if unknown; forget all others."""
+        """Return the uses of each device that is not proven released, None if unknown."""
         now = self.clock()
         self._asked_since = {device: self._asked_since.get(device, now) for device in devices}
-        self._released.intersection_update(devices)
         if self.query.queried_at != self._last_queried_at:
             self._last_queried_at = self.query.queried_at
             self._retry_at = now + HELD_RETRY_S
@@ -71,6 +71,10 @@ class DeviceProofs:
         if self.query.answer.get(device):
             since = max(since, self._job_ended_at.get(device.svcname, since))
         return self.query.queried_at >= since
+
+    def forget(self, svcname: str) -> None:
+        """End the proofs for this service: its storage is active."""
+        self._released = {device for device in self._released if device.svcname != svcname}
 
     def forget_others(self, svcnames: frozenset[str]) -> None:
         """Forget the answers for all services except these, because the others may start again."""

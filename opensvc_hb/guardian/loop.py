@@ -279,6 +279,7 @@ class GuardianLoop:
         self._update_notice(order, stopped_names, now)
         for action in actions:
             if isinstance(action, schedule.ResetNode):
+                self._log.flush()  # that scan may use up the time for the last line
                 stopped_names = self._observer.scan_before_reset(action, order, now)
                 self._reset_node(action, order, stopped_names, now)
         self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))

@@ -16,6 +16,7 @@ from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
+from opensvc_hb.guardian.release import storage_among
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.process.table import Process
@@ -144,6 +145,8 @@ class LeftoverScanner:
             processes = processes_by_name.get(name, ())
             living = [proc for proc in processes if not proc.is_stop]
             held = [holding for holding in self.holdings_of(name) if holding in still_held]
+            if storage_among(held):
+                self.devices.forget(name)
             outside = [process for process in escaped if process.unit in units[name]]
             unlisted = self._unlisted_texts(name, max(since, self._killed_at.get(name, since)))
             has_stop_action = len(living) < len(processes)

@@ -175,16 +175,24 @@ def test_successful_release_proves_a_device_without_another_child(dev, is_proven
     assert list(devices.uses([device])) == asked == ([] if is_proven else [device])
 
 
-@pytest.mark.parametrize(
-    "end_proof",
-    [lambda devices: devices.uses([]), lambda devices: devices.forget_others(frozenset())],
-    ids=["a scan finds something else", "the lease is renewed"],
-)
-def test_proof_of_a_release_ends_if_the_service_may_have_used_the_device_since(end_proof):
+@pytest.mark.parametrize(("rids", "mount", "is_proven"), [(["app#1"], ELSEWHERE, True), ([], ROOT, False)])
+def test_proof_of_a_device_outlasts_a_late_process_but_no_mount(rids, mount, is_proven):
+    """On a slow node, systemd runs a killed unit's ExecStop= just before the deadline."""
+    device = ServiceDevice("web", "/dev/drbd0")
+    no_answers = SimpleNamespace(begin=list, answer={}, queried_at=0.0)
+    devices = DeviceProofs(no_answers, lambda: KILLED_AT)
+    devices.note_release([device])
+    eyes = LeftoverScanner(Processes(*rids), NodeHoldings(), no_answers, devices, bool, lambda: KILLED_AT)
+    eyes.select(WEB, {"web": (mount, Holding(HoldingKind.DEVICE, device.dev))}, query_engines=True)
+    assert eyes.scan(WEB, since=0.0)["web"].active
+    assert devices.uses([device]) == ({} if is_proven else {device: None})
+
+
+def test_proof_of_a_release_ends_with_a_renewal():
     device = ServiceDevice("web", "/dev/drbd0")
     devices = DeviceProofs(SimpleNamespace(begin=list, answer={}, queried_at=0.0), lambda: KILLED_AT)
     devices.note_release([device])
-    end_proof(devices)
+    devices.forget_others(frozenset())
     assert devices.uses([device]) == {device: None}
 
 
