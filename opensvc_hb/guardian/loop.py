@@ -51,6 +51,7 @@ _LATE_REST_MAX_S = 0.4  # a new daemon waits only a second for an answer, and th
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
 _WAIT_POLL_S = 0.5  # how often a suspended replica is checked after the timeout
 _WAIT_SCAN_MAX_S = 5.0  # the longest time between two scans of the processes in that wait
+_END_OF_WAIT_LOG_S = 0.8  # how long the end of that wait is delayed for its line in the log
 
 
 @dataclass(frozen=True)
@@ -131,6 +132,7 @@ class GuardianLoop:
         self._adopted: dict[str, str] = {}
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
+        self._has_only_waited = False  # as of the last turn
         self._wait_scan_at = 0.0  # when the services that wait for their replicas are next scanned
         self._release_scan_at = 0.0  # before this time, no scan interrupts a release
         self._notice = ResetNotice(
@@ -203,6 +205,8 @@ class GuardianLoop:
         timeout_s: Optional[float] = None
         takeover_at: Optional[float] = None
         if not self._only_waits():
+            if self._has_only_waited and order is not None:
+                self._announce_end_of_wait(order, now)
             self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
         if order is not None and order.services:
             due_times.append(self._prepare_scans(order, now))
@@ -212,6 +216,7 @@ class GuardianLoop:
             timeout_s = order.timeout_s
             if self._unstopped and not self._only_waits():
                 takeover_at = order.at(1.0)
+        self._has_only_waited = self._only_waits()
         due_times += self._measures.advance(self._config, now)
         self._freeze_or_thaw(now)
         self._serve_watchdog(timeout_s, takeover_at, now)
@@ -224,6 +229,12 @@ class GuardianLoop:
     def _only_waits(self) -> bool:
         """Tell whether services wait for their replicas, and all others have ended."""
         return bool(self._memory.waiting) and self._unstopped <= self._memory.waiting.keys()
+
+    def _announce_end_of_wait(self, order: GuardOrder, now: float) -> None:
+        """The reset follows at once, so its reason is written first. The disks are as harmless as before."""
+        if now >= order.at(schedule.RESET_SHARE) and order.among(self._unstopped):
+            self._update_notice(order, frozenset(), now)
+            self._log.write_through(until=now + _END_OF_WAIT_LOG_S)
 
     def _may_skip_scan(self, order: GuardOrder, now: float) -> bool:
         """Tell whether a wait goes on unchanged. Its scans would take the processor from the daemon."""

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.core.model.edge import RESET_WARNING
 from opensvc_hb.core.model.guardian_schedule import (
     END_SHARE,
     KILL_SHARE,
@@ -14,11 +15,12 @@ from opensvc_hb.core.model.guardian_schedule import (
     GuardOrder,
     KillInstance,
 )
-from opensvc_hb.guardian import wire
+from opensvc_hb.guardian import loop, wire
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
+from opensvc_hb.guardian.notice import ResetNotice
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.guardian.one_processor import WEB, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import WEB, Messages, OneProcessor, T, guard
 
 ADDRESS = Holding(HoldingKind.ADDRESS, "192.0.2.10")
 MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
@@ -101,3 +103,28 @@ def test_replicated_service_is_killed_instead_of_stopped(tmp_path, is_suspended)
     [first_step, *_] = (text for text in messages if ": the guardian " in text)
     assert first_step.startswith("not ended 6.")
     assert first_step.endswith("kills the processes of web, for whose stop there is no time")
+
+
+def test_reason_is_on_the_disk_before_a_wait_ends_in_a_reset(tmp_path, monkeypatch):
+    """The deadlines are long past, so the reset would not wait for the log."""
+    processor = OneProcessor()
+    order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB, may_wait=("web",))
+    messages = Messages()
+    written = []
+    messages.write_through = lambda until: written.extend(messages[-2:] if until > processor.now else [])
+    monkeypatch.setattr(loop, "ResetNotice", lambda log, report, _refusal: ResetNotice(log, report, str))
+
+    def happens(send):
+        while processor.now < order.at(2.0):
+            yield
+        yield send(wire.Ordered(3, replace(order, may_wait=())))
+        while processor.now < order.at(3.0):
+            yield
+        yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
+        yield send(None)
+
+    suspended = SimpleNamespace(carry=lambda _: True, are_reserved=lambda *_: False)
+    held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, held, messages=messages, replicas=suspended)
+    assert written[0].startswith(RESET_WARNING)
+    assert "mount point /proc" in written[0]
