@@ -29,13 +29,15 @@ from opensvc_hb.node.notify_url import EXAMPLE, is_url, read_url, targets_of, ur
 from opensvc_hb.node.paths import Root
 
 _SUBJECT = "URL"  # of the stored plan
+_MAIL_EXAMPLE = "mailtos://USER:PASSWORD@example.com?to=ops@example.com"
 _APT = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--yes", "-o", "DPkg::Lock::Timeout=120")
 
 
 def set_url(session: Session, url: str) -> None:
     url = ",".join(targets_of(url))
     if not is_url(url):
-        raise WrongInvocation(f"notify set: give a URL without spaces for each target, such as {EXAMPLE}")
+        examples = f"{EXAMPLE} or {_MAIL_EXAMPLE}"
+        raise WrongInvocation(f"notify set: give a URL without spaces for each target, such as {examples}")
     facts = session.nodes.send_to_all(DescribeMessages(url))
     steps = []
     for node, found in facts.items():

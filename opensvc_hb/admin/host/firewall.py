@@ -104,14 +104,18 @@ class Ufw(Firewall):
 
     def facts(self) -> FirewallFacts:
         status = self._output("ufw", "status", "verbose")
+        added = self._output("ufw", "show", "added")
         own = []
         settled = []
-        for source, port, protocol, comment in re.findall(self._RULE, self._output("ufw", "show", "added")):
+        for source, port, protocol, comment in re.findall(self._RULE, added):
             alike = [Opening(each, int(port), source) for each in Purpose if each.protocol == protocol]
             settled += alike
             own += [opening for opening in alike if comment == self._comment(opening)]
-        limited = map(int, re.findall(r"(?m)^(\d+)(?:/tcp)? .* LIMIT IN ", status))
-        return FirewallFacts("ufw", "Status: active" in status, tuple(own), tuple(settled), tuple(limited))
+        ports = re.findall(r"(?m)^(\d+)(?:/tcp)? .* LIMIT IN ", status)
+        # The status of a disabled ufw shows no rules.
+        ports += re.findall(r"(?m)^ufw limit (\d+)(?:/tcp)?(?: |$)", added.replace(" OpenSSH", " 22/tcp"))
+        limited = tuple(sorted(set(map(int, ports))))
+        return FirewallFacts("ufw", "Status: active" in status, tuple(own), tuple(settled), limited)
 
     def _add(self, opening: Opening) -> None:
         # The first rule that matches counts, so ours must precede the limit.

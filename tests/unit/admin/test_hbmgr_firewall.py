@@ -65,6 +65,14 @@ def test_administrator_s_rule_for_the_same_port_is_neither_replaced_nor_deleted(
     assert ufw.rules == [f"ufw {rule}"]
 
 
+@pytest.mark.parametrize(
+    ("rule", "ports"),
+    [("22/tcp", (22,)), ("OpenSSH", (22,)), ("2222 comment 'ssh'", (2222,)), ("53/udp", ())],
+)
+def test_limit_is_found_although_the_status_shows_no_rule(rule, ports):
+    assert find_firewall(FakeUfw(f"ufw limit {rule}")).limited_ports == ports
+
+
 def test_undoing_leaves_the_rule_of_an_earlier_command():
     ufw = FakeUfw()
     ChangeFirewall("ufw", opened=(HEARTBEATS,)).apply(ufw)
