@@ -73,6 +73,8 @@ class ReportExchange(Worker):
             peer = state.peers.get(node)
             if peer is None or peer.is_openha or peer.liveness not in (Liveness.ALIVE, Liveness.ONE_WAY):
                 continue
+            if peer.liveness is Liveness.ALIVE and _calls_silent(received.report, state.config.node):
+                continue  # the peer hears this node, so it has written that report before
             if received.incarnation == peer.incarnation and now < received.renewed_at + AGE_MAX_S:
                 reports[node] = received.report
         return reports
@@ -119,6 +121,10 @@ class ReportExchange(Worker):
         """Leave no old report in force."""
         self.verdict = None
         self.documents.publish({})
+
+
+def _calls_silent(report: NodeReport, node: str) -> bool:
+    return any((finding.id, finding.subject) == ("peer-silent", node) for finding in report.findings)
 
 
 def _decode(node: str, document: Any) -> Optional[tuple[Optional[NodeReport], object]]:

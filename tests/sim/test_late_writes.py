@@ -9,6 +9,8 @@ import pytest
 from opensvc_hb.core.lease import replica_wait
 from opensvc_hb.core.model import guardian_schedule
 from opensvc_hb.core.storage import reservations
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.sim.cluster.guardian import Guardian
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.invariants.needless import NEEDLESS_RESET
@@ -158,6 +160,12 @@ def test_new_owner_does_not_say_that_the_service_has_run_on_the_node_that_has_wa
     pair = Pair(ONE_NETWORK).do(*ISOLATED, 10, "heal", 1)
     assert any("deb1: STARTED -> STOP_FAILED" in line.text for line in pair.world.log)
     assert pair.world.hosts["deb2"].core.takeover is None
+
+
+def test_alarm_of_a_node_that_waits_for_its_disk_asks_for_no_retry():
+    world = Pair(ONE_NETWORK).do(*ISOLATED, 10).world
+    found = alarms(AlarmInput(world.hosts["deb1"].core, world.local_time("deb1")))
+    assert [alarm.fix.line for alarm in found if alarm.id == "stop-failed"] == ["hbmgr links"]
 
 
 def test_node_is_reset_if_only_its_own_reserved_disk_stays_away():

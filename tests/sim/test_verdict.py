@@ -13,7 +13,9 @@ from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.monitoring import _health_of
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
+from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.relations import Relation, RelationKind
+from opensvc_hb.core.model.states import State
 from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
@@ -241,6 +243,35 @@ def test_report_counts_only_while_its_daemon_renews_it():
     assert receiver.reports(replace(state, peers={"deb2": restarted}), 1.0) == {}
     receiver.exchange(state, AGE_MAX_S)
     assert receiver.reports(state, AGE_MAX_S) == {}
+
+
+def test_report_from_the_time_when_the_peer_did_not_hear_this_node_is_outdated():
+    cluster = Cluster()
+    state = cluster.inputs("deb1").state
+    verdict = judge_cluster(cluster.inputs("deb2"), Evidence())
+    silence = Finding("peer-silent", Severity.ERROR, subject="deb1")
+    verdict = replace(verdict, own_report=replace(verdict.own_report, findings=[silence]))
+    sender, receiver = (ReportExchange(SimpleNamespace(), lambda _: verdict, dict) for _ in range(2))
+    sender.exchange(cluster.inputs("deb2").state, 0.0)
+    beat = make_beat(sender="deb2", incarnation=state.peers["deb2"].incarnation)
+    for piece in sender.documents.pieces(1, beat, 100):
+        receiver.documents.add_piece(beat, piece)
+    receiver.exchange(state, 0.0)
+    assert receiver.reports(state, 1.0) == {}
+    unheard = replace(state.peers["deb2"], liveness=Liveness.ONE_WAY)
+    assert list(receiver.reports(replace(state, peers={"deb2": unheard}), 1.0)) == ["deb2"]
+
+
+def test_service_that_is_off_is_not_well_while_a_failed_stop_has_no_alarm_yet():
+    cluster = Cluster()
+    cluster.do("off db on deb1")
+    evidence = evidence_of(cluster.world, "deb1")
+    inputs = cluster.inputs("deb1")
+    peer = inputs.state.peers["deb2"]
+    table = {**peer.table, "db": replace(peer.table["db"], state=State.STOP_FAILED)}
+    state = replace(inputs.state, peers={"deb2": replace(peer, table=table)})
+    assert judge_cluster(inputs, evidence).level == "well"
+    assert judge_cluster(AlarmInput(state, inputs.now), evidence).level != "well"
 
 
 @pytest.mark.parametrize(

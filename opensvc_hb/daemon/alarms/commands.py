@@ -9,9 +9,10 @@ from __future__ import annotations
 from functools import reduce
 from typing import Mapping, NamedTuple, Optional
 
+from opensvc_hb.core.lease.replica_wait import waiting_services
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.states import FAILED, NODE_FAULTS
+from opensvc_hb.core.model.states import FAILED, NODE_FAULTS, State
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb, unfreeze_words
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
@@ -80,6 +81,8 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
         if rule.when.peer == FAILED and not peer.follows_targets:
             fix = fix_of_line(command_for_peer(peer, name), peer.node)
             return _advised(alarm, "repair-there", fix, peer=peer.node)
+    if _waits_for_reserved_disk(state, instance):  # the stop is repeated by itself, so no retry helps
+        return _advised(alarm, "disk-waits", SHOW_LINKS)
     advice = _advice(instance, rule)
     if advice is None:
         return alarm
@@ -95,6 +98,13 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
     words = [word.format_map(placeholders) for word in template.split()]
     node = silent_node if advice.variant == "look-there" else ""
     return _advised(alarm, advice.variant, command(*words, node=node))
+
+
+def _waits_for_reserved_disk(state: NodeState, instance: Instance) -> bool:
+    name = instance.service
+    if instance.state is not State.STOP_FAILED or not state.lease.is_expired:
+        return False
+    return name not in state.config.replicated and name in waiting_services(state)
 
 
 def _advised(alarm: Finding, variant: str, fix: Optional[Fix], **facts: str) -> Finding:

@@ -62,6 +62,10 @@ class ServiceJudge:
 
     def _not_running(self, name: str, service: ServiceReport, states: Mapping[str, State]) -> ServiceVerdict:
         if service.target is TargetState.OFF:
+            for node, state in states.items():
+                # A failed stop has an alarm, which may come later than the node's heartbeat.
+                if state is State.STOP_FAILED and not self._has_alarm(name, node):
+                    return _concluded(Protection.UNKNOWN, "changing", state=state.name, active=node)
             return ServiceVerdict(Protection.OFF)
         for node, state in states.items():
             if state in TRANSITIONAL:
@@ -86,6 +90,10 @@ class ServiceJudge:
         if self._is_between_nodes(name, states):
             return _concluded(Protection.UNKNOWN, "waiting")
         return _concluded(Protection.DOWN, "", command("hbmgr", "status", name))
+
+    def _has_alarm(self, name: str, node: str) -> bool:
+        findings = self.reports[node].findings if node in self.reports else ()
+        return any(finding.service == name and finding.is_alarm for finding in findings)
 
     def _has_parts_up(self, name: str, node: str) -> bool:
         """Tell whether a failed start or stop may have left something that serves clients."""

@@ -8,6 +8,10 @@ RULE_BRIEFS = {
         "{service} [is|are] stopped: {node} reaches neither {peer} nor {guard}.",
         "Unless {peer} runs [it|them], [it starts|they start] when one of the two answers.",
     ),
+    "disk-waits": Brief(
+        "{node} has lost its lease, and cannot release the disk of {service}.",
+        "It waits for that disk. Another node may take over.",
+    ),
     "never-written": Brief(
         "{service} [is|are] stopped on {node}: {peer} has never written to {guard}.",
         "Nothing proves that {peer} does not run [it|them].",
@@ -72,7 +76,7 @@ RULE_BRIEFS = {
     ),
     "O7": Brief(
         "{service} failed to stop on {node}<: {detail}>.",
-        "No node that hears {node} starts it while a part may be active.",
+        "A node that hears {node} does not start it.",
     ),
     "O9": Brief(
         "{service} [runs|run] only in part on {node}: {state}.",
@@ -146,6 +150,7 @@ RULE_STEPS = {
     "agent": "To allow the stop:",
     "at-once": "To try again now:",
     "confirm-dead": "If you know that {peer} is off:",
+    "disk-waits": "Repair the network. To see the links:",
     "follow": "To move the service there:",
     "force": "To start it anyway:",
     "let-stop": "To let it stop:",

@@ -28,6 +28,7 @@ _RULE_TEXTS = {
     "switch": _RULE + "; to move it where clients reach it:",
     "confirm-dead": _RULE + "; " + _IF_OFF,
     "repair-or-confirm": _RULE + "; repair the networks of {peer}, or, " + _IF_OFF,
+    "disk-waits": "the lease has expired, and the guardian waits for its reserved disk; repair the network:",
     "peer-writes": "{peer} is alive and may run it, only the networks have failed; look:",
     "peer-has-power": "{peer} has power and may run it ({detail}); repair the networks:",
     "never-written": (
