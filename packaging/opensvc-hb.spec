@@ -210,6 +210,11 @@ fi
 /usr/bin/python3 -m compileall -q %{modules} || :
 # A page that is served would go on with the old program. The script after a removal is the old package's, and may lack this.
 [ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb-web.service || :
+# Under SELinux, DRBD's handler needs our policy module. By now a policy from the same transaction is installed too.
+if [ -e /etc/selinux/config ] && command -v semodule >/dev/null; then
+    semodule --install %{modules}/conf_d/selinux/opensvc_hb.cil ||
+        echo "opensvc-hb: SELinux lacks our module, so DRBD may be unable to take over: hbmgr guard test" >&2
+fi
 
 %triggerin -- opensvc
 hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our driver, so its commands are not guarded" >&2

@@ -21,6 +21,9 @@ if [ -n "$units" ]; then
     echo "opensvc-hb: To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
 fi
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
+if semodule --list-modules 2>/dev/null | grep -qx opensvc_hb; then
+    semodule --remove opensvc_hb || echo "opensvc-hb: its SELinux module is left: semodule --remove opensvc_hb" >&2
+fi
 for programs in /usr/lib/openha/bin /usr/local/cluster/bin; do
     [ ! -e $programs/nmond ] || [ -x $programs/nmond ] || echo "opensvc-hb: OpenHA stays off: chmod a+x $programs/*"
 done

@@ -112,6 +112,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/bin/openha",
         "usr/libexec/opensvc-hb/hand-over",
         f"{MODULES}/conf_d/hb.conf",
+        f"{MODULES}/conf_d/selinux/opensvc_hb.cil",
         "etc/logrotate.d/opensvc-hb",
         "etc/profile.d/opensvc-hb-agent.sh",
         "lib/systemd/system/logrotate.service.d/outputs.conf",

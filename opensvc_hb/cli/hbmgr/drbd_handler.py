@@ -28,7 +28,7 @@ from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.storage.drbd import split_brain_flag
+from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE, split_brain_flag
 from opensvc_hb.node.daemon_queries import query, query_daemon
 from opensvc_hb.node.paths import Root
 
@@ -61,8 +61,23 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
             split_brain_flag(str(root.run), drbd_resource).touch()
         answer = query_daemon(root, {"request": "split-brain", "resource": drbd_resource})
         return ExitCode.DONE if answer.get("ok") else ExitCode.FAILED
+    if drbd_resource == SCRATCH_RESOURCE:
+        return ExitCode(
+            fence_peer(drbd_resource, lambda message: _answer_for_scratch_resource(root, message))
+        )
     status = fence_peer(drbd_resource, lambda message: query_daemon(root, message))
     return ExitCode(_status_without_verdict(root, drbd_resource) if status == ExitCode.FAILED else status)
+
+
+def _answer_for_scratch_resource(root: Root, message: dict[str, Any]) -> dict[str, Any]:
+    """If the daemon answers, DRBD outdates the disk of `hbmgr guard test`. No status permits a write."""
+    from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, MayWrite
+
+    verdict = MayWrite.NOT_WANTED
+    with contextlib.suppress(DaemonError):
+        if query_daemon(root, message).get("code") == ExitCode.NOT_RUNNING:  # it has looked for the disk
+            verdict = MayWrite.RUNS_THERE
+    return {"status": DRBD_EXIT_STATUS[verdict], "proof": "only a test"}
 
 
 def _status_without_verdict(root: Root, resource: str) -> int:
@@ -87,19 +102,29 @@ def fence_peer(
             answer = ask_daemon({"request": "replica", "resource": resource})
         except DaemonError as error:
             if clock() >= last_reply_at + NO_DAEMON_LIMIT_S:
-                print(f"hbmgr: {resource}: {error}", file=sys.stderr)
+                _say(f"{resource}: {error}")
                 return int(ExitCode.FAILED)
         else:
             last_reply_at = clock()
             is_unknown_disk = answer.get("code") == ExitCode.NOT_RUNNING
             disk_known_at = disk_known_at if is_unknown_disk else last_reply_at
             if last_reply_at >= disk_known_at + UNKNOWN_DISK_LIMIT_S:
-                print(f"hbmgr: {answer.get('error')}", file=sys.stderr)
+                _say(f"{answer.get('error')}")
                 return int(ExitCode.FAILED)
             if answer.get("status") is not None:
-                print(f"hbmgr: {resource}: {answer['proof']}", file=sys.stderr)
+                _say(f"{resource}: {answer['proof']}")
                 return int(answer["status"])
         sleep(DAEMON_POLL_S)  # poll: the daemon's verdict may change at any time
+
+
+def _say(text: str) -> None:
+    """Write a line if that is possible, and leave nothing in a buffer: Python would then exit with 120.
+
+    The kernel gives its helper no stderr. If SELinux changes the helper's domain, libc opens one read-only.
+    """
+    if sys.__stderr__ is not None:
+        with contextlib.suppress(OSError):
+            os.write(sys.__stderr__.fileno(), f"hbmgr: {text}\n".encode(errors="replace"))
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

@@ -19,6 +19,7 @@ DISKLESS = "Diskless"
 DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
+SCRATCH_RESOURCE = "opensvc-hb-test"  # of `hbmgr guard test`; it has no data, and is never primary
 _MAJOR = "147"  # of its block devices
 _SECTOR_BYTES = 512  # the unit of sizes in sysfs
 _DOUBTED = "after a power cut or a restore, all blocks are compared"
@@ -172,6 +173,11 @@ def split_brain_flag(runtime: str, resource: str) -> Path:
     return Path(runtime) / f"{resource}.split-brain"
 
 
+def size_record(top: Path, minor: str) -> Path:
+    """Return the file in which DRBD's tools record the size of the device below a volume."""
+    return top / f"var/lib/drbd/drbd-minor-{minor}.lkbd"
+
+
 def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
     """Tell whether the attached device below a volume is larger than DRBD's tools have recorded.
 
@@ -182,7 +188,7 @@ def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
 
     Source: drbd-utils, lk_bdev_save and v08_check_for_resize.
     """
-    record = top / f"var/lib/drbd/drbd-minor-{volume.minor}.lkbd"
+    record = size_record(top, volume.minor)
     try:
         recorded_bytes = record.read_text(encoding="ascii", errors="replace").partition("\t")[0]
     except FileNotFoundError:

@@ -18,6 +18,7 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.unit_groups import units_of, units_with_processes
 from opensvc_hb.linux.network.addresses import NetState, all_records, read_network
 from opensvc_hb.linux.storage.disks import group_of
+from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE
 from opensvc_hb.linux.storage.mounts import unescaped
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind
 
@@ -172,6 +173,8 @@ def _drbd_9_primaries(resources_dir: Path) -> Names:
     primaries = set()
     try:
         for resource in resources_dir.iterdir():
+            if resource.name == SCRATCH_RESOURCE:  # for a moment it has no connection
+                continue
             states = [path.read_text() for path in resource.glob("connections/*/*/proc_drbd")]
             if not states:
                 return None

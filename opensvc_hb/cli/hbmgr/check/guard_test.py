@@ -1,7 +1,7 @@
 """`hbmgr guard test`: would everything that must prove a silent node dead answer, if it were asked now?
 
-Tests the guards in the order of a takeover, without changing anything: see `guards`. The daemon is asked what
-it has written and heard. If no daemon runs, the test fails, but the guards are still tested.
+Tests the guards in the order of a takeover, without touching a service: see `guards`. The daemon is asked
+what it has written and heard. If no daemon runs, the test fails, but the guards are still tested.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ from opensvc_hb.parsing.printable import sanitize
 
 INDENT = 16
 _NO_BREAK = "\N{NO-BREAK SPACE}"
-_COMMAND_PATTERN = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # advice that must not be wrapped
+# Advice that must not be wrapped.
+_COMMAND_PATTERN = re.compile(r"(hbmgr|lsblk|semodule|systemctl|tail) [^,]*$")
 # Wraps text with a hanging indent, without breaking disk names at their hyphens.
 _wrap = partial(textwrap.wrap, subsequent_indent=" " * INDENT, break_on_hyphens=False, break_long_words=False)
 

@@ -1,7 +1,8 @@
 """Which guards does this node have, in the order in which a takeover asks them, and would each answer now?
 
 A guard proves that a silent node is dead or can write nothing: the lease on a disk or in etcd, devices that
-power the node off, reserved disks; and the watchdog, for this node. The check changes nothing.
+power the node off, reserved disks; and the watchdog, for this node. DRBD learns of that proof through our
+handler. The check changes nothing that a service uses.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.cli.hbmgr.check.command import local_declarations
+from opensvc_hb.cli.hbmgr.check.guard_handler import HandlerTest, NotTested
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, lease_check_limit_s
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
@@ -47,6 +49,7 @@ class GuardVerdict(enum.Enum):
     PASSES = "would pass"
     FAILS = "cannot answer"
     ABSENT = "not configured"
+    UNTESTED = "not tested"
 
 
 @dataclass(frozen=True)
@@ -63,7 +66,7 @@ class GuardResult:
 class GuardStep:
     """One guard, in the order of a takeover."""
 
-    kind: str  # daemon, lease, device, script, disks or watchdog
+    kind: str  # daemon, lease, device, script, disks, handler or watchdog
     name: str  # the name of this fencing method in the output
     check: Callable[[], GuardResult]  # runs the test
     limit_s: float = 0.0  # how long a takeover waits for this method; 0 if it does not wait
@@ -78,7 +81,7 @@ class GuardContext:
     files: ClusterFiles
     config: Config
     status: NodeStatus  # the daemon's status; {} if no daemon answers
-    services: tuple[Service, ...]  # the services whose check scripts and disk reservations are tested
+    services: tuple[Service, ...]  # the services whose check scripts, reservations and handlers are tested
 
     @property
     def is_guarded(self) -> bool:
@@ -130,7 +133,10 @@ def guard_steps(context: GuardContext) -> list[GuardStep]:
     """Return the guards in the order of a takeover, with an entry for each kind that is missing."""
     if len(context.config.nodes) < 2:
         return []
-    step_builders = (_daemon_steps, _lease_steps, _device_steps, _script_steps, _disk_steps, _watchdog_steps)
+    step_builders = (
+        *(_daemon_steps, _lease_steps, _device_steps, _script_steps),
+        *(_disk_steps, _handler_steps, _watchdog_steps),
+    )
     steps: list[GuardStep] = []
     for make_steps in step_builders:
         steps += make_steps(context)
@@ -315,3 +321,27 @@ def check_disks(loader: Loader, svcname: str) -> LeaseCheck:
         return LeaseCheck(False, "none of them is found here", ("hbmgr check",))
     text = "; ".join(disk_messages) or "they cannot be reserved, so the service would not start here"
     return LeaseCheck(not problems, text, tuple(str(text) for text in problems))
+
+
+# -- the handler by which DRBD asks the daemon ---------------------------------------------------
+
+
+def _handler_steps(context: GuardContext) -> list[GuardStep]:
+    """Return a step for each replicated disk of this node."""
+    test = HandlerTest(context.root)
+
+    def run_check(resource: str) -> GuardResult:
+        if not context.status:
+            return GuardResult(GuardVerdict.UNTESTED, "it needs the daemon")
+        try:
+            has_passed, text, next_steps = test.check(resource)
+        except NotTested as error:
+            return GuardResult(GuardVerdict.UNTESTED, str(error))
+        return GuardResult(GuardVerdict.PASSES if has_passed else GuardVerdict.FAILS, text, next_steps)
+
+    return [
+        GuardStep("handler", f"DRBD's handler of {resource}", partial(run_check, resource))
+        for service in context.services
+        if context.node in service.nodes
+        for resource in service.replicates
+    ]

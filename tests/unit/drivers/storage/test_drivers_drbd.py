@@ -15,8 +15,9 @@ from opensvc_hb.agent.resource import (
     Severity,
     Status,
 )
-from opensvc_hb.linux.storage.drbd import parse
+from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE, parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
+from opensvc_hb.linux.tracking.holdings import drbd_primaries
 from tests.unit.driver_loader import checked, converted, driver, module
 from tests.unit.drivers.storage.drbd_disk import DONE, LOST, disk, says
 
@@ -131,6 +132,8 @@ def test_writable_device_of_drbd_9_is_held_only_in_the_role_primary(disk, tmp_pa
     volume.mkdir(parents=True)
     (volume / "proc_drbd").write_text(" 0: cs:Established ro:Secondary/Primary ds:UpToDate/UpToDate\n")
     assert not disk.held()
+    (tmp_path / "sys/kernel/debug/drbd/resources" / SCRATCH_RESOURCE).mkdir()
+    assert drbd_primaries(f"{tmp_path}/sys", f"{tmp_path}/dev") == frozenset()
     (volume / "proc_drbd").write_text(" 0: cs:Established ro:Primary/Secondary ds:UpToDate/UpToDate\n")
     assert disk.held()
 
