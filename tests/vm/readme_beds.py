@@ -63,6 +63,10 @@ def _program(module) -> File:
     return File(f"/usr/local/lib/{path.name}", path.read_bytes())
 
 
+def typist_file() -> File:
+    return _program(terminal_typist)
+
+
 class ReadmeBed(Bed):
     """What the three clusters have in common. The application is stock PostgreSQL, except with copies."""
 
@@ -104,7 +108,7 @@ class ReadmeBed(Bed):
 
     def type(self, line: str) -> str:
         """Type a line on n1's terminal, and Enter at each question; return the screen."""
-        typist = f"python3 {_program(terminal_typist).path} none"
+        typist = f"python3 {typist_file().path} none"
         typed = f"cd /; runuser -u {self.administrator} -- {typist} {line}"
         screen = self.nodes[0].run(typed, COMMAND_LIMIT_S).check().out
         print(f"{self.administrator}@n1: {line}\n{screen}", flush=True)
@@ -140,7 +144,7 @@ class ReadmeBed(Bed):
         node.write(
             File.of("/etc/hosts", HOSTS),
             File.of("/etc/systemd/network/eth0.network", NETWORK.format(address=f"{LAN}.{node.number}")),
-            _program(terminal_typist),
+            typist_file(),
         )
         node.run("systemctl enable --now systemd-networkd systemd-networkd-wait-online").check()
 

@@ -244,7 +244,9 @@ class Vm(ClusterNode):
             f"{link}={address}/24" if address else f"{link}=" for link, address in self.addresses.items()
         )
         identity = (f"systemd.hostname={self.name}", f"systemd.machine_id={self.number:032x}")
-        return [*KERNEL_SETTINGS, *identity, f"vm.links={','.join(links)}", *self.settings]
+        own_names = {setting.partition("=")[0] for setting in self.settings}  # nothing can undo audit=0
+        defaults = (setting for setting in KERNEL_SETTINGS if setting.partition("=")[0] not in own_names)
+        return [*defaults, *identity, f"vm.links={','.join(links)}", *self.settings]
 
     def _mac(self, number: int) -> str:
         """Return the hardware address of a link: ours alone, the same at every boot."""
