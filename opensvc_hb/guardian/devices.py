@@ -4,9 +4,9 @@ The kernel is asked when nothing else is left of the service, and only an answer
 counts. An unmount ends its claim only after the mount has vanished. So "in use" counts only if the kernel was
 asked after the last stop or release had ended.
 
-On a slow node, one more child would answer only after the reset. So the answer that a release gets as its last
-step counts too. And a proof outlasts a later process, such as the ExecStop= that systemd runs for a killed
-unit. It ends if the service's storage is active again, or if the service may have been started.
+On a slow node, one more child would answer only after the reset. So the answer that a release gets as its
+last step counts too. And a proof outlasts a later process, such as the ExecStop= that systemd runs for a
+killed unit. It ends if the service's storage is active again, or if the service may have been started.
 
 Runs in: the guardian process.
 """

@@ -15,8 +15,8 @@ from opensvc_hb.guardian.devices import HELD_RETRY_S
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 
-# A kill and the release of a replica take about 30 times as long as one search of the processes.
-_SEARCHES_PER_RELEASE = 40
+# A kill and the release of a replica take up to this many times as long as one search of the processes.
+_SEARCHES_PER_RELEASE = 100
 
 
 class Observer:
@@ -104,8 +104,7 @@ class Observer:
             for service, svcname in order.among(set(order.may_wait))
             if memory.level_of(service) < Level.KILLED and not self._scanner.invisible_parts(svcname)
         }
-        awaits_stop = any(name not in memory.levels and name not in order.ending for name in visible)
-        is_slow = awaits_stop and self._is_slow(order, frozenset(visible.values()))
+        is_slow = self._scanner.first_search_s * _SEARCHES_PER_RELEASE > order.release_s
         return {
             service: schedule.Observation(
                 has_holdings=True,
@@ -115,11 +114,6 @@ class Observer:
             )
             for service, svcname in visible.items()
         }
-
-    def _is_slow(self, order: GuardOrder, svcnames: frozenset[str]) -> bool:
-        began_at = self._clock()
-        self._scanner.processes.find(svcnames)
-        return (self._clock() - began_at) * _SEARCHES_PER_RELEASE > order.release_s
 
     def _is_fading(self, service: str, scan: Leftovers) -> bool:
         """Tell whether all that is left is a resumed daemon's late stop."""

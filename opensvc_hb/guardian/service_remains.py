@@ -60,6 +60,7 @@ class LeftoverScanner:
     def __post_init__(self) -> None:
         self._holdings: HoldingsMap = {}
         self._started_rids: dict[str, frozenset[str]] = {}  # by svcname: the resources that had processes
+        self.first_search_s = 0.0  # how long the search in `record_new_services` has taken
         self._killed_at: dict[str, float] = {}
         self._killed: dict[str, set[tuple[int, int]]] = {}  # by svcname: the last kill's pids and start times
 
@@ -99,7 +100,9 @@ class LeftoverScanner:
         new_svcnames = svcnames - self._started_rids.keys()
         if new_svcnames:
             self._started_rids.update(dict.fromkeys(new_svcnames, frozenset()))
+            began_at = self.clock()
             self._record_rids(self.processes.find(new_svcnames))
+            self.first_search_s = self.clock() - began_at
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> ServiceProcs:
         """Kill the processes of these services, and return them."""

@@ -13,6 +13,7 @@ from typing import Iterator, Union
 
 # A threaded control group refuses to list its processes, which its parent lists.
 _GONE_ERRORS = (errno.ENOENT, errno.ENOTDIR, errno.ESRCH, errno.ENODEV, errno.EOPNOTSUPP)
+_READ_BYTES = 8192
 
 
 def names_in(folder: Union[str, Path]) -> list[str]:
@@ -24,10 +25,21 @@ def names_in(folder: Union[str, Path]) -> list[str]:
 
 def bytes_of(path: Union[str, Path]) -> bytes:
     try:
-        with open(path, "rb", buffering=0) as file:  # noqa: PTH123  # faster than pathlib
-            return file.readall()
+        return _read_all(path)
     except OSError:
         return b""
+
+
+def _read_all(path: Union[str, Path]) -> bytes:
+    """A file object would need almost twice the system calls, and a search reads files of each process."""
+    file_fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        chunks = []
+        while chunk := os.read(file_fd, _READ_BYTES):
+            chunks.append(chunk)
+        return b"".join(chunks)
+    finally:
+        os.close(file_fd)
 
 
 def text_of(path: Union[str, Path]) -> str:
@@ -38,8 +50,7 @@ def text_of(path: Union[str, Path]) -> str:
 def strict_text_of(path: Union[str, Path]) -> str:
     """Like `text_of`, but raise OSError if the file exists and cannot be read."""
     try:
-        with open(path, "rb", buffering=0) as file:  # noqa: PTH123  # faster than pathlib
-            return os.fsdecode(file.readall()).rstrip("\n")
+        return os.fsdecode(_read_all(path)).rstrip("\n")
     except OSError as error:
         raise_unless_gone(error)
         return ""

@@ -15,6 +15,7 @@ from opensvc_hb.linux.clock import boottime
 # The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _STAT_BYTES_MAX = 4096  # enough for /proc/PID/stat, which one read returns completely
+_PF_KTHREAD = 0x00200000  # Linux, include/linux/sched.h
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
@@ -36,6 +37,7 @@ class Process(NamedTuple):
     alive: bool
     parent: int = 0
     name: str = ""
+    is_kernel_thread: bool = False
 
 
 Processes = Mapping[int, Process]
@@ -59,7 +61,8 @@ def read_pid(pid: int) -> Optional[Process]:
     name = stat_bytes[stat_bytes.find(b"(") + 1 : comm_end].decode(errors="replace")
     # a zombie with several threads is alive: only its main thread has exited
     is_alive = stat_fields[0] not in (b"Z", b"X") or int(stat_fields[17]) > 1
-    return Process(pid, int(stat_fields[3]), int(stat_fields[19]), is_alive, int(stat_fields[1]), name)
+    parent, session, flags = int(stat_fields[1]), int(stat_fields[3]), int(stat_fields[6])
+    return Process(pid, session, int(stat_fields[19]), is_alive, parent, name, bool(flags & _PF_KTHREAD))
 
 
 def list_processes() -> Processes:

@@ -85,6 +85,7 @@ class ServiceProcesses:
     def __post_init__(self) -> None:
         self._locks = [folder.rstrip("/") for folder in (self.lock_directory, self.legacy_lock_dir) if folder]
         self._spared_daemon: Optional[Process] = None
+        self._killed: set[tuple[int, int]] = set()  # the pids and start times of the last kill
         self._tag_reader = TagReader(self.runtime)
         self._holdings_by_name: Mapping[str, Sequence[Holding]] = {}
         self._container_ids: Mapping[Holding, Sequence[str]] = {}
@@ -99,7 +100,9 @@ class ServiceProcesses:
         self._spared_daemon = read_pid(pid)
 
     def find(self, svcnames: frozenset[str]) -> ServiceProcs:
-        processes = {pid: process for pid, process in self.get_processes().items() if process.alive}
+        # Half of a server's processes are kernel threads. On a slow node, their files would delay a kill.
+        listed = self.get_processes().values()
+        processes = {each.pid: each for each in listed if each.alive and not each.is_kernel_thread}
         spared_pids = self._spared_pids(processes)
         processes_by_pid: dict[int, ServiceProcess] = {}
         lock_holders = self._lock_holders(processes)
@@ -159,6 +162,7 @@ class ServiceProcesses:
         paused = self.pause(svcnames, with_stops)
         for process in paused:
             self.send(process.process, signal.SIGKILL)
+        self._killed = set(map(_process_key, paused))
         withdraw(self.runtime, units)  # again: a status check may have re-allowed a unit meanwhile
         return _group_by_service(paused)
 
@@ -173,7 +177,7 @@ class ServiceProcesses:
             for process in new_processes:
                 paused[_process_key(process)] = process
                 self.send(process.process, signal.SIGSTOP)
-            if not new_processes:
+            if self._killed.issuperset(map(_process_key, new_processes)):  # a killed process cannot fork
                 break
         return list(paused.values())
 

@@ -46,10 +46,15 @@ from opensvc_hb.linux.network.addresses import (
     record_path,
     write_record,
 )
-from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.process.table import Process, read_pid
 from opensvc_hb.linux.tracking import service_processes as processes_module
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
-from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, flock_holders, service_of_cgroup
+from opensvc_hb.linux.tracking.service_processes import (
+    ServiceProcess,
+    ServiceProcesses,
+    flock_holders,
+    service_of_cgroup,
+)
 from opensvc_hb.node.finding.file_errors import (
     service_error,
 )
@@ -248,6 +253,29 @@ def test_search_for_service_child_processes_does_not_descend_into_our_daemon():
     assert [number for _, number in sent] == [19, 19, 9, 9]
     marked.kill()
     marked.wait()
+
+
+def test_second_kill_searches_only_once_if_it_finds_only_killed_processes():
+    """On a slow node each search takes the processor from the processes that must exit."""
+    searches = []
+    processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, dict, lambda *_: None)
+    found = [ServiceProcess(Process(4_000_001, 1, 101, True), "web", is_stop=False)]
+    processes.find = lambda svcnames: searches.append(svcnames) or {"web": tuple(found)}
+    counts = []
+    for newcomers in ([], [], [ServiceProcess(Process(4_000_002, 1, 102, True), "web", is_stop=False)]):
+        found += newcomers
+        searches.clear()
+        assert len(processes.kill(frozenset({"web"}))["web"]) == len(found)
+        counts.append(len(searches))
+    assert counts == [2, 1, 2]
+
+
+def test_kernel_thread_belongs_to_no_service(monkeypatch):
+    monkeypatch.setattr(ServiceProcesses, "_owner_by_tag", lambda *_: ("web", False, ""))
+    program, thread = Process(4_000_001, 1, 1, True), Process(4_000_002, 0, 1, True, is_kernel_thread=True)
+    processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, lambda: {1: program, 2: thread})
+    assert [each.process for each in processes.find(frozenset({"web"}))["web"]] == [program]
+    assert not read_pid(os.getpid()).is_kernel_thread
 
 
 def test_stop_action_processes_do_not_count_as_service_processes():
