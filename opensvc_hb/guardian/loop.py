@@ -132,6 +132,8 @@ class GuardianLoop:
         self._adopted: dict[str, str] = {}
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
+        # The services that the last scan has proven stopped. If a later scan is slow, they need no reset.
+        self._stopped: frozenset[str] = frozenset()
         self._has_only_waited = False  # as of the last turn
         self._wait_scan_at = 0.0  # when the services that wait for their replicas are next scanned
         self._release_scan_at = 0.0  # before this time, no scan interrupts a release
@@ -207,7 +209,7 @@ class GuardianLoop:
         if not self._only_waits():
             if self._has_only_waited and order is not None:
                 self._announce_end_of_wait(order, now)
-            self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
+            self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, self._stopped, now))
         if order is not None and order.services:
             due_times.append(self._prepare_scans(order, now))
             if self._measures.kill_queue and now >= order.at(schedule.RESET_SHARE):
@@ -296,6 +298,7 @@ class GuardianLoop:
         self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))
 
         self._report_gone(order.among(self._unstopped & stopped_names))
+        self._stopped = stopped_names
         self._unstopped = frozenset(service for service, _ in order.services) - stopped_names
 
         if self._has_reset_failed():
@@ -477,6 +480,7 @@ class GuardianLoop:
             self._adopted = {}
         self._measures.forget_others(still_due)
         self._observer.proven_earlier &= still_due
+        self._stopped = self._stopped.intersection(still_due if now >= order.until else ())
         if now < order.until:  # the daemon may start what the guardian has stopped ahead of the deadline
             self._measures.clean_stops.clear()
             self._measures.revoked_starts.clear()

@@ -11,6 +11,7 @@ import signal
 from typing import Iterable, Mapping, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import strict_names_in
 
 # The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -37,13 +38,12 @@ class Process(NamedTuple):
     alive: bool
     parent: int = 0
     name: str = ""
-    is_kernel_thread: bool = False
 
 
 Processes = Mapping[int, Process]
 
 
-def read_pid(pid: int) -> Optional[Process]:
+def read_pid(pid: int, with_kernel_threads: bool = True) -> Optional[Process]:
     """Return the process with this pid, None if there is none.
 
     Its name in /proc/PID/stat may hold any character, so fields count from the last parenthesis.
@@ -58,15 +58,23 @@ def read_pid(pid: int) -> Optional[Process]:
         return None  # the process is gone, or hidepid hides it from this user
     comm_end = stat_bytes.rfind(b")")
     stat_fields = stat_bytes[comm_end + 2 :].split()
+    if int(stat_fields[6]) & _PF_KTHREAD and not with_kernel_threads:
+        return None
     name = stat_bytes[stat_bytes.find(b"(") + 1 : comm_end].decode(errors="replace")
     # a zombie with several threads is alive: only its main thread has exited
     is_alive = stat_fields[0] not in (b"Z", b"X") or int(stat_fields[17]) > 1
-    parent, session, flags = int(stat_fields[1]), int(stat_fields[3]), int(stat_fields[6])
-    return Process(pid, session, int(stat_fields[19]), is_alive, parent, name, bool(flags & _PF_KTHREAD))
+    return Process(pid, int(stat_fields[3]), int(stat_fields[19]), is_alive, int(stat_fields[1]), name)
 
 
 def list_processes() -> Processes:
     processes = (read_pid(int(name)) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208
+    return {process.pid: process for process in processes if process is not None}
+
+
+def list_user_processes() -> Processes:
+    """Leave out the kernel's threads, which are half of a server's processes."""
+    pids = (int(name) for name in strict_names_in("/proc") if name.isdigit())
+    processes = (read_pid(pid, with_kernel_threads=False) for pid in pids)
     return {process.pid: process for process in processes if process is not None}
 
 

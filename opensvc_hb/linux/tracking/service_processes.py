@@ -30,7 +30,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, names_in, open_files
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.managers.unit_groups import owner_of, units_of, withdraw
 from opensvc_hb.linux.process.priority import make_process_urgent
-from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid, signal_process
+from opensvc_hb.linux.process.table import Process, Processes, list_user_processes, read_pid, signal_process
 from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
 from opensvc_hb.node import ownership
 from opensvc_hb.node.ownership import UNIT_KINDS, WHOLE_SCRIPT, Holding, HoldingKind, scope_part
@@ -77,7 +77,7 @@ class ServiceProcesses:
     top: str  # the root directory, as process tags name it
     lock_directory: str
     has_scopes: bool  # systemd runs this node, and there is no OSVC_ROOT
-    get_processes: Callable[[], Processes] = list_processes
+    get_processes: Callable[[], Processes] = list_user_processes
     send: Callable[[Process, int], None] = send_urgently
     runtime: str = ""  # where the agent records the containers that it started; "" for nowhere
     legacy_lock_dir: str = ""  # where an agent of release 0.1.0 has its locks, "" for nowhere
@@ -100,9 +100,7 @@ class ServiceProcesses:
         self._spared_daemon = read_pid(pid)
 
     def find(self, svcnames: frozenset[str]) -> ServiceProcs:
-        # Half of a server's processes are kernel threads. On a slow node, their files would delay a kill.
-        listed = self.get_processes().values()
-        processes = {each.pid: each for each in listed if each.alive and not each.is_kernel_thread}
+        processes = {pid: process for pid, process in self.get_processes().items() if process.alive}
         spared_pids = self._spared_pids(processes)
         processes_by_pid: dict[int, ServiceProcess] = {}
         lock_holders = self._lock_holders(processes)

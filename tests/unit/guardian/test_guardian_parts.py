@@ -46,7 +46,7 @@ from opensvc_hb.linux.network.addresses import (
     record_path,
     write_record,
 )
-from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.linux.process.table import Process, list_processes, list_user_processes
 from opensvc_hb.linux.tracking import service_processes as processes_module
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import (
@@ -270,12 +270,12 @@ def test_second_kill_searches_only_once_if_it_finds_only_killed_processes():
     assert counts == [2, 1, 2]
 
 
-def test_kernel_thread_belongs_to_no_service(monkeypatch):
-    monkeypatch.setattr(ServiceProcesses, "_owner_by_tag", lambda *_: ("web", False, ""))
-    program, thread = Process(4_000_001, 1, 1, True), Process(4_000_002, 0, 1, True, is_kernel_thread=True)
-    processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, lambda: {1: program, 2: thread})
-    assert [each.process for each in processes.find(frozenset({"web"}))["web"]] == [program]
-    assert not read_pid(os.getpid()).is_kernel_thread
+def test_search_leaves_out_only_the_threads_of_the_kernel():
+    before = list_processes()
+    listed = list_user_processes()
+    assert {1, os.getpid()} <= listed.keys()
+    kernel_threads = {pid for pid, process in before.items() if process.name.startswith("ksoftirqd/")}
+    assert kernel_threads.isdisjoint(listed)
 
 
 def test_stop_action_processes_do_not_count_as_service_processes():

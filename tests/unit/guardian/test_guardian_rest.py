@@ -10,6 +10,7 @@ import pytest
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, END_SHARE, KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
+from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import GRACE_VARIABLE, WHOLE_SCRIPT, Holding, HoldingKind
@@ -274,3 +275,22 @@ def test_late_stop_of_a_resumed_daemon_is_killed_and_causes_no_reset(tmp_path):
     held = {"web": (Holding(HoldingKind.GROUP, "of its docker daemon"),)}
     messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, held)
     assert (processor.stops_left, [line for line in messages if "is still held here" in line]) == (0, [])
+
+
+def test_slow_scan_resets_no_node_whose_services_were_proven_stopped(tmp_path, monkeypatch):
+    """Each line of the log causes another turn, and a slow node may need more than the timer's grace."""
+    processor = OneProcessor()
+    order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB)
+    timers = []
+    monkeypatch.setattr(HungGuardianReset, "schedule", lambda _self, at: timers.append(at))
+
+    def happens(send):
+        while processor.now < order.at(ABORT_SHARE) + 2 * LOOK_S:
+            yield
+        assert timers[-1] is None
+        timers.clear()
+        yield send(wire.Renewed(3, order.until))
+        yield send(None)
+
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
+    assert set(timers) == {None}
