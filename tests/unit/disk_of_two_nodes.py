@@ -128,6 +128,7 @@ class Node:
         self.context_changes: dict[str, object] = {}
         """What the context has beside the usual."""
         self.multipath_settings = '\treservation_key "file"\n'
+        self.loaded_settings: Optional[str] = self.multipath_settings  # multipathd's; None if it does not run
         self.messages: list[tuple[str, str]] = []
         self.ran: list[str] = []
         disk.nodes[name] = self
@@ -274,6 +275,11 @@ class Node:
 
     def _multipath(self, _words: list[str]) -> Output:
         return 0, "defaults {\n" + self.multipath_settings + "}\n", ""
+
+    def _multipathd(self, _words: list[str]) -> Output:
+        if self.loaded_settings is None:
+            return 1, "", ""
+        return 0, "defaults {\n" + self.loaded_settings + "}\n", ""
 
     def _reply_to(self, words: list[str]) -> Output:
         kept = self.disk.registrations

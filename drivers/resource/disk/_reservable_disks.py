@@ -1,6 +1,6 @@
 """Which SCSI or NVMe disks are below a block device, on which paths, and is anything above them in use?
 
-Answers from sysfs alone. A volume, a partition or an encrypted device leads down to
+Answers from sysfs and the device mapper. A volume, a partition or an encrypted device leads down to
 its disks; a multipath device is one disk with several paths.
 The kernel hides the paths of an NVMe disk.
 """
@@ -26,6 +26,7 @@ class ReservableDisk:
     is_multipath: bool = False
     wwid: str = ""  # the ID by which multipath.conf names a multipath device
     is_nvme: bool = False
+    failed_paths: frozenset[str] = frozenset()  # those that the multipath device does not use now
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,8 @@ def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
             others.add(f"{disk.path} (NVMe below multipathd)")
         elif disk.kind is DiskKind.MULTIPATH:
             paths = tuple(path.path for path in disk.below)
-            disks.add(ReservableDisk(disk.path, disk.name, paths, is_multipath=True, wwid=disk.lasting_id))
+            failed = frozenset(paths).difference(path.path for path in disk.usable_paths())
+            disks.add(ReservableDisk(disk.path, disk.name, paths, True, disk.lasting_id, failed_paths=failed))
         elif disk.below:
             pending += disk.below
         elif disk.bus == "scsi":

@@ -175,6 +175,8 @@ class Reservations:
         return (NvmeCommands if disk.is_nvme else ScsiCommands)(self.context, self.key)
 
     def _path_view(self, disk: ReservableDisk, path: str, is_status: bool) -> PathView:
+        if is_status and path in disk.failed_paths:  # multipathd registers it before it uses it again
+            return PathView(path, problem=f"multipath has given {path} up")
         commands = self._commands(disk)
         try:
             view = commands.read(path)

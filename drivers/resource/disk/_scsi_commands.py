@@ -22,9 +22,11 @@ from ._reservable_disks import ReservableDisk
 COMMAND_TIMEOUT_S = 10.0
 # The exit status of sg_persist if the disk first reports an event, such as a preempted registration.
 UNIT_ATTENTION = 6
+ILLEGAL_REQUEST = 5  # the exit status of both tools for an option that the disk does not know
 EXIT_CONFLICT = 24  # the exit status for a reservation conflict: this port is not registered with this key
 # How often a command is tried, if the disk answers Unit Attention or its two replies disagree.
 MAX_TRIES = 5
+KEEP_TRIES = 2  # for another error, with which Linux's target also refuses APTPL
 OUR_TYPE_OPTION = "--prout-type=5"
 KEEP_OPTION = "--param-aptpl"
 _REGISTER_ACTIONS = frozenset(["--register", "--register-ignore"])
@@ -126,11 +128,17 @@ class ScsiCommands:
             raise ActionError(f"{' '.join(argv)} failed: {_failure_reason(result)}{hint}")
 
     def _run_registration(self, argv: list[str], is_logged: bool = False) -> CommandResult:
-        """Run a registration with APTPL, and without it if the array refuses that."""
+        """Run a registration with APTPL, and without it if the array refuses that.
+
+        A failing path is no refusal: multipathd would then leave APTPL out for each path that returns.
+        """
         *words, device = argv
-        result = self._run_retry([*words, KEEP_OPTION, device], is_logged)
-        if result.status in (0, EXIT_CONFLICT, UNIT_ATTENTION):
-            return result
+        for _ in range(KEEP_TRIES):
+            result = self._run_retry([*words, KEEP_OPTION, device], is_logged)
+            if result.status in (0, EXIT_CONFLICT, UNIT_ATTENTION):
+                return result
+            if result.status == ILLEGAL_REQUEST:
+                break
         return self._run_retry(argv, is_logged)
 
     def _run_retry(self, argv: list[str], is_logged: bool = False) -> CommandResult:

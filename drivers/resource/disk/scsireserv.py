@@ -50,6 +50,11 @@ from ._write_probe import refuses_write
 NO_DISK_LABEL = "preserv 0 scsi disk"
 SG_PERSIST = "sg_persist"
 NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils"))
+# mpathpersist reads multipath.conf itself, and then hands the key to multipathd.
+NO_MULTIPATHD = Finding(
+    "multipathd does not answer, and a reservation needs it", "systemctl restart multipathd", Severity.UNKNOWN
+)
+UNREAD_KEY = Finding("multipathd has not read reservation_key in multipath.conf", "multipathd reconfigure")
 OLD_PORT_TEXT = "a former connection of this node (initiator port)"
 RESTART_TIP = "stop and start the service"
 STAYS_TEXT = "the reservation stays, and a start elsewhere takes it over"
@@ -169,13 +174,14 @@ class DiskScsireserv(Resource):
             raise ActionError(
                 f"{', '.join(scan.unsupported)}: no disk that takes reservations. set scsireserv = false"
             )
+        was_kept = self.lockout is Lockout.KEPT
+        # Also without a disk: a volume appears later, and its disks are those of its group's reservation.
+        self._record(Lockout.STARTED if self._must_lock_out() else Lockout.NONE)
         self.found_none = not scan.disks
         if self.found_none:
             self.activated = None  # a disk may appear later: a rollback must then release it
             return
         reservations = self._reservations()
-        was_kept = self.lockout is Lockout.KEPT
-        self._record(Lockout.STARTED if self._must_lock_out() else Lockout.NONE)
         self._record_lasting([])
         changed_disks: list[ReservableDisk] = []
         try:
@@ -196,6 +202,11 @@ class DiskScsireserv(Resource):
         rids = [resource.rid for resource in self.context.service_resources()]
         with os_errors_as("the reserved disks cannot be recorded"):
             LastingDisks(self.context.runtime, self.context.svcname).write(self.rid, disk_names, rids)
+
+    def _forget_lasting_of_service(self) -> None:
+        """A file system and its volume group have a reservation each, for the same disks."""
+        with os_errors_as("the reserved disks cannot be recorded"):
+            LastingDisks(self.context.runtime, self.context.svcname).write(self.rid, (), all_rids=())
 
     @property
     def _lockout_record(self) -> LockoutRecord:
@@ -249,7 +260,7 @@ class DiskScsireserv(Resource):
             if not view.has_lapsed(self.key):
                 continue
             # A registration that hangs could arrive after a takeover, and let the queued writes through.
-            self._record_lasting([])
+            self._forget_lasting_of_service()
             # Asked last, because a disk may take longer to answer than a lease lasts.
             if not self._ask_permit().get("may_reserve"):
                 raise ActionError(f"{disk.device} is not reserved: another node may have taken over")
@@ -319,16 +330,19 @@ class DiskScsireserv(Resource):
         reservations = self._reservations()
         peer_keys = {key: node for key, node in reservations.names.items() if node != self.context.node}
         poller = ReservationPoller(self.key, peer_keys, reservations.owner, was_reserved, self.read_disk)
-        return self._make_poller(poller.poll, poller.forget_generations)
+        return self._make_poller(poller.poll, poller.forget_generations, needs_disk=was_reserved)
 
     def watch_others(self) -> Callable[[], Poll]:
         """Return a function that checks quickly whether another node still has one of the disks."""
         reservations = self._reservations()
         poller = ReservationPoller(self.key, {}, reservations.owner, False, self.read_disk)
-        return self._make_poller(poller.poll_other_holders, poller.forget_generations)
+        return self._make_poller(poller.poll_other_holders, poller.forget_generations, needs_disk=True)
 
     def _make_poller(
-        self, poll_disks: Callable[[Sequence[ReservableDisk]], Poll], forget_state: Callable[[], None]
+        self,
+        poll_disks: Callable[[Sequence[ReservableDisk]], Poll],
+        forget_state: Callable[[], None],
+        needs_disk: bool,  # False during a start: a volume appears only when its group is active
     ) -> Callable[[], Poll]:
         """Return a function that polls the disks with `poll_disks`, and finds them again if they change."""
         disks: list[ReservableDisk] = []
@@ -352,7 +366,7 @@ class DiskScsireserv(Resource):
                     device_names += (disk.name, *disk.paths)
                 sysfs_paths = {name: self._sysfs_path(name) for name in device_names}
             if not disks:
-                return Poll(False, f"no disk of {self.guarded_resource.rid} is found")
+                return Poll(False, f"no disk of {self.guarded_resource.rid} is found" if needs_disk else "")
             return poll_disks(disks)
 
         return poll_once
@@ -379,13 +393,18 @@ class DiskScsireserv(Resource):
             fix = install_command("multipath-tools")
             return [Finding("mpathpersist is not installed", fix)]
         try:
-            config_dump = self.context.run(["multipath", "-t"], MULTIPATH_TIMEOUT_S)
+            written = self.context.run(["multipath", "-t"], MULTIPATH_TIMEOUT_S)
+            loaded = self.context.run(["multipathd", "show", "config"], MULTIPATH_TIMEOUT_S)
         except ActionError as error:
-            return [Finding(str(error))]
-        if config_dump.status != 0:
+            return [Finding.unchecked("multipath's reservation_key", error)]
+        if written.status != 0:
             return []
-        settings = (configured_key(config_dump.stdout, disk.wwid) for disk in maps)
-        return findings_of(Severity.ERROR, dict.fromkeys(key_problem(each, self.key) for each in settings))
+        settings = [configured_key(written.stdout, disk.wwid) for disk in maps]
+        if problems := dict.fromkeys(filter(None, (key_problem(each, self.key) for each in settings))):
+            return findings_of(Severity.ERROR, problems)
+        if loaded.status != 0:
+            return [NO_MULTIPATHD]
+        return [] if settings == [configured_key(loaded.stdout, disk.wwid) for disk in maps] else [UNREAD_KEY]
 
     @property
     def guarded_resource(self) -> Resource:

@@ -32,13 +32,15 @@ log = logging.getLogger("disks")
 WATCHER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
 RESTART_AFTER_S = 5.0  # a watcher process that has exited is restarted after this time
 
+Watch = tuple[str, str, int, str]  # hb name, svcname, epoch and mode, as `agent/disk_watch` expects them
+
 
 @dataclass(frozen=True)
 class WatchedDisks:
-    """The disks to watch: hb name, svcname, epoch and mode, as `agent/disk_watch` expects them."""
+    """The disks to watch."""
 
     every_s: float = 0.0
-    services: tuple[tuple[str, str, int, str], ...] = ()
+    services: tuple[Watch, ...] = ()
     held: tuple[str, ...] = ()  # the svcnames whose replicas are left to a person
     yielding: tuple[str, ...] = ()  # the svcnames whose replicas may take the data of an idle peer
 
@@ -104,7 +106,7 @@ class ReservationWatch(Child):
         self._awaits_peer = False  # whether the list also depends on the peers
         self._disks = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last request sent to the watcher process
-        self._errors: Mapping[str, str] = {}
+        self._errors: Mapping[Watch, str] = {}  # a new watch reports no end of a former one's problem
         super().__init__(
             "reservations", argv, environment, self._next_request, self._on_report, self._on_failure, retry_s
         )
@@ -135,8 +137,8 @@ class ReservationWatch(Child):
     @property
     def problems(self) -> Mapping[str, str]:
         """By hb name, why the disks of a running service may not be reserved for this node."""
-        active_names = {name for name, _, _, mode in self._disks.services if mode in ("starting", "started")}
-        return {name: reason for name, reason in self._errors.items() if name in active_names}
+        active = {watch for watch in self._disks.services if watch[-1] in ("starting", "started")}
+        return {watch[0]: reason for watch, reason in self._errors.items() if watch in active}
 
     # -- the thread that supervises the process ---------------------------------------------------
 
@@ -154,17 +156,16 @@ class ReservationWatch(Child):
     def _on_failure(self, reason: str) -> None:
         self._last_sent = None
         log.error("the disks of services: their watch %s", reason)
-        self._errors = {name: f"their watch {reason}" for name, _, _, _ in self._disks.services}
+        self._errors = dict.fromkeys(self._disks.services, f"their watch {reason}")
 
     def _on_report(self, line: bytes) -> None:
         """Process the result of a check; ignore it if its service is no longer watched."""
         result_json: Mapping[str, object] = json.loads(line)
-        name_by_watch: dict[tuple[object, ...], str] = {
-            (svcname, epoch, watch_mode): name for name, svcname, epoch, watch_mode in self._disks.services
-        }
-        name = name_by_watch.get((result_json["svcname"], result_json["epoch"], result_json["how"]))
-        if name is None:
+        reported = (result_json["svcname"], result_json["epoch"], result_json["how"])
+        watch = next((watch for watch in self._disks.services if watch[1:] == reported), None)
+        if watch is None:
             return
+        name = watch[0]
         detail = str(result_json["what"])
         epoch = int(str(result_json["epoch"]))
         if result_json["how"] in _REPLICA_MODES and detail.startswith("{"):
@@ -182,5 +183,5 @@ class ReservationWatch(Child):
             log.warning("%s: %s", name, detail)
         if result_json["how"] == "started":  # the status restores a reservation that has lapsed
             self._probe_next(str(result_json["svcname"]))
-        other_problems = {other_name: why for other_name, why in self._errors.items() if other_name != name}
-        self._errors = {**other_problems, name: detail} if detail else other_problems
+        other_problems = {other: why for other, why in self._errors.items() if other[0] != name}
+        self._errors = {**other_problems, watch: detail} if detail else other_problems

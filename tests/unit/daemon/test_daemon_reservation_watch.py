@@ -147,6 +147,16 @@ def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
     assert events.empty()
 
 
+def test_problem_during_a_start_is_no_alarm_of_the_started_service(keys):
+    """The new watch says nothing while all is well."""
+    only_while_starting = '        if report["how"] == "starting": print('
+    watch, _events = keys((SAYS % (False, "/dev/sdb hangs")).replace("        print(", only_while_starting))
+    watch.follow(node(State.STARTING))
+    wait_for(lambda: watch.problems, "the trouble to be reported")
+    watch.follow(node(State.STARTED))
+    assert watch.problems == {}
+
+
 def test_exited_disk_watch_process_is_restarted(keys, tmp_path):
     ends_once = (
         f"""

@@ -154,6 +154,13 @@ def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
     assert len(deb1.ran) > asked
 
 
+@pytest.mark.parametrize(("is_started", "problem"), [(False, ""), (True, "no disk of vg#1 is found")])
+def test_missing_disk_is_no_problem_until_the_start_is_over(tmp_path, is_started, problem):
+    disk = SharedDisk(tmp_path)
+    (disk.sys / "class/block/sda").unlink()
+    assert Watcher(disk, Node(disk, "deb1"), is_started).look() == (False, problem)
+
+
 def test_unknown_key_that_may_be_ours_raises_alarm_but_does_not_count_as_lost_reservation(disk):
     deb1 = Node(disk, "deb1")
     start(deb1)

@@ -197,6 +197,26 @@ def test_check_predicts_reservation_failures_before_start(tmp_path, multipath):
 
 
 @pytest.mark.parametrize(
+    ("loaded_settings", "remedy"), [("", "multipathd reconfigure"), (None, "systemctl restart multipathd")]
+)
+def test_key_line_counts_only_if_multipathd_has_read_it(multipath, loaded_settings, remedy):
+    node = Node(multipath, "deb1")
+    node.loaded_settings = loaded_settings
+    with pytest.raises(ActionError, match=remedy):
+        node.resources()[0].survey([multipath.device])
+
+
+def test_path_that_fails_during_a_registration_does_not_turn_aptpl_off(multipath):
+    node = Node(multipath, "deb1")
+    tool = node._mpathpersist
+    failures = [(15, "", "PR out: command failed")]
+    node._mpathpersist = lambda words: failures.pop() if failures else tool(words)
+    start(node)
+    registrations = [line for line in node.ran if "--register-ignore" in line]
+    assert ["--param-aptpl" in line for line in registrations] == [True, True]
+
+
+@pytest.mark.parametrize(
     ("answers", "problem"),
     [
         (("standby", True), ""),

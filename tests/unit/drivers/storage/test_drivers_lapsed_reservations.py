@@ -9,6 +9,7 @@ import pytest
 from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.linux.storage import device_mapper
 from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.node.paths import Root
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
@@ -170,3 +171,25 @@ def test_guardian_may_not_wait_from_the_moment_at_which_a_disk_is_registered_in_
     owner.gate = lambda words: "--register-ignore" in words and seen.append(lasting_disks(owner))
     assert owner.monitor() is Status.UP
     assert (seen, lasting_disks(owner)) == ([set()], set())
+
+
+def test_registration_in_place_also_ends_the_wait_that_another_reservation_has_recorded(disk):
+    """A file system's reservation finds the disks of its volume group, once that is active."""
+    owner = Owner(disk)
+    disk.registrations.forget()
+    reservation, group = owner.resources()
+    second = type(reservation)("fs#1pr", {"protects": group, "no_preempt_abort": False}, reservation.context)
+    second.sys_path, second.tools_path = disk.sys, disk.tools
+    assert second.restore()
+    assert lasting_disks(owner) == set()
+
+
+def test_status_leaves_a_returned_path_to_multipathd_until_the_map_uses_it(tmp_path, monkeypatch):
+    disk = SharedDisk(tmp_path, ("sda", "sdb"))
+    (disk.sys / "devices/sdb/dev").write_text("8:16\n")
+    owner = Owner(disk)
+    owner.log_in_anew("sdb")
+    monkeypatch.setattr(device_mapper, "target_text", lambda _name, is_table: "8:0 A 0 8:16 F 1 ")
+    assert (owner.monitor(), owner.history, lasting_disks(owner)) == (Status.UP, [], {"dm-0"})
+    monkeypatch.undo()
+    assert (owner.monitor(), len(owner.history), owner.writes_on_all_paths) == (Status.UP, 1, True)

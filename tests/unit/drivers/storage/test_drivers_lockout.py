@@ -146,3 +146,19 @@ def test_reservation_that_the_guardian_has_left_counts_as_stopped_if_nothing_els
     assert node.monitor()[0] is (Status.DOWN if is_released else Status.UP)
     node.answer = HEARD
     assert (node.monitor()[1] == (), disk.keys == []) == (is_released, is_released)
+
+
+def test_reservation_whose_disk_appears_after_its_start_keeps_the_lockout_too(disk):
+    """A file system on a volume has one. It finds the group's disk for as long as the volume is active."""
+    node = Taker(disk)
+    reservation, group = node.resources()
+    devices = []
+    volume = type(group)("fs#1", group.options, group.context)
+    volume.reservable_disks = lambda: devices
+    second = type(reservation)("fs#1pr", {"protects": volume, "no_preempt_abort": False}, reservation.context)
+    second.sys_path, second.tools_path = disk.sys, disk.tools
+    second.start()
+    start(node, cluster=True)
+    devices.append(disk.device)
+    second.stop()
+    assert disk.holder == node.key
