@@ -10,7 +10,9 @@ This module does what the administrators of the storage and the network have don
 from __future__ import annotations
 
 import re
-from typing import Callable, ClassVar, Mapping, TypeVar
+import textwrap
+from pathlib import Path
+from typing import Callable, ClassVar, Mapping, NamedTuple, TypeVar
 
 from tests.nodes import on_each
 from tests.vm.bed import ARRAY_NUMBER, NETWORKS, Bed
@@ -18,6 +20,7 @@ from tests.vm.cluster import hosts_file
 from tests.vm.vm import File, Vm, wait
 
 Result = TypeVar("Result")
+MANUAL = Path(__file__).resolve().parents[2] / "docs/3-run/disks.md"
 PATHS = ("san", "san2")
 CABLES = ("port0", "port1")
 VLAN = 100
@@ -72,6 +75,33 @@ def wwid_of(lun: str) -> str:
     return f"36001405{number}{'0' * 24}"
 
 
+class Recipe(NamedTuple):
+    """The manual's recipe for a SAN."""
+
+    settings: str  # multipath.conf
+    on_each_node: list[str]
+    on_first_node: list[str]
+
+
+def read_recipe(own_words: Mapping[str, str]) -> Recipe:
+    """Return the recipe with the array's IDs, and with the words that its reader replaces."""
+    section = MANUAL.read_text().partition("## A SAN with multipath and LVM\n")[2].partition("\n## ")[0]
+    for word, own_word in {"3600a1": wwid_of("lease"), "3600a2": wwid_of("data"), **own_words}.items():
+        section = section.replace(word, own_word)
+    settings, on_each_node, on_first = map(textwrap.dedent, re.findall(r"(?m)(?:^    .*\n)+", section))
+    return Recipe(settings, on_each_node.splitlines(), on_first.replace("n1# ", "").splitlines())
+
+
+def wait_paths(bed: Bed, node: Vm, paths_count: int) -> None:
+    """Return when the kernel of a node uses this many paths to each LUN."""
+
+    def has_them() -> bool:
+        maps = node.run("dmsetup status --target multipath").out.splitlines()
+        return [len(ACTIVE_PATH.findall(line)) for line in maps] == [paths_count] * len(bed.luns)
+
+    wait(has_them, SET_UP_LIMIT_S, f"{node.name} has {paths_count} paths", bed.report)
+
+
 class SanBed(Bed):
     """Two such nodes, and their array."""
 
@@ -108,12 +138,3 @@ class SanBed(Bed):
         )
         portals = " ".join(f"{self.networks[path]}.{ARRAY_NUMBER}" for path in PATHS)
         node.run(LOG_IN.format(name=node.name.partition(".")[0], portals=portals), SET_UP_LIMIT_S).check()
-
-    def wait_paths(self, node: Vm, paths_count: int) -> None:
-        """Return when the kernel of a node uses this many paths to each LUN."""
-
-        def has_them() -> bool:
-            maps = node.run("dmsetup status --target multipath").out.splitlines()
-            return [len(ACTIVE_PATH.findall(line)) for line in maps] == [paths_count] * len(self.luns)
-
-        wait(has_them, SET_UP_LIMIT_S, f"{node.name} has {paths_count} paths", self.report)

@@ -6,29 +6,20 @@ A client uploads all the time. It judges where the service runs, and that no con
 from __future__ import annotations
 
 import itertools
-import re
-import textwrap
 import time
-from pathlib import Path
 
 import pytest
 
 from tests.vm.bed import NODES
 from tests.vm.cluster import HOSTS
-from tests.vm.san import CABLES, PATHS, SET_UP_LIMIT_S, SanBed, wwid_of
+from tests.vm.san import CABLES, PATHS, SET_UP_LIMIT_S, SanBed, read_recipe, wait_paths, wwid_of
 from tests.vm.services import WEB
 from tests.vm.uploads import FOLDER, SERVER_FILES, Uploader
 from tests.vm.vm import File, wait
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/3-run/disks.md"
 ADDRESS = HOSTS[WEB]
-# What a reader of the recipe replaces. These machines need a longer timeout than real ones.
-OWN_WORDS = {
-    "3600a1": wwid_of("lease"),
-    "3600a2": wwid_of("data"),
-    "setup n2": f"setup {NODES[1]} --timeout 20",
-    "192.0.2.10": ADDRESS,
-}
+# These machines need a longer timeout than real ones.
+OWN_WORDS = {"setup n2": f"setup {NODES[1]} --timeout 20", "192.0.2.10": ADDRESS}
 DATA_LUN = f"/dev/disk/by-id/dm-uuid-mpath-{wwid_of('data')}"
 # On an emulated processor a status takes longer than the default interval, which starves all other work.
 FEWER_STATUSES = File.of(
@@ -43,15 +34,6 @@ lvcreate --snapshot --name backup --size 16M web/data
 mount --read-only /dev/web/backup /mnt
 systemd-run --property WorkingDirectory=/mnt sleep infinity
 """
-
-
-def recipe():
-    """Return the recipe's multipath.conf, its commands for each node, and its commands for the first."""
-    section = MANUAL.read_text().partition("## A SAN with multipath and LVM\n")[2].partition("\n## ")[0]
-    for word, own_word in OWN_WORDS.items():
-        section = section.replace(word, own_word)
-    settings, on_each, on_first = map(textwrap.dedent, re.findall(r"(?m)(?:^    .*\n)+", section))
-    return settings, on_each.splitlines(), [line.removeprefix("n1# ") for line in on_first.splitlines()]
 
 
 def has_volume(node):
@@ -72,21 +54,21 @@ def wait_spare(bed, node):
 
 
 def prepare_nodes(bed):
-    settings, on_each, _ = recipe()
+    settings, on_each, _ = read_recipe(OWN_WORDS)
 
     def prepare(node):
         node.write(File.of("/etc/multipath.conf", settings), *SERVER_FILES)
         node.run(f"mkdir -p {FOLDER} && systemctl enable --now firewalld", SET_UP_LIMIT_S).check()
         for command in on_each:
             node.run(command, SET_UP_LIMIT_S).check()
-        bed.wait_paths(node, 2)
+        wait_paths(bed, node, 2)
         return node.run("cat /sys/block/$(basename $(readlink -f /dev/mapper/mpatha))/dm/uuid").check().out
 
     assert len(set(bed.on_both(prepare))) == 2, "the friendly names do not differ"
 
 
 def form_cluster(bed):
-    for command in recipe()[2][:-1]:
+    for command in read_recipe(OWN_WORDS).on_first_node[:-1]:
         print(bed.deb1.run(command, SET_UP_LIMIT_S).check().out)
     bed.on_both(lambda node: node.write(FEWER_STATUSES))
     bed.on_both(lambda node: node.run("hbmgr reload").check())
@@ -94,7 +76,7 @@ def form_cluster(bed):
 
 def add_service(bed):
     """The other node first has no device of the new volume; after a boot it has one."""
-    add = recipe()[2][-1]
+    add = read_recipe(OWN_WORDS).on_first_node[-1]
     assert "[vg#1]" in bed.deb1.run(f"{add} --dry-run", SET_UP_LIMIT_S).check().out
     bed.deb2.run("vgchange --activate ay web").check()
     assert has_volume(bed.deb2)
@@ -104,11 +86,11 @@ def add_service(bed):
 def lose_one_path(bed, client):
     server = client.wait_served(bed.deb1.name)
     bed.cut(bed.deb1, PATHS[0])
-    bed.wait_paths(bed.deb1, 1)
+    wait_paths(bed, bed.deb1, 1)
     time.sleep(SHORT_FAULT_S)
     assert client.wait_served(bed.deb1.name) == server
     bed.heal(bed.deb1, PATHS[0])
-    bed.wait_paths(bed.deb1, 2)
+    wait_paths(bed, bed.deb1, 2)
 
 
 def lose_all_paths(bed, client):
@@ -135,7 +117,7 @@ def lose_all_paths(bed, client):
 def get_paths_back(bed):
     for path in PATHS:
         bed.heal(bed.deb1, path)
-    bed.wait_paths(bed.deb1, 2)
+    wait_paths(bed, bed.deb1, 2)
     wait_spare(bed, bed.deb1)
     tables = bed.deb1.run("dmsetup table --target multipath").check().out
     assert tables.count("queue_if_no_path") == len(bed.luns)

@@ -125,7 +125,7 @@ def test_each_pattern_of_a_stage_fits_a_file():
         ("tests/lab/agents/one/svcmgr.py", "lab* agent-*", "vm-* sim-*"),
         ("tests/vm/guest/usr/local/sbin/vm-array", "vm-*", "lab-docker sim-*"),
         ("tests/vm/image-packages.txt", "vm-*", "lab-docker sim-*"),
-        ("tests/vm/test_vm_san.py", "vm-san", "vm-disks vm-week-* lab*"),
+        ("tests/vm/test_vm_san.py", "vm-san-layers", "vm-disks vm-week-* lab*"),
         ("tests/stages.ini", "suite", "lab* vm-* sim-*"),
         ("tests/vm/conftest.py", "vm-*", "lab-docker"),
         ("tests/data/tutorial/services.txt", "vm-tutorial lab-systems", "vm-week-copies"),

@@ -7,9 +7,10 @@ import time
 from typing import Iterator
 
 from tests.lab.week.machine_events import cut_all_cables
-from tests.lab.week.week_base import WAKING_LIMIT_S, type_on
+from tests.lab.week.week_base import LIMIT_S, WAKING_LIMIT_S, type_on
 from tests.nodes import on_each
 from tests.vm.vm import Vm
+from tests.vm.week.disk_check import block_sums
 from tests.vm.week.kernel_week import KernelWeek, SharedDiskWeek
 from tests.waiting import poll
 
@@ -58,6 +59,28 @@ def isolated(week: KernelWeek) -> Iterator[None]:
         yield
         week.set_cable(node, is_connected=True)
         node.wait_for(has_given_up, "it is reset, or has stopped the service", WAKING_LIMIT_S)
+
+
+def isolate_beyond_takeover_and_stop(week: SharedDiskWeek) -> None:
+    """The node waits with its queued writes, and is back when the service is off."""
+    node, new_owner, service = week.active, week.spare, week.bed.service
+    _heartbeat_disk, disk = week.third_machine.disks
+    boots = node.boots
+    with isolated(week):
+        week.wait_until_moved()
+        week.wait_until_served(1.0)
+        new_owner.run(f"hbmgr off {service}")
+        assert new_owner.known_states(service)[new_owner.name] == "FROZEN_STOP"
+        assert "the guardian waits until it can release" in node.read("/var/log/opensvc/guardian.log")
+        assert node.boots == boots
+        before = block_sums(disk, disk.stat().st_size)
+    question = f"sg_persist --read-reservation {week.bed.data_disk}"
+    new_owner.wait_for(lambda: "NO reservation" in new_owner.status(question), "a release", LIMIT_S)
+    changed = sum(old != new for old, new in zip(before, block_sums(disk, disk.stat().st_size)))
+    print(f"MEASURED the isolated {node.name} has changed {changed} blocks, {node.boots - boots} boots")
+    assert changed == 0
+    type_on([new_owner], f"hbmgr on {service}")
+    week.end_outage()
 
 
 def take_spare_address(week: KernelWeek) -> None:

@@ -6,11 +6,9 @@ about the disk. So the first test has no watchdog, and in the second one the clo
 
 import pytest
 
-from tests.lab.week.week_base import LIMIT_S, type_on
 from tests.lab.week.week_judge import Event, Outcome, play
 from tests.vm.readme_beds import SharedDiskBed
-from tests.vm.week.disk_check import block_sums
-from tests.vm.week.kernel_events import isolated
+from tests.vm.week.kernel_events import isolate_beyond_takeover_and_stop
 from tests.vm.week.kernel_week import SharedDiskWeek
 
 PAUSES = 10
@@ -43,28 +41,6 @@ def test_node_whose_clock_has_stopped_changes_no_block(make_bed, restore_cluster
     with SharedDiskWeek(bed) as week:
         week.begin()
         assert play(week, event) == {}
-
-
-def isolate_beyond_takeover_and_stop(week):
-    """The node waits with its queued writes, and is back when the service is off."""
-    node, new_owner, service = week.active, week.spare, week.bed.service
-    _heartbeat_disk, disk = week.third_machine.disks
-    boots = node.boots
-    with isolated(week):
-        week.wait_until_moved()
-        week.wait_until_served(1.0)
-        new_owner.run(f"hbmgr off {service}")
-        assert new_owner.known_states(service)[new_owner.name] == "FROZEN_STOP"
-        assert "the guardian waits until it can release" in node.read("/var/log/opensvc/guardian.log")
-        assert node.boots == boots
-        before = block_sums(disk, disk.stat().st_size)
-    question = f"sg_persist --read-reservation {week.bed.data_disk}"
-    new_owner.wait_for(lambda: "NO reservation" in new_owner.status(question), "a release", LIMIT_S)
-    changed = sum(old != new for old, new in zip(before, block_sums(disk, disk.stat().st_size)))
-    print(f"MEASURED the isolated {node.name} has changed {changed} blocks, {node.boots - boots} boots")
-    assert changed == 0
-    type_on([new_owner], f"hbmgr on {service}")
-    week.end_outage()
 
 
 def test_isolated_node_that_has_waited_for_its_disk_changes_no_block(make_bed, restore_cluster):
