@@ -307,6 +307,8 @@ class GuardianLoop:
         if self._only_waits() and now >= order.at(1.0):
             self._wait_scan_at = now + min((self._clock() - now) / _SCAN_CPU_SHARE, _WAIT_SCAN_MAX_S)
             return now + _WAIT_POLL_S
+        if self._observer.has_excused_newcomers:  # the next scan shows whether more of them come
+            return now + order.poll_s
         children = (self._measures.stops, self._measures.releases, self._scanner.devices.query)
         has_children = any(each.busy for each in children)
         if next_at is not None and has_children:  # the end of each one wakes the loop
@@ -469,7 +471,7 @@ class GuardianLoop:
             elif was_stopping:
                 self._log.write("the daemon has renewed its order: nothing more is ended")
             self._notice.cancel("the daemon has renewed its order")
-            self._scanner.devices.forget_others(frozenset())
+            self._scanner.forget_kills()
         else:
             still_due = {name for name, _ in order.services}
         if not order.services:

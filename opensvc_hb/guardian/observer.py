@@ -36,6 +36,7 @@ class Observer:
         self._sleep = sleep
         self.leftovers: dict[str, tuple[object, ...]] = {}  # by service, the reasons for a reset
         self.proven_earlier: set[str] = set()  # services whose end an earlier guardian has proven
+        self.has_excused_newcomers = False  # in the last scan
         self._awaiting_answers: set[str] = set()  # services whose last scan lacked only a device's answer
         self._fading: set[str] = set()  # services whose last scan found only harmless remains
 
@@ -71,10 +72,22 @@ class Observer:
         }
         self._awaiting_answers.clear()
         self._fading.clear()
+        self.has_excused_newcomers = False
         observations = self._observe_before_kill(order)
         for service, svcname in to_scan.items():
-            observations[service] = self._note_scan(service, scans[svcname], order, now)
+            scan = scans[svcname]
+            if now >= order.at(schedule.ABORT_SHARE) and self._may_excuse(service, svcname, scan):
+                self._scanner.kill(frozenset({svcname}), with_stops=False)
+                self.has_excused_newcomers = True
+                scan = scan._replace(active=(), alive=False)
+            observations[service] = self._note_scan(service, scan, order, now)
         return observations
+
+    def _may_excuse(self, service: str, svcname: str, scan: Leftovers) -> bool:
+        """Tell whether a kill ends what is active (`newcomers`). A stop may still need those processes."""
+        if not scan.newcomers or scan.unknown or self._measures.stops.is_stopping(service):
+            return False
+        return self._scanner.newcomers.excuse(svcname, scan.newcomers)
 
     def observe_patiently(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
         """Scan the services, and wait a moment for those of which only harmless remains are left."""

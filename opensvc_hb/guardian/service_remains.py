@@ -15,6 +15,7 @@ from itertools import chain
 from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
+from opensvc_hb.guardian.newcomers import Newcomers
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.release import storage_among
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
@@ -24,8 +25,8 @@ from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
-from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, ServiceProcs
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
+from opensvc_hb.linux.tracking.service_processes import ServiceProcess, ServiceProcesses, ServiceProcs
+from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_KINDS, Holding, HoldingKind, names_of
 
 HoldingsMap = Mapping[str, tuple[Holding, ...]]  # the resources that each service may hold, by svcname
 _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
@@ -43,6 +44,7 @@ class Leftovers(NamedTuple):
     unlisted: tuple[str, ...] = ()  # containers without their engine's answer yet; a successful stop suffices
     # whether only storage on suspended replicas or reserved disks is left, and processes that a kill reaches
     is_suspended: bool = False
+    newcomers: tuple[Process, ...] = ()  # if all that is active has begun after the kill: these processes
 
 
 @dataclass(eq=False)
@@ -61,6 +63,7 @@ class LeftoverScanner:
         self._holdings: HoldingsMap = {}
         self._started_rids: dict[str, frozenset[str]] = {}  # by svcname: the resources that had processes
         self.first_search_s = 0.0  # how long the search in `record_new_services` has taken
+        self.newcomers = Newcomers()
         self._killed_at: dict[str, float] = {}
         self._killed: dict[str, set[tuple[int, int]]] = {}  # by svcname: the last kill's pids and start times
 
@@ -108,6 +111,7 @@ class LeftoverScanner:
         """Kill the processes of these services, and return them."""
         processes_by_name = self.processes.kill(svcnames, with_stops)
         self._record_rids(processes_by_name)
+        self.newcomers.note_kill(svcnames)
         for svcname, processes in processes_by_name.items():
             killed = {
                 (each.process.pid, each.process.started_ticks) for each in processes if not each.is_stop
@@ -128,8 +132,13 @@ class LeftoverScanner:
 
     def forget_others(self, svcnames: frozenset[str]) -> None:
         """Forget all services except these."""
-        self.devices.forget_others(svcnames)
+        self.forget_kills(svcnames)
         self._started_rids = {name: rids for name, rids in self._started_rids.items() if name in svcnames}
+
+    def forget_kills(self, kept: frozenset[str] = frozenset()) -> None:
+        """Forget that the other services were killed, because they may start again."""
+        self.devices.forget_others(kept)
+        self.newcomers.forget_others(kept)
 
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Leftovers]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
@@ -161,6 +170,7 @@ class LeftoverScanner:
                 has_stop_action,
                 unlisted=unlisted,
                 is_suspended=not may_serve and self.has_suspended_storage(name),
+                newcomers=() if outside else self._newcomers_among(name, living, held),
             )
             if not may_serve and self.has_reserved_storage(name):
                 reserved_names.append(name)
@@ -170,11 +180,18 @@ class LeftoverScanner:
                 completed[name] = completed[name]._replace(is_suspended=True)
         return completed
 
+    def _newcomers_among(
+        self, svcname: str, living: Sequence[ServiceProcess], held: Sequence[Holding]
+    ) -> tuple[Process, ...]:
+        processes = tuple(each.process for each in living)
+        has_only_units = all(holding.kind in UNIT_KINDS for holding in held)
+        return processes if has_only_units and self.newcomers.are_new(svcname, processes) else ()
+
     def _with_devices(self, leftovers_by_name: Mapping[str, Leftovers]) -> dict[str, Leftovers]:
-        """Add the devices of those services of which nothing else is active."""
+        """Add the devices of those services of which nothing else is active, except for newcomers."""
         devices = []
         for name, leftovers in leftovers_by_name.items():
-            if not leftovers.active:
+            if not leftovers.active or leftovers.newcomers:
                 devices += self.devices_of(name)
         completed = dict(leftovers_by_name)
         for device, uses in self.devices.uses(devices).items():
@@ -184,7 +201,7 @@ class LeftoverScanner:
                 completed[device.svcname] = leftovers._replace(unanswered=unanswered)
             else:
                 active = (*leftovers.active, f"a device ({'; '.join(uses)})")
-                completed[device.svcname] = leftovers._replace(active=active)
+                completed[device.svcname] = leftovers._replace(active=active, newcomers=())
         return completed
 
     def has_suspended_storage(self, svcname: str) -> bool:

@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice, read_containers
-from opensvc_hb.guardian.service_remains import LeftoverScanner
+from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import EscapedProcess
@@ -76,7 +76,7 @@ def test_resources_that_cannot_be_checked_do_not_count_as_released():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
     assert after_kill(Processes("app#1")).unknown
     assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
-    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, (), (), False)
+    assert after_kill(Processes(), ELSEWHERE) == Leftovers()
     assert after_kill(Processes(), ROOT).active == (ROOT,)
 
 
