@@ -132,7 +132,8 @@ class GuardianLoop:
         self._adopted: dict[str, str] = {}
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
-        # The services that the last scan has proven stopped. If a later scan is slow, they need no reset.
+        # The services that the last scan, or an earlier guardian, has proven stopped.
+        # If a later scan is slow, they need no reset.
         self._stopped: frozenset[str] = frozenset()
         self._has_only_waited = False  # as of the last turn
         self._wait_scan_at = 0.0  # when the services that wait for their replicas are next scanned
@@ -206,6 +207,8 @@ class GuardianLoop:
         due_times: list[Optional[float]] = []
         timeout_s: Optional[float] = None
         takeover_at: Optional[float] = None
+        if order is not None and now >= order.at(STOP_SHARE):
+            self._accept_earlier_stops()
         if not self._only_waits():
             if self._has_only_waited and order is not None:
                 self._announce_end_of_wait(order, now)
@@ -278,7 +281,6 @@ class GuardianLoop:
             return self._release_scan_at
         observations: dict[str, schedule.Observation] = {}
         if now >= order.at(STOP_SHARE):
-            self._accept_earlier_stops()
             observations = self._observer.observe_patiently(order, now)
             self._measures.kill_newcomers(order, observations)
         stopped_names = proven_stopped(self._memory, observations)
@@ -353,6 +355,7 @@ class GuardianLoop:
             if self._was_proven_stopped(svcname):
                 self._measures.clean_stops.add(service)
                 self._observer.proven_earlier.add(service)
+                self._stopped |= {service}
         self._adopted = {}
 
     def _has_reset_failed(self) -> bool:

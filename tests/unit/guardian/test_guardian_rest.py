@@ -294,3 +294,23 @@ def test_slow_scan_resets_no_node_whose_services_were_proven_stopped(tmp_path, m
 
     guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
     assert set(timers) == {None}
+
+
+@pytest.mark.parametrize("was_shown_gone", [True, False])
+def test_slow_first_scan_resets_no_node_on_which_an_earlier_guardian_found_nothing(
+    tmp_path, monkeypatch, was_shown_gone
+):
+    """After a hang, the new daemon starts a new guardian, and gives it a lease that has long expired."""
+    processor = OneProcessor()
+    processor.others_s = DIES_AFTER_S  # no process is left
+    timers = []
+    monkeypatch.setattr(HungGuardianReset, "schedule", lambda _self, at: timers.append(at))
+
+    def happens(send):
+        yield
+        yield send(wire.Ordered(3, GuardOrder(processor.now, T)))
+        yield send(None)
+
+    order = wire.Ordered(2, GuardOrder(processor.now - 3 * T, T, WEB))
+    guard(tmp_path, processor, order, happens, {"web": (WHOLE_SCRIPT,)}, was_shown_gone)
+    assert (set(timers) == {None}) is was_shown_gone
