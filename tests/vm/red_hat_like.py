@@ -42,6 +42,7 @@ sed -i 's/^FirewallBackend=.*/FirewallBackend=iptables/' /etc/firewalld/firewall
 systemctl --quiet enable firewalld
 printf '[main]\\nno-auto-default=*\\ndns=none\\n[keyfile]\\nunmanaged-devices=interface-name:mgmt\\n' \\
     >/etc/NetworkManager/conf.d/tests.conf
+echo drbd >/etc/modules-load.d/drbd.conf
 echo 'devices {{ use_devicesfile = 1 }}' >/etc/lvm/lvmlocal.conf
 END
 mount --bind /mnt /mnt/mnt    # this view also has the folders below /dev and /proc

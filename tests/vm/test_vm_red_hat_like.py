@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 
+from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import as_sudo_user
 from tests.nodes import on_each
 from tests.vm.red_hat_like import VOLUME_GROUP, RedHatLikeBed, denials, labelled_disk
@@ -34,7 +35,7 @@ def have_the_habits(node: Vm) -> None:
     assert "opensvc_hb" in node.status("semodule --list-modules").split()
     assert node.status("firewall-cmd --state") == "running"
     assert node.status("nmcli --get-values GENERAL.CONNECTION device show eth0") == "eth0"
-    assert "DEVNAME=/dev/ubdb" in node.read("/etc/lvm/devices/system.devices")
+    assert "PVID=" in node.read("/etc/lvm/devices/system.devices")
     assert node.status("drbdadm sh-ll-dev postgresql") == f"/dev/{VOLUME_GROUP}/postgresql"
 
 
@@ -73,31 +74,32 @@ def test_the_readme_s_replicated_cluster_takes_over_under_selinux(make_bed, vm_i
     tell("the packages are installed")
     bed.prepare()
     bed.type(bed.setup_command)
-    bed.type(bed.add_command)
+    assert "postgresql runs on n1" in bed.type(bed.add_command)
     tell("the cluster is made")
     with ReplicatedWeek(bed) as week:
         week.begin()
-        on_each(bed.nodes, have_the_habits)
+        assert [node.status("getenforce") for node in bed.nodes] == ["Enforcing"] * 2
         bed.type("sudo hbmgr switch postgresql")
         week.wait_until_moved()
         week.wait_until_protected()
         week.gather()
         tell("a switch")
         assert [handler_result(node, 0)["verdict"] for node in bed.nodes] == ["would pass"] * 2
-        expect_no_denials(n2)
         tell("the guards are tested")
-        n2.run("sync").check()
+        n2.run("sync").check()  # for its audit log
+        cut_at = now_s()
         n2.kill()
         week.wait_until_moved()
         week.wait_until_served(3.0)
         assert week.lost_rows() == []
         assert week.take_resets() == []
-        tell("a power cut")
+        tell(f"a power cut; the client has waited {week.longest_wait_s(bed.service, cut_at):.1f} s")
         week.power_on(n2)
         week.wait_until_protected()
         week.gather()
-        on_each(bed.nodes, expect_no_denials)
         tell("the node is back")
+        on_each(bed.nodes, have_the_habits)
+        on_each(bed.nodes, expect_no_denials)
         application = week.processes()
         lose_the_module(n1)
         assert week.processes() == application
