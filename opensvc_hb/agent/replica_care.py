@@ -88,6 +88,7 @@ class ReplicaCare:
         self._verify_days = verify_days
         self.progress = _Progress(history)
         self._is_parting_noted = False
+        self._is_generation_begun = False  # whether this primary has made sure of that since the parting
         self._is_source = False  # whether DRBD has taken this attachment's data for the newer ones
         self._is_verifying = False
         self._verify_at = -math.inf
@@ -108,7 +109,7 @@ class ReplicaCare:
             elif not state.is_connected:
                 self._note_parting(state)
             else:
-                self._is_parting_noted = False
+                self._is_parting_noted = self._is_generation_begun = False
                 return not is_held and self._keep_equal(state, now)
         return False
 
@@ -119,7 +120,7 @@ class ReplicaCare:
             self._is_source = state.is_only_copy and (state.is_connected or state.is_primary)
             return
         # An unmarked replica of a primary has been attached below the running service.
-        if state.is_primary and doubt is Doubt.MARKED:
+        if state.is_primary and doubt is not Doubt.UNMARKED:
             self._history.compare(state, is_source=True)
         elif state.is_primary or state.is_peer_primary or may_yield:
             self._history.compare(state, self._is_source and not state.is_peer_primary)
@@ -128,6 +129,10 @@ class ReplicaCare:
         if not state.is_primary and not self._is_parting_noted:
             self._history.note_parting()
         self._is_parting_noted = not state.is_primary
+        is_writing_alone = state.is_primary and state.is_ahead
+        if is_writing_alone and not self._is_generation_begun:
+            self._history.begin_due_generation()
+        self._is_generation_begun = is_writing_alone
 
     def _follow_verification(self, state: DrbdStatus) -> None:
         if self._is_verifying and not state.is_verifying:
@@ -143,7 +148,8 @@ class ReplicaCare:
         wait_s = PRIMARY_REPAIRS_AFTER_S if state.is_primary else SECONDARY_REPAIRS_AFTER_S
         if not (state.is_primary or state.is_peer_primary):
             return False  # only a primary makes DRBD choose a direction
-        if now >= self._differs_since + wait_s:
+        # If no generation begins during the reconnection, DRBD 9 forgets the differences.
+        if now >= self._differs_since + wait_s and (state.is_primary or not self._history.is_version_9):
             self._differs_since = math.inf
             note_verified(self._history, state.unsynced_kib)
             self._history.reconnect()

@@ -1,29 +1,24 @@
 """Does all storage of a service lie on replicas whose writes DRBD has suspended, or on reserved disks?
 
 Such storage harms no other node while it cannot be released (`core/lease/replica_wait.py`). Only /proc, /sys
-and names in /dev are read. If anything is unknown, the answer is no, and the node is reset. That includes
-DRBD 9, whose /proc/drbd lists no devices.
+and names in /dev are read. If anything is unknown, the answer is no, and the node is reset.
 
 Runs in: the guardian process.
 """
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import AbstractSet, Iterator, Optional, Sequence
 
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import Disk, active_volumes, disk_named, mounted_disk
+from opensvc_hb.linux.storage.drbd_devices import suspended_devices
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
-# The flags follow the protocol, which is blank without a network configuration. `s` means suspended.
-_SUSPENDED_MINOR = re.compile(
-    r"^ *(\d+): cs:\S+ ro:Primary/Unknown ds:UpToDate/DUnknown [C ] s", re.MULTILINE
-)
 _UNTRACED_KINDS = (HoldingKind.POOL, HoldingKind.ARRAY, HoldingKind.LOOP_FILE)
 
 
@@ -37,8 +32,7 @@ class SuspendedReplicas:
         """Tell whether these holdings have replicas, all are suspended, and all other storage is on them."""
         try:
             replicas = self._replica_devices(holdings)
-            minors = _SUSPENDED_MINOR.findall(text_of(self.top / "proc/drbd")) if replicas else []
-            if not replicas or not replicas <= {f"drbd{minor}" for minor in minors}:
+            if not replicas or not replicas <= suspended_devices(self.top / "proc", self.top / "sys"):
                 return False
             return self._all_lie_on(holdings, replicas)
         except OSError:

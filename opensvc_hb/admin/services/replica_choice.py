@@ -128,7 +128,7 @@ class ReplicaChooser:
         own, other = facts.values()
         if own.has_auto_promote:
             self._session.report(
-                "warning: opensvc_hb has never run with DRBD 9, only with 8.4: docs/3-run/drbd.md"
+                "note: fewer failures were tested with DRBD 9 than with 8.4: docs/3-run/drbd.md"
             )
         return Replica(
             self._resource,

@@ -25,7 +25,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.storage import disk_names, drbd
+from opensvc_hb.linux.storage import disk_names, drbd_devices
 from opensvc_hb.linux.storage.disks import device_number
 from opensvc_hb.linux.storage.loop_devices import loop_devices_of
 from opensvc_hb.linux.storage.mount_users import (
@@ -182,7 +182,7 @@ class DeviceProbe:
         return self._writers_text(number) or "mounted where it cannot be seen from here, or claimed"
 
     def _writers_text(self, number: str) -> str:
-        if drbd.is_secondary(number, self.proc_path):
+        if drbd_devices.is_secondary(number, self.proc_path, self.sys_path):
             return ""  # on a slow node, the search would take the time that is left before a reset
         writers = find_holders(device_writer_test(number), self.proc_path)
         return f"open for writing by {holders_text(writers)}" if writers else ""

@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import strict_text_of, text_of
+from opensvc_hb.linux.kernel_files import strict_text_of
 
 QUERY_TIMEOUT_S = 10.0
 UP_TO_DATE = "UpToDate"
@@ -20,7 +20,6 @@ DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
 SCRATCH_RESOURCE = "opensvc-hb-test"  # of `hbmgr guard test`; it has no data, and is never primary
-_MAJOR = "147"  # of its block devices
 _SECTOR_BYTES = 512  # the unit of sizes in sysfs
 _DOUBTED = "after a power cut or a restore, all blocks are compared"
 _DISK_PROBLEMS: Mapping[str, str] = {
@@ -158,14 +157,6 @@ class DrbdStatus(NamedTuple):
 
 def status_argv(resource: str) -> list[str]:
     return ["drbdsetup", "events2", "--now", "--statistics", resource]
-
-
-def is_secondary(device_number: str, proc_path: Path) -> bool:
-    """Tell whether DRBD 8.4 calls the device `major:minor` secondary; no program can then write to it."""
-    major, _, minor = device_number.partition(":")
-    if major != _MAJOR:
-        return False
-    return re.search(rf"(?m)^ *{minor}: cs:\S+ ro:Secondary/", text_of(proc_path / "drbd")) is not None
 
 
 def split_brain_flag(runtime: str, resource: str) -> Path:

@@ -9,23 +9,25 @@ ended before anything more is written (`end_generation`). The other node keeps t
 copies everything if that state of the disk comes back later. Any other replica gets all bits of its bitmap
 set before it is attached. Those bits survive a power cut, and the next resync clears them.
 
+If two replicas of one generation meet, DRBD 9 clears those bits without a resync. So there the mark counts
+only once its resync was seen.
+
 A replica that was attached in another way than by `attach` is in doubt too.
 
 If both replicas are in doubt, the last owner's counts. So the owner notes on its root disk how far the
 replica's ext4 has got. A replica that is behind that note has gone back, and is marked as unusable.
 
-Source: DRBD 8.4, drbd_uuid_compare in drbd_receiver.c; drbd-utils, m_set_uuid in drbdmeta.c.
+Source: DRBD 8.4 and 9, drbd_uuid_compare in drbd_receiver.c; drbd-utils, m_set_uuid in drbdmeta.c.
 """
 
 from __future__ import annotations
 
 import contextlib
 import enum
-import re
 import shlex
 import shutil
 from pathlib import Path
-from typing import Callable, Optional, Sequence
+from typing import Callable, Iterable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import wait_until
@@ -33,19 +35,37 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import DrbdStatus, parse, status_argv
+from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.linux.storage.ext4_journal import commits_since_mount, is_before, next_transaction
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 
 COMMAND_TIMEOUT_S = 60.0
 _ANY_ATTACHMENT = "*"  # stands for the attachment that `attach` is about to make
-# The identifiers of DRBD 8.4: four generations, then seven flags. DRBD 9 has more flags.
-_IDENTIFIERS = re.compile(
-    r"(?P<generation>\w{16})(:\w{16}){3}:\d:\d:(?P<primary>\d):(?P<connected>\d):(?P<full>\d):\d:(?P<crashed>\d)"
+_ONE_BLOCK = ("of=/dev/null", "bs=4096", "count=1", "iflag=direct")  # past the cache
+_MOST = 0.5  # of a volume's blocks
+_GENERATIONS = 4  # `get-gi` prints these identifiers first, and then the flags
+_FLAGS_OF_8 = ("consistent", "up to date", "primary", "connected", "full", "peer outdated", "crashed")
+_FLAGS_OF_9 = (
+    *("consistent", "up to date", "primary", "crashed", "log applied", "log disabled", "lost quorum"),
+    *("connected", "peer outdated", "fencing", "full", "peer seen"),
 )
+_SIGNS_OF_USE = ("primary", "connected", "full", "crashed")
 # Sets the flag for a full resync. Also clears the flags of a primary that has crashed: by those, DRBD would
 # copy from the snapshot of a primary to a newer secondary.
-_MARK = "::::::0:0:1::0"
-_MARK_UNUSABLE = "::::0:0:0:0:1:0:0"  # DRBD then calls the replica Inconsistent, and never copies from it
+_MARK = {"primary": "0", "connected": "0", "full": "1", "crashed": "0"}
+# DRBD then calls the replica Inconsistent, and never copies from it.
+_MARK_UNUSABLE = {**_MARK, "consistent": "0", "up to date": "0", "peer outdated": "0"}
+
+
+class _Metadata(NamedTuple):
+    """What `get-gi` prints for one volume."""
+
+    generation: int  # without the lowest bit, which only tells the role
+    flags: Mapping[str, str]  # in DRBD's order
+
+    def setting(self, mark: Mapping[str, str]) -> str:
+        """Return the argument of `set-gi`, in which an empty field keeps its value."""
+        return ":" * _GENERATIONS + ":".join(mark.get(name, "") for name in self.flags)
 
 
 class Doubt(enum.Enum):
@@ -53,6 +73,7 @@ class Doubt(enum.Enum):
 
     NONE = "none"
     MARKED = "marked"  # all bits of DRBD's bitmap were set
+    UNCONFIRMED = "unconfirmed"  # they were set, but DRBD 9 may have dropped them
     UNMARKED = "unmarked"  # the replica was attached without an examination
 
 
@@ -67,15 +88,23 @@ class ReplicaHistory:
         self._run = run
         self._top = Path(top)
         self._examined = Path(runtime, f"{name}.examined")  # the attachment, and its doubt
-        self._due = self.folder / "due"  # carries `Doubt.UNMARKED` to the next attachment
+        self._due = self.folder / "due"  # carries a doubt that DRBD may not know to the next attachment
         self._parted = self.folder / "parted"  # the generations in which the replica was idle and apart
         self._reached = self.folder / "reached"  # a transaction number that the replica's ext4 has reached
+
+    @property
+    def is_version_9(self) -> bool:
+        return is_version_9(self._top / "sys")
 
     def _status(self) -> Optional[DrbdStatus]:
         return parse(self._run(status_argv(self.name), COMMAND_TIMEOUT_S).stdout)
 
     def drbdadm(self, *words: str) -> str:
         return self.run_ok(["drbdadm", *words, self.name])
+
+    def commands_of(self, verb: str) -> list[list[str]]:
+        """Return the commands that drbdadm would run for each volume."""
+        return [shlex.split(line) for line in self.drbdadm("--dry-run", verb).splitlines() if line.strip()]
 
     def run_ok(self, argv: Sequence[str]) -> str:
         result = self._run(argv, COMMAND_TIMEOUT_S)
@@ -112,25 +141,23 @@ class ReplicaHistory:
         return doubt
 
     def _examine(self) -> Doubt:
-        # With --dry-run, drbdadm prints the command of drbdmeta for each volume.
-        lines = self.drbdadm("--dry-run", "apply-al").splitlines()
+        # The other commands are those of drbdsetup. DRBD 9 also names the peer whose flags are meant.
+        drbdmetas = [argv[:-1] for argv in self.commands_of("get-gi") if argv[-1] == "get-gi"]
         self.drbdadm("apply-al")
-        drbdmetas = [shlex.split(line)[:-1] for line in lines if line.endswith("apply-al")]
-        volumes = _identifiers(
-            " ".join(self.run_ok([*drbdmeta, "get-gi"]) for drbdmeta in drbdmetas if "v08" in drbdmeta)
-        )
+        volumes = _parse_metadata(" ".join(self.run_ok([*drbdmeta, "get-gi"]) for drbdmeta in drbdmetas))
         if not volumes or len(volumes) != len(drbdmetas):
             return Doubt.UNMARKED
-        was_in_use = any("1" in volume.group("primary", "connected", "full", "crashed") for volume in volumes)
+        was_in_use = any(volume.flags[name] == "1" for volume in volumes for name in _SIGNS_OF_USE)
         self.keep(self._parted, _generations(volumes))
         has_gone_back = self._has_gone_back()
         if not was_in_use and not has_gone_back and not self._due.exists():
             return Doubt.NONE
-        for drbdmeta in drbdmetas:
-            self.run_ok([*drbdmeta, "set-gi", _MARK_UNUSABLE if has_gone_back else _MARK, "--force"])
+        for drbdmeta, volume in zip(drbdmetas, volumes):
+            setting = volume.setting(_MARK_UNUSABLE if has_gone_back else _MARK)
+            self.run_ok([*drbdmeta, "set-gi", setting, "--force"])
         if has_gone_back:
             self.forget_progress()  # a person may now force this replica into use
-        return Doubt.MARKED
+        return Doubt.UNCONFIRMED if any("v09" in drbdmeta for drbdmeta in drbdmetas) else Doubt.MARKED
 
     def _attachment(self, status: Optional[DrbdStatus]) -> str:
         """Identify an attachment: the kernel makes a new link to the backing device for each one."""
@@ -149,6 +176,8 @@ class ReplicaHistory:
         if attachment not in (_ANY_ATTACHMENT, self._attachment(status)):
             return Doubt.UNMARKED
         doubt = next((each for each in Doubt if each.value == word), Doubt.UNMARKED)
+        if doubt is Doubt.UNCONFIRMED and _resyncs_most_blocks(status):
+            return Doubt.MARKED
         return Doubt.NONE if doubt is Doubt.MARKED and status.is_in_step else doubt
 
     def note(self, status: DrbdStatus, doubt: Doubt) -> None:
@@ -162,7 +191,7 @@ class ReplicaHistory:
             return
         with contextlib.suppress(OSError):
             self.folder.mkdir(parents=True, exist_ok=True)
-            if doubt is Doubt.UNMARKED:
+            if doubt in (Doubt.UNMARKED, Doubt.UNCONFIRMED):
                 self.keep(self._due, "")
             else:
                 remove_file(self._due)
@@ -200,7 +229,7 @@ class ReplicaHistory:
 
     def note_parting(self) -> None:
         """Remember the generation of an idle replica without its peer: either disk may be copied now."""
-        generations = _generations(_identifiers(self.drbdadm("get-gi")))
+        generations = _generations(_parse_metadata(self.drbdadm("get-gi")))
         if generations:
             self.keep(self._parted, generations)
 
@@ -216,7 +245,7 @@ class ReplicaHistory:
             return False
         if not (status.is_established or wait_until(self._is_established, wait_s, 0.2)):
             return False
-        is_same = not set(parted).isdisjoint(_generations(_identifiers(self.drbdadm("get-gi"))).split())
+        is_same = not set(parted).isdisjoint(_generations(_parse_metadata(self.drbdadm("get-gi"))).split())
         try:
             self._parted.unlink()
         except OSError:  # the start and the watcher both get here, and one of them is enough
@@ -233,14 +262,42 @@ class ReplicaHistory:
         """Make the primary begin a generation, and copy the marked blocks to the secondary."""
         try:
             self.drbdadm("disconnect")
+            self.begin_due_generation()
         finally:
             self._run(["drbdadm", "connect", self.name], COMMAND_TIMEOUT_S)
 
+    def begin_due_generation(self) -> None:
+        """DRBD 9 delays the generation of a lone primary until the next request, so read one block.
 
-def _identifiers(text: str) -> list[re.Match[str]]:
-    return [match for match in map(_IDENTIFIERS.fullmatch, text.split()) if match is not None]
+        `new-current-uuid` is no way: if a request came first, it would make DRBD copy all blocks.
+
+        Source: DRBD 9, inc_ap_bio_cond in drbd_req.c.
+        """
+        status = self._status() if self.is_version_9 else None
+        if status is not None and status.is_primary and status.is_ahead:  # otherwise the read could hang
+            for volume in status.volumes:
+                self.run_ok(["dd", f"if=/dev/drbd{volume.minor}", *_ONE_BLOCK])
 
 
-def _generations(volumes: Sequence[re.Match[str]]) -> str:
-    """The lowest bit of a generation only tells the role."""
-    return " ".join(f"{int(volume['generation'], 16) & ~1:X}" for volume in volumes)
+def _resyncs_most_blocks(status: DrbdStatus) -> bool:
+    """DRBD drops all bits or none, so a resync of this size still has them. A short one proves nothing."""
+    return bool(status.volumes) and all(
+        volume.replication.startswith(("Sync", "PausedSync")) and (volume.unsynced or 0.0) > _MOST
+        for volume in status.volumes
+    )
+
+
+def _parse_metadata(text: str) -> list[_Metadata]:
+    """Parse the output of `get-gi`, and leave out the lines of unknown form."""
+    volumes = []
+    for line in text.split():
+        fields = line.split(":")
+        values = fields[_GENERATIONS:]
+        for names in (_FLAGS_OF_8, _FLAGS_OF_9):
+            if len(values) == len(names) and set(values) <= {"0", "1"}:
+                volumes.append(_Metadata(int(fields[0], 16) & ~1, dict(zip(names, values))))
+    return volumes
+
+
+def _generations(volumes: Iterable[_Metadata]) -> str:
+    return " ".join(f"{volume.generation:X}" for volume in volumes)

@@ -45,6 +45,11 @@ def note_verified(history: ReplicaHistory, repaired_kib: int) -> None:
 
 def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: bool) -> None:
     """Raises ActionError. Without --start, DRBD would go on where an earlier run was interrupted."""
+    if history.is_version_9:  # it verifies, and has a rate, for each peer
+        history.drbdadm("--", "--start=0", "verify")
+        if is_slow:
+            history.drbdadm("--", f"--c-max-rate={LOW_RATE}", "peer-device-options")
+        return
     for volume in status.volumes:
         history.run_ok(["drbdsetup", "verify", volume.minor, "--start=0"])
         if is_slow:
@@ -53,4 +58,8 @@ def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: boo
 
 def restore_rate(history: ReplicaHistory) -> None:
     """Return to the rate of the resource's file. DRBD passes a rate to the peer, so both nodes need this."""
-    history.drbdadm("disk-options")
+    if not history.is_version_9:
+        history.drbdadm("disk-options")
+        return
+    for argv in history.commands_of("peer-device-options"):
+        history.run_ok([*argv, "--set-defaults"])  # for a file that states no rate

@@ -19,6 +19,7 @@ from opensvc_hb.linux.managers.unit_groups import units_of, units_with_processes
 from opensvc_hb.linux.network.addresses import NetState, all_records, read_network
 from opensvc_hb.linux.storage.disks import group_of
 from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE
+from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.linux.storage.mounts import unescaped
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind
 
@@ -151,7 +152,7 @@ def drbd_primaries(sys_path: str, dev_path: str) -> Names:
     With DRBD 8.4, a device is read-only unless its resource is primary. This flag can be read even if the
     disk hangs.
     """
-    if text_of(f"{sys_path}/module/drbd/version").startswith("9"):
+    if is_version_9(Path(sys_path)):
         return _drbd_9_primaries(Path(sys_path) / "kernel/debug/drbd/resources")
     try:
         devices = [entry for entry in (Path(sys_path) / "block").iterdir() if entry.name.startswith("drbd")]

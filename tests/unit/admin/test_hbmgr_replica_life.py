@@ -102,9 +102,9 @@ def test_disk_with_one_hardware_id_on_both_nodes_is_refused(cluster, monkeypatch
         replicate(cluster)
 
 
-def test_drbd_9_gets_its_own_syntax_and_a_warning(cluster):
+def test_drbd_9_gets_its_own_syntax_and_a_note(cluster):
     (replicas._MODULE / "version").write_text("9.2.12\n")
-    assert "never run with DRBD 9" in replicate(cluster)
+    assert "fewer failures were tested with DRBD 9" in replicate(cluster)
     text = resource_files(cluster)[0]
     assert text.index("net {") < text.rindex("fencing") < text.index("disk {")
 

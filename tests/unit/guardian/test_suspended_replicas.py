@@ -17,6 +17,8 @@ from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guar
 
 SUSPENDED = " 0: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s-----"
 CONNECTED = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----"
+SUSPENDED_9 = " 0: cs:Off ro:Primary/Unknown ds:UpToDate/DUnknown C s-----"
+CONNECTED_9 = " 0: cs:Established ro:Primary/Secondary ds:UpToDate/UpToDate C r-----"
 MOUNTS = """\
 20 1 147:0 / /srv/web rw - ext4 /dev/drbd0 rw
 21 1 147:0 /www /var/www rw - ext4 /dev/drbd0 rw
@@ -63,6 +65,26 @@ def show_state(top, line):
 )
 def test_only_a_primary_that_waits_for_its_peer_counts(top, line, is_suspended):
     show_state(top, line)
+    assert SuspendedReplicas(top).carry(HOLDINGS) is is_suspended
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_suspended"),
+    [
+        pytest.param([SUSPENDED_9], True, id="suspended"),
+        pytest.param([CONNECTED_9], False, id="connected"),
+        pytest.param([SUSPENDED_9, CONNECTED_9], False, id="another peer is connected"),
+        pytest.param([], False, id="without debugfs"),
+    ],
+)
+def test_state_of_drbd_9_is_read_from_debugfs(top, lines, is_suspended):
+    (top / "proc/drbd").write_text("version: 9.3.3 (api:2/proto:118-124)\n")
+    (top / "sys/module/drbd").mkdir(parents=True)
+    (top / "sys/module/drbd/version").write_text("9.3.3\n")
+    for number, line in enumerate(lines, 2):
+        folder = top / f"sys/kernel/debug/drbd/resources/web/connections/n{number}/0"
+        folder.mkdir(parents=True)
+        (folder / "proc_drbd").write_text(f"{line}\n    ns:0 nr:0 dw:0 dr:0 al:0 bm:0\n")
     assert SuspendedReplicas(top).carry(HOLDINGS) is is_suspended
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from opensvc_hb.linux.storage import device_use
+from opensvc_hb.linux.storage.drbd_devices import is_secondary
 from opensvc_hb.linux.storage.mount_users import Holder
 
 PROC_DRBD = """\
@@ -19,5 +20,16 @@ def test_only_a_secondary_replica_is_not_searched_for_writers(tmp_path, monkeypa
     (tmp_path / "drbd").write_text(PROC_DRBD)
     monkeypatch.setattr(device_use, "find_holders", lambda *_: [Holder(7, "dd", True)])
     monkeypatch.setattr(device_use.DeviceProbe, "devices_of", lambda _probe, path: {number: path})
-    probe = device_use.DeviceProbe(lambda _path: False, tmp_path)
+    probe = device_use.DeviceProbe(lambda _path: False, tmp_path, tmp_path)
     assert bool(probe.uses("/dev/disk")) == is_searched
+
+
+@pytest.mark.parametrize(("role", "is_known"), [("Secondary/Primary", True), ("Primary/Secondary", False)])
+def test_role_of_drbd_9_is_read_from_debugfs(tmp_path, role, is_known):
+    (tmp_path / "module/drbd").mkdir(parents=True)
+    (tmp_path / "module/drbd/version").write_text("9.3.3\n")
+    assert not is_secondary("147:0", tmp_path, tmp_path)
+    folder = tmp_path / "kernel/debug/drbd/resources/web/connections/n2/0"
+    folder.mkdir(parents=True)
+    (folder / "proc_drbd").write_text(f" 0: cs:Established ro:{role} ds:UpToDate/UpToDate C r-----\n")
+    assert is_secondary("147:0", tmp_path, tmp_path) is is_known

@@ -27,6 +27,7 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.locks import lock_within, open_lock
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.drbd import OUTDATED, SCRATCH_RESOURCE, parse, size_record, status_argv
+from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
@@ -54,7 +55,7 @@ class HandlerTest:
         self._root = root
         self._file = root.top / SCRATCH_FILE
         self._disk = root.run / f"{SCRATCH_RESOURCE}.disk"
-        self._is_version_9 = text_of(root.top / "sys/module/drbd/version").startswith("9")
+        self._is_version_9 = is_version_9(root.top / "sys")
         self._results: dict[str, bool] = {}
 
     def check(self, resource: str) -> LeaseCheck:

@@ -25,6 +25,12 @@ ABSENT = (10, "", "web: No such resource\n")
 ALL_MARKED = {"out_of_sync": 196508}
 RECONNECT = ["drbdadm disconnect web", "drbdadm connect web"]
 CLEAN = "1:1:0:0:0:0:0"
+DRBDMETA_9 = "drbdmeta 0 v09 /dev/sdb internal --node-id=1"
+RATES_9 = "drbdsetup peer-device-options web 1 0 --c-min-rate=10M --c-max-rate=1G --c-fill-target=1M"
+READ = "dd if=/dev/drbd0 of=/dev/null bs=4096 count=1 iflag=direct"
+CRASHED_9 = "1:1:1:1:0:0:0:1:0:1:0:1"
+CLEAN_9 = "1:0:0:0:1:0:0:0:0:1:0:1"
+AHEAD = {**LOST, "peer": "Outdated"}
 QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust", "sh-ll-dev", "logdump")
 
 
@@ -38,6 +44,7 @@ class Node:
         self.next_answers = []
         self.generation = 0xA0
         self.flags = CLEAN
+        self.dry_runs = {"get-gi": f"drbdsetup-84 get-gi 0\n{DRBDMETA} get-gi\n"}
         self.dump = self.journal = ""
         self.may_yield = self.is_held = False
         self._changes = []
@@ -47,6 +54,8 @@ class Node:
 
     def _run(self, argv, _limit_s):
         line = " ".join(argv)
+        if "--dry-run" in argv:
+            return CommandResult(tuple(argv), 0, self.dry_runs[argv[2]], "")
         if not set(QUERIES) & set(argv):
             self._changes.append(line)
         if "events2" in argv:
@@ -56,7 +65,6 @@ class Node:
             self.attach_by_hand(says(disk="Consistent", **LOST))
         outputs = {
             "get-gi": f"{self.generation:016X}{':0000000000000000' * 3}:{self.flags}\n",
-            "--dry-run": f"{DRBDMETA} apply-al\n",
             "dump": self.dump,
             "sh-ll-dev": "/dev/sdb\n",
             "logdump": self.journal,
@@ -106,6 +114,19 @@ def node(disk, monkeypatch):
     monkeypatch.setattr(module("disk.drbd"), "CONNECT_WAIT_S", 0.01)
     monkeypatch.setattr(module("disk.drbd"), "SHORT_RESYNC_S", 0.0)
     return made
+
+
+@pytest.fixture
+def node_9(node):
+    """The same node with DRBD 9."""
+    version = Path(node.disk.top, "sys/module/drbd/version")
+    version.parent.mkdir(parents=True)
+    version.write_text("9.3.3\n")
+    node.dry_runs = {
+        "get-gi": f"drbdsetup get-gi web 1 0\n{DRBDMETA_9} get-gi\n",
+        "peer-device-options": f"{RATES_9}\n",
+    }
+    return node
 
 
 @pytest.mark.parametrize(
@@ -320,3 +341,88 @@ def test_absent_resource_is_left_to_the_watcher_unless_a_person_asks(node):
         return any("replica attach" in finding.text for finding in node.disk.findings(occasion))
 
     assert (is_reported(Occasion.ROUND), is_reported(Occasion.CHECK)) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_marked"),
+    [
+        pytest.param("1:1:1:0:0:1:0:1:0:1:0:1", True, id="connected secondary"),
+        pytest.param(CRASHED_9, True, id="connected primary"),
+        pytest.param("1:1:0:0:0:0:0:1:0:1:0:1", True, id="connected, without a primary"),
+        pytest.param("1:1:0:0:1:0:0:0:0:1:1:1", True, id="marked, and never attached"),
+        pytest.param(CLEAN_9, False, id="stopped cleanly"),
+    ],
+)
+def test_metadata_of_drbd_9_are_examined(node_9, flags, is_marked):
+    assert node_9.boot(flags) is (Doubt.UNCONFIRMED if is_marked else Doubt.NONE)
+    assert node_9.changes() == [f"{DRBDMETA_9} set-gi ::::::0:0::::0:::1: --force"] * is_marked
+
+
+def test_replicas_are_compared_although_drbd_9_has_dropped_the_marks(node_9):
+    """It does that when both return from a power cut."""
+    node_9.boot(CRASHED_9)
+    node_9.changes()
+    node_9.poll(says(disk="Consistent", **LOST, **ALL_MARKED))
+    assert node_9.poll(says(out_of_sync=0), 3)["lacks"]
+    node_9.poll(says(disk="Inconsistent", replication="SyncTarget", out_of_sync=4))
+    assert node_9.poll(says(out_of_sync=0))["lacks"], "a short resync has compared nothing"
+    assert node_9.changes() == []
+    node_9.may_yield = True
+    node_9.poll(says(out_of_sync=0))
+    assert node_9.changes() == ["drbdadm invalidate web"]
+
+
+def test_doubt_that_drbd_9_may_have_dropped_survives_a_clean_reboot(node_9):
+    node_9.boot(CRASHED_9)
+    node_9.poll(says(out_of_sync=0))
+    assert node_9.boot(CLEAN_9) is Doubt.UNCONFIRMED
+
+
+@pytest.mark.parametrize(
+    "resync",
+    [
+        says(disk="Inconsistent", replication="SyncTarget", **ALL_MARKED),
+        says(peer="Inconsistent", replication="SyncSource", **ALL_MARKED),
+    ],
+)
+def test_comparison_that_drbd_9_has_made_is_not_repeated(node_9, resync):
+    node_9.boot(CRASHED_9)
+    node_9.changes()
+    node_9.may_yield = True
+    node_9.poll(resync)
+    assert node_9.poll(says(out_of_sync=0), 2)["lacks"] == ""
+    assert node_9.changes() == []
+
+
+def test_secondary_of_drbd_9_leaves_a_repair_to_the_primary(node_9):
+    node_9.attach_by_hand(says())
+    node_9.poll(says(peer_role="Primary", out_of_sync=8), 30)
+    assert node_9.changes() == []
+
+
+def test_lone_primary_of_drbd_9_begins_a_generation_without_waiting_for_a_request(node_9):
+    node_9.attach_by_hand(says("Primary"))
+    node_9.poll(says("Primary", **LOST), 2)
+    assert node_9.changes() == [], "a read would hang while writes are suspended"
+    for _parting in range(2):
+        node_9.poll(says("Primary", **AHEAD), 2)
+        assert node_9.changes() == [READ]
+        node_9.poll(says("Primary"))
+
+
+def test_reconnection_of_drbd_9_includes_a_request(node_9):
+    node_9.answer = says("Primary", **AHEAD)
+    node_9.disk.history.reconnect()
+    assert node_9.changes() == ["drbdadm disconnect web", READ, "drbdadm connect web"]
+
+
+def test_drbd_9_verifies_and_limits_the_rate_for_its_peer(node_9, monkeypatch):
+    node_9.attach_by_hand(says("Primary"))
+    node_9.poll(says("Primary"))
+    later = time.time() + 30 * DAY_S + 1
+    monkeypatch.setattr(time, "time", lambda: later)
+    node_9.poll(says("Primary"))
+    slow = "drbdadm -- --c-max-rate=20M peer-device-options web"
+    assert node_9.changes() == ["drbdadm -- --start=0 verify web", slow]
+    node_9.poll(says("Primary"))
+    assert node_9.changes() == [f"{RATES_9} --set-defaults"]
