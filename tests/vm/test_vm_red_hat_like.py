@@ -97,6 +97,7 @@ def test_the_readme_s_replicated_cluster_takes_over_under_selinux(make_bed, vm_i
         week.power_on(n2)
         week.wait_until_protected()
         week.gather()
+        assert handler_result(n2, 0)["verdict"] == "would pass"  # a boot gives /run/opensvc another label
         tell("the node is back")
         on_each(bed.nodes, have_the_habits)
         on_each(bed.nodes, expect_no_denials)
