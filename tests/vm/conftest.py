@@ -13,7 +13,6 @@ The process that distributes the tests keeps what they share, and removes it.
 from __future__ import annotations
 
 import contextlib
-import inspect
 import os
 import shutil
 import tempfile
@@ -24,13 +23,11 @@ import pytest
 
 from tests import released
 from tests.evidence import on_failure
-from tests.lab.programs import upload_server
-from tests.vm.bed import Bed, LoneBed
-from tests.vm.image import copy_disk, digest_of, ensure_image
-from tests.vm.kept import kept
-from tests.vm.packages import built_packages, install_packages
+from tests.vm.bed import Bed
+from tests.vm.image import ensure_image
+from tests.vm.kept_clusters import disk_with, restore_kept_cluster
+from tests.vm.packages import built_packages
 from tests.vm.qemu import QemuVm
-from tests.vm.readme_beds import ReadmeBed
 from tests.vm.unstable_kernel import UnstableUserModeVm, with_unstable_kernel
 from tests.vm.user_mode import UserModeVm, can_run
 
@@ -123,55 +120,22 @@ def make_bed(new_bed, request):
         yield make
 
 
-def _disk_with(packages, subject, image, new_bed):
-    """Return the disk of a machine on which these packages were installed.
-
-    The disk is kept next to the image, under a digest of the image and the packages. So the other tests and
-    stages do not install the same packages again.
-    """
-
-    def install(disk):
-        with new_bed(LoneBed) as bed:
-            machine = bed.deb1
-            machine.power_on()
-            machine.wait_booted()
-            install_packages(machine, packages)
-            machine.run("systemctl poweroff")
-            machine.wait_off()
-            copy_disk(machine.root_disk, disk)
-
-    digest = digest_of([bytes(image.directory), *(package.read_bytes() for package in packages)])
-    return kept(subject, digest, install)
-
-
 @pytest.fixture(scope="session")
 def installed_disk(vm_image, packages, new_bed):
     """The disk of a machine with our packages."""
-    return _disk_with(packages, "installed", vm_image, new_bed)
+    return disk_with(packages, "installed", vm_image, new_bed)
 
 
 @pytest.fixture(scope="session")
 def released_disk(vm_image, vm_workdir, source_of, new_bed):
     """The disk of a machine with the packages of the last release."""
-    return _disk_with(built_packages(vm_workdir, source_of(released.LAST)), "released", vm_image, new_bed)
+    return disk_with(built_packages(vm_workdir, source_of(released.LAST)), "released", vm_image, new_bed)
 
 
 @pytest.fixture(scope="session")
 def restore_cluster(new_bed, installed_disk):
     """A function that gives a bed the disks of its cluster, which is made once for these packages."""
-
-    def restore(bed):
-        def make(folder):
-            with new_bed(type(bed)) as first:
-                first.install(installed_disk)
-                first.make_cluster()
-                first.keep(folder)
-
-        sources = dict.fromkeys(map(inspect.getfile, (ReadmeBed, type(bed), upload_server)))
-        digest = digest_of([bytes(installed_disk), *(Path(source).read_bytes() for source in sources)])
-        bed.restore(kept(type(bed).__name__, digest, make))
-
-    return restore
+    return lambda bed: restore_kept_cluster(bed, installed_disk, new_bed)
 
 
 @pytest.fixture

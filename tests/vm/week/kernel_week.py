@@ -69,7 +69,7 @@ class KernelWeek(BaseWeek):
         self._chat: Optional[Chat] = None
 
     def begin(self) -> None:
-        self.timeout_s = float(self.active.read("/etc/opensvc/hb/monitor").split()[-1])
+        self.timeout_s = self.read_timeout_s()
         print(f"the timeout is {self.timeout_s:g} s")
         type_on(self.pair, ADD_SUDO_USER)
         argv = ["setpriv", "--pdeathsig", "KILL", *CLIENTS, f"{self.bed.service}={self._target}"]
@@ -77,6 +77,9 @@ class KernelWeek(BaseWeek):
             client = self.enter_context(subprocess.Popen([*self.bed.network.words, *argv], stdout=log))
         self.callback(client.kill)
         self.wait_until_protected()
+
+    def read_timeout_s(self) -> float:
+        return float(self.active.read("/etc/opensvc/hb/monitor").split()[-1])
 
     def open_chat(self) -> None:
         self._chat = self.enter_context(Chat(self.bed))
