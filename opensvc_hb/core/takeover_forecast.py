@@ -70,10 +70,16 @@ def unknown(cause: str, fix: str = "") -> Answer:
     return Answer(Readiness.UNKNOWN, cause, fix)
 
 
-def forecast_takeovers(state: NodeState, now: float, can_power_off: Mapping[str, bool]) -> dict[str, Answer]:
+def forecast_takeovers(
+    state: NodeState,
+    now: float,
+    can_power_off: Mapping[str, bool],
+    earlier: Optional[Mapping[str, Answer]] = None,
+) -> dict[str, Answer]:
     """Return this node's answer for each service with another node.
 
-    `can_power_off` has the last answer of each peer's fence devices.
+    `can_power_off` has the last answer of each peer's fence devices. A service that runs here may keep
+    its `earlier` answer, because no verdict uses that answer before the service has moved.
     """
     names = [name for name in state.instances if listed_peers(state, name)]
     if state.phase is not Phase.RUNNING:
@@ -83,6 +89,9 @@ def forecast_takeovers(state: NodeState, now: float, can_power_off: Mapping[str,
         its_services = [name for name, entry in peer.table.items() if entry.state in UP]
         if its_services and peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING):
             answers.update(_Takeover(state, peer, its_services, now, can_power_off).play())
+    unanswered = (state.instances[name] for name in names if name not in answers)
+    if earlier is not None and all(instance.state is State.STARTED for instance in unanswered):
+        return {**earlier, **answers}
     # The other services are judged as if a peer ran them. So the peers have an answer when a move ends.
     for peer in sorted(state.peers.values(), key=lambda peer: peer.liveness is not Liveness.ALIVE):
         rest = [

@@ -187,6 +187,7 @@ class Components:
     def _create_judges(self) -> None:
         """Create the components that compare the nodes, and exchange their findings."""
         self._adapt_commands = partial(reword, self._root, choose_agent(self._root).active)
+        self._judged_instances: object = None  # only the reports thread uses this field
         self._reports = ReportExchange(self.board, self._judge, self._adapt_commands, self._observe_soon)
         self._comparisons = NodeComparer(
             self.board,
@@ -561,7 +562,11 @@ class Components:
 
     def _judge(self, state: NodeState) -> ClusterVerdict:
         inputs = AlarmInput(state, boottime(), self._collect_problems(), self._sources.counters())
-        return judge_cluster(inputs, self._evidence(state))
+        former = self._reports.verdict
+        is_unchanged = state.instances is self._judged_instances
+        earlier_answers = former.lasting_answers if former is not None and is_unchanged else None
+        self._judged_instances = state.instances
+        return judge_cluster(inputs, replace(self._evidence(state), earlier_answers=earlier_answers))
 
     def _evidence(self, state: NodeState) -> Evidence:
         return replace(

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Callable, Optional
 
 from opensvc_hb.core.model import events as ev
-from opensvc_hb.core.model.effects import DrainLinks
-from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.effects import ArmGuardian, ArmTimer, DrainLinks, SendNow
+from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.peers.membership import drain_is_incomplete
 from opensvc_hb.core.peers.start_permit import renew_permit
@@ -27,6 +27,9 @@ from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 # While many actions run, results and heartbeats wait this long to be handled together.
 # Storing, announcing and acknowledging each result separately would take more CPU time than the actions do.
 BATCH_WAIT_S = 0.025
+# A regular heartbeat has an echo from each link: its slot is written, and the peers answer. On a quiet node
+# these events wait for this share of the time until the next timer, so that one turn handles them all.
+ECHO_WAIT_SHARE = 0.02
 # The links' threads have the same real-time priority as this one. On one processor they can send the last
 # turn's heartbeat only while this thread rests.
 BACKLOG_REST_S = 0.005
@@ -47,6 +50,7 @@ class EventLoop:
 
     def __post_init__(self) -> None:
         self._start_permit = StartPermit()
+        self._expects_echoes = False  # the last turn has only sent the regular heartbeat
 
     def run(self) -> str:
         """Run until the core says that the daemon may end; return its reason."""
@@ -57,6 +61,11 @@ class EventLoop:
                 inbox_items = self.inbox.take(min(wait_s, self.executor.quiet_left_s))
                 if not inbox_items and self.clock() < self.executor.timer_at:
                     self.executor.run_deferred()
+                    continue
+            elif self._expects_echoes:
+                self._expects_echoes = False
+                inbox_items = self.inbox.gather(ECHO_WAIT_SHARE * wait_s, self._is_echo)
+                if not inbox_items:
                     continue
             else:
                 inbox_items = self.inbox.take(wait_s)
@@ -76,12 +85,22 @@ class EventLoop:
         wait_s = min(BATCH_WAIT_S, self.executor.timer_at - self.clock())
         return [*batch, *self.inbox.gather(wait_s, _is_routine)]
 
+    def _is_echo(self, item: Item) -> bool:
+        """Tell whether an item has no news of a service. Runs in: the thread that puts the item."""
+        if isinstance(item, ev.BeatReceived):
+            peer = self.state.peers.get(item.beat.sender)
+            return peer is not None and item.beat.table_digest == peer.table_digest
+        return isinstance(item, ev.SlotWritten)
+
     def _process_events(self, events: list[ev.Event]) -> None:
         first_new_id = self.state.next_id
         self.state, effects = steps(self.state, events, self.clock())
         self._start_permit = renew_permit(self._start_permit, self.state, first_new_id)
         self.executor.update_permit(self._start_permit)  # first, because earlier starts may still be queued
         self.executor.perform(effects)
+        effect_types = set(map(type, effects)) - {ArmGuardian, ArmTimer}
+        is_regular_beat = isinstance(events[0], ev.Ticked) and effect_types == {SendNow}
+        self._expects_echoes = is_regular_beat and _is_quiet(self.state)
         if any(isinstance(effect, DrainLinks) for effect in effects):
             return  # the state is published in the next iteration, once the links reply or time out
         self.publish(self.state)
@@ -116,6 +135,13 @@ class EventLoop:
         elif isinstance(inbox_item, ev.StartWaits):
             self.executor.action_pending(inbox_item.action_id)
         return None if isinstance(inbox_item, (StoreDue, JournalFlushDue, GuardianUpdate)) else inbox_item
+
+
+def _is_quiet(state: NodeState) -> bool:
+    """Tell whether no claim and no lost lease waits for an echo."""
+    if state.lease.is_expired or state.lease.recheck is not None:
+        return False
+    return all(peer.liveness is Liveness.ALIVE for peer in state.peers.values())
 
 
 def _is_routine(inbox_item: Item) -> bool:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import fnmatch
 import os
 import stat
 from pathlib import Path
@@ -99,13 +100,23 @@ def read_file_tail(file: BinaryIO, max_bytes: int) -> bytes:
 
 def truncate_output_files(root: Root) -> None:
     """Empty each output that exceeds its limit, and keep its end in FILE.old; its program appends again."""
-    for path in (*root.outputs.glob("svc_*.log"), *root.log.glob("*.docker.log"), root.log / "hb.daemon.log"):
+    paths = [*_paths_in(root.outputs, "svc_*.log"), *_paths_in(root.log, "*.docker.log")]
+    for path in (*paths, f"{root.log}/hb.daemon.log"):
         with contextlib.suppress(OSError, WriteError):
-            if path.lstat().st_size > OUTPUT_BYTES_MAX:
+            if os.lstat(path).st_size > OUTPUT_BYTES_MAX:
                 with os.fdopen(os.open(path, os.O_RDWR | os.O_NOFOLLOW), "r+b") as output_file:
                     tail = read_file_tail(output_file, TAIL_BYTES)
                     output_file.truncate(0)  # truncate first: a full disk has no room for the copy
                 replace_file(Path(f"{path}.old"), tail, LOG_MODE)
+
+
+def _paths_in(folder: Path, pattern: str) -> list[str]:
+    """Return the matching entries of a folder. `Path.glob` is too slow for each few seconds."""
+    try:
+        names = os.listdir(folder)  # noqa: PTH208  # only the names are needed
+    except OSError:
+        return []
+    return [f"{folder}/{name}" for name in fnmatch.filter(names, pattern)]
 
 
 def _is_private_folder(path: Path) -> bool:

@@ -16,7 +16,7 @@ from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.core.model.states import State
-from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers
+from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers, not_ready
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
@@ -414,3 +414,25 @@ def test_spare_is_ready_only_if_the_running_node_has_copied_to_its_present_daemo
         judge_cluster(spare, replace(evidence_of(cluster.world, "deb2"), reports={"deb1": report})),
     )
     assert [verdict.services["app"].protection.value for verdict in verdicts] == [protection] * 2
+
+
+def test_earlier_answers_stand_in_only_for_services_that_run_here():
+    cluster = Cluster()
+    earlier = {"app": not_ready("earlier"), "db": not_ready("earlier")}
+    active, spare = cluster.inputs("deb1"), cluster.inputs("deb2")
+    assert forecast_takeovers(active.state, active.now, {}, earlier) == earlier
+    assert forecast_takeovers(spare.state, spare.now, {}, earlier) == {"app": READY, "db": READY}
+    cluster.do("off db on deb1")
+    active = cluster.inputs("deb1")
+    assert earlier["db"] not in forecast_takeovers(active.state, active.now, {}, earlier).values()
+
+
+def test_answers_last_only_while_all_is_well():
+    cluster = Cluster()
+
+    def lasting_answers():
+        return judge_cluster(cluster.inputs("deb1"), evidence_of(cluster.world, "deb1")).lasting_answers
+
+    assert lasting_answers() == {"app": READY, "db": READY}
+    cluster.do("freeze-stop app on deb2")
+    assert lasting_answers() is None

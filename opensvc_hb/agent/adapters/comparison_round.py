@@ -21,6 +21,7 @@ from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.mount_points import MountPoints, rules_file
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
@@ -122,7 +123,7 @@ class _Round:
         if is_svc_busy(self._root, svcname):
             return
         with contextlib.suppress(*DRIVER_ERRORS):  # the status reports a driver's error
-            for resource in self._moving_resources(svcname):
+            for resource in _moving_resources(self._loader.service(svcname)):
                 if isinstance(resource, _Maintained):
                     resource.maintain()
 
@@ -156,7 +157,7 @@ class _Round:
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
                 self.local_data.append(undeclared_use(svcname, text, is_data=True))
             self.local_data += named_data_findings(self._root, config, holdings, comparison.section)
-            return replace(comparison.describe(), disks=self._note_own_disks(svcname))
+            return replace(comparison.describe(), disks=_note_own_disks(comparison.service))
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))
 
@@ -195,26 +196,12 @@ class _Round:
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return [not_compared(self._failure_text(error))]
 
-    def _note_own_disks(self, svcname: str) -> dict[str, UsedDisk]:
-        """Remember and return the disks that a service has mounted here."""
-        disks = {}
-        for resource in self._moving_resources(svcname):
-            disk = resource.used_disk()
-            if disk is not None:
-                resource.note_used_disk(disk)
-                disks[resource.rid] = disk
-        return disks
-
     def _note_disks(self, svcname: str, disks: Mapping[str, UsedDisk]) -> None:
         if not disks:
             return
-        for resource in self._moving_resources(svcname):
+        for resource in _moving_resources(self._loader.service(svcname)):
             if resource.rid in disks:
                 resource.note_used_disk(disks[resource.rid])
-
-    def _moving_resources(self, svcname: str) -> list[Resource]:
-        """A standby resource is up on each node, and so has a disk on each."""
-        return [member.resource for member in self._loader.service(svcname).enabled if not member.standby]
 
     def _comparison(self, svcname: str) -> NodeComparison:
         holdings = self._tasks.holdings.get(svcname, ())
@@ -223,3 +210,19 @@ class _Round:
     def _failure_text(self, error: BaseException) -> str:
         cause = str(error).partition("\n")[0] if isinstance(error, HbError) else format_fault(error)
         return f"the nodes were not compared: {self._loader.node}: {cause}"
+
+
+def _note_own_disks(service: Service) -> dict[str, UsedDisk]:
+    """Remember and return the disks that a service has mounted here."""
+    disks = {}
+    for resource in _moving_resources(service):
+        disk = resource.used_disk()
+        if disk is not None:
+            resource.note_used_disk(disk)
+            disks[resource.rid] = disk
+    return disks
+
+
+def _moving_resources(service: Service) -> list[Resource]:
+    """A standby resource is up on each node, and so has a disk on each."""
+    return [member.resource for member in service.enabled if not member.standby]

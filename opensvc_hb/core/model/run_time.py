@@ -26,7 +26,7 @@ class RunTime:
     @property
     def lost_s(self) -> int:
         """For how long this node has run, and no longer knows of it."""
-        return 0 if self.own_s is None else self.announced_s - self.own_s
+        return 0 if self.own_s is None or self.own_s > self.remembered_s else self.remembered_s - self.own_s
 
     @property
     def is_restored(self) -> bool:

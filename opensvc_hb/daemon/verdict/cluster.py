@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import UP, State
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import unfreeze_words
-from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not_ready, unknown
+from opensvc_hb.core.takeover_forecast import Answer, Readiness, forecast_takeovers, not_ready, unknown
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.verdict.cables import tied_to_cable
@@ -46,6 +46,13 @@ class ClusterVerdict:
     services: Mapping[str, ServiceVerdict]
     own_report: NodeReport
     own_alarms: Sequence[Finding]  # the alarms of which this node sends notifications
+
+    @property
+    def lasting_answers(self) -> Optional[Mapping[str, Answer]]:
+        """This node's answers if all is well, and if it is ready for each service; otherwise None."""
+        answers = {name: service.answer for name, service in self.own_report.services.items()}
+        is_ready = all(answer.readiness is Readiness.READY for answer in answers.values())
+        return answers if is_ready and not self.findings else None
 
 
 def judge_cluster(inputs: AlarmInput, evidence: Evidence) -> ClusterVerdict:
@@ -80,7 +87,7 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
     state = inputs.state
     node = state.config.node
     can_power_off = {peer: status.can_power_off for peer, status in inputs.problems.fences.items()}
-    answers = forecast_takeovers(state, inputs.now, can_power_off)
+    answers = forecast_takeovers(state, inputs.now, can_power_off, evidence.earlier_answers)
     services = {}
     for name, instance in state.instances.items():
         service = state.config.services[name]

@@ -49,6 +49,8 @@ class Evidence:
     is_overdue: bool = False  # whether this node's checks are too old
     accepted: frozenset[str] = frozenset()  # `accept_unprotected` of hb.conf
     health_warns_of: HealthScope = HealthScope.ALL  # that setting of hb.conf
+    # This node's last answers, if the services that run here may keep theirs.
+    earlier_answers: Optional[Mapping[str, Answer]] = None
 
 
 class Protection(enum.Enum):

@@ -52,6 +52,7 @@ class DirectoryWatch(Worker):
     on_ready: Callable[[], None] = lambda: None  # called there if a change may have come before the watches
     extra_directories: Callable[[], Sequence[Path]] = tuple  # returns further directories, which may change
     name: str = "service-files"
+    sees_writes: bool = True  # False if only the names of the files matter
 
     close_wait_s = 2.0
 
@@ -103,7 +104,8 @@ class DirectoryWatch(Worker):
             if inotify_fd < 0:
                 raise OSError(f"inotify: {last_error().strerror}")
             self._inotify_fd = inotify_fd
+        mask = _MASK if self.sees_writes else _MASK & ~_IN_CLOSE_WRITE
         for directory in (*self.directories, *self.extra_directories()):  # watching twice is harmless
-            result = libc().inotify_add_watch(self._inotify_fd, os.fsencode(directory), _MASK)
+            result = libc().inotify_add_watch(self._inotify_fd, os.fsencode(directory), mask)
             if result < 0 and directory.is_dir():
                 raise OSError(f"inotify: {directory}: {last_error().strerror}")

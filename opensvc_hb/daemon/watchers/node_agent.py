@@ -36,8 +36,10 @@ class NodeAgent:
         self._lock = threading.Lock()
         self._services: Mapping[str, Service] = {}
         self._reported_flags: Optional[AgentFlagsSeen] = None
+        # The embedded agent's flags lie next to files that the daemon writes all the time.
+        sees_writes = self._agent is not None
         self.flag_watch = DirectoryWatch(
-            (), self._report_frozen, self._report_frozen, self._flag_directories, "frozen-flags"
+            (), self._report_frozen, self._report_frozen, self._flag_directories, "frozen-flags", sees_writes
         )
 
     @property

@@ -117,6 +117,8 @@ class StrayWatch(Worker):
 
     def _listed(self, holdings: Sequence[Holding]) -> frozenset[Holding]:
         """Return the mount points and addresses that the kernel lists."""
+        if not holdings:
+            return frozenset()
         node_holdings = NodeHoldings(runtime=self.runtime, network=read_network)
         listable = (holding for holding in holdings if holding.kind is not HoldingKind.DEVICE)
         return frozenset(node_holdings.still_held(listable))

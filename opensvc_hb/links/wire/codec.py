@@ -186,7 +186,9 @@ class Sealer:
         doc_piece_count = 0 if is_new_table or beat.is_name_query else most
         datagrams = [self._seal_datagram(encoded_head, piece) for piece in islice(frames, doc_piece_count)]
         if not with_table or beat.table is None:
-            return datagrams or [self._seal_datagram(self._encode_head(beat, room_bytes, limit_bytes), b"")]
+            if not datagrams and len(encoded_head) > room_bytes:
+                encoded_head = self._encode_head(beat, room_bytes, limit_bytes)
+            return datagrams or [self._seal_datagram(encoded_head, b"")]
         piece_offset = 0
         while True:
             datagram, piece_offset = self.seal_piece(beat, piece_offset, limit_bytes)

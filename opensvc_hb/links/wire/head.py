@@ -15,6 +15,7 @@ flag is encoded as a `Ack` of a node with an impossible name: `_EXTRAS_NODE`.
 
 from __future__ import annotations
 
+import functools
 import math
 import struct
 from typing import Any, Optional, Sequence
@@ -164,6 +165,7 @@ def _encode_lease_bits(beat: Beat) -> bytes:
     return _ACK.pack(acquired_bits, unreadable_bits)
 
 
+@functools.lru_cache(maxsize=16)  # each link brings the same head
 def decode_head(raw_bytes: bytes, sender: str) -> Beat:
     """Return the beat without its table."""
     reader = _ByteReader(raw_bytes)

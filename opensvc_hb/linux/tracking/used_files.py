@@ -64,7 +64,7 @@ class UsedFiles:
         self._is_wanted = is_wanted
         self._other_mounts = []
         for mount in mounts:
-            is_the_nodes = is_node_folder(mount.mount_point) and is_disk_type(mount.fs_type)
+            is_the_nodes = is_disk_type(mount.fs_type) and is_node_folder(mount.mount_point)
             if mount.mount_point != "/" and not is_the_nodes:
                 self._other_mounts.append(mount.mount_point)
 

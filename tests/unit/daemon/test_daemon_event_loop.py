@@ -9,7 +9,14 @@ import threading
 import pytest
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatReceived, LinkDrained, LinkWorks
+from opensvc_hb.core.model.events import (
+    ActionFinished,
+    ActionResult,
+    BeatReceived,
+    LinkDrained,
+    LinkWorks,
+    SlotWritten,
+)
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
@@ -132,6 +139,40 @@ def test_results_are_stored_in_batches_while_many_actions_run(acts_on, verb):
     inbox.put(ends[0])
     EventLoop(state, inbox, hands, lambda: NOW, lambda _state: None, lambda: None).run()
     assert len(gathered) == (acts_on > FEW_ACTIONS)
+
+
+@pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.UNKNOWN])
+def test_only_the_echoes_of_a_regular_heartbeat_wait_and_only_on_a_quiet_node(liveness):
+    config = make_config()
+    entries = [make_entry(State.STOPPED)]
+    peer = make_peer(config, entries, liveness)
+    state = make_node(config, [make_instance(State.FROZEN_STOP)], peer, next_beat_at=NOW)
+    link_id = config.links_from(peer.node)[0].id
+    written = SlotWritten(link_id, 7, 201, NOW)
+    answer = BeatReceived(link_id, make_beat(config, entries))
+    news = BeatReceived(link_id, make_beat(config, [make_entry(State.STARTING)]))
+    waits_s, turns = [], []
+
+    class Gathering(Inbox):
+        def take(self, timeout_s):
+            return [answer] if turns else []
+
+        def gather(self, wait_s, is_deferrable):
+            waits_s.append(wait_s)
+            items = (written, answer, news, LinkDrained(link_id, 1))
+            assert [item for item in items if is_deferrable(item)] == [written, answer]
+            return [answer]
+
+    class Counting(Hands):
+        def perform(self, effects):
+            turns.append(effects)
+            self.timer_at = next(effect.at for effect in effects if isinstance(effect, fx.ArmTimer))
+            self.exit_reason = "it is over" if len(turns) == 3 else None
+
+    EventLoop(state, Gathering(), Counting(), lambda: NOW, lambda _state: None, lambda: None).run()
+    assert any(isinstance(effect, fx.SendNow) for effect in turns[0])
+    assert len(waits_s) == (liveness is Liveness.ALIVE)
+    assert all(0 < wait_s < config.beat_interval_s / 40 for wait_s in waits_s)
 
 
 @pytest.mark.parametrize("processors", [1, 2])

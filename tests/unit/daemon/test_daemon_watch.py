@@ -1,6 +1,7 @@
 """The daemon's watch over its configuration directory."""
 
 import queue
+import select
 import shutil
 import threading
 
@@ -10,6 +11,7 @@ from opensvc_hb.daemon.watchers import inotify as watch_module
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
 from opensvc_hb.linux.managers.unit_drop_ins import DiskBlock, DropIns
+from opensvc_hb.linux.wakeup import poll_one
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from tests.unit.fake_systemd import FakeSystemd
@@ -27,6 +29,17 @@ def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
 
     wait_for(is_reported, "the change to be reported")
     watch.close()
+
+
+def test_watch_of_names_is_woken_by_a_new_file_but_not_by_a_write(tmp_path):
+    (tmp_path / "hb.run-time").touch()
+    watch = DirectoryWatch((tmp_path,), lambda: None, sees_writes=False)
+    watch.step()
+    (tmp_path / "hb.run-time").write_text("10")
+    assert not poll_one(watch._inotify_fd, select.POLLIN, 0)
+    (tmp_path / "FROZEN").touch()
+    assert poll_one(watch._inotify_fd, select.POLLIN, 0)
+    watch.finish()
 
 
 def test_change_whose_handling_fails_is_reported_again(tmp_path):
