@@ -104,9 +104,9 @@ vm-clean: ## remove the image of the VM tier's machines and the kept clusters (u
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
 	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
-bench: venv setup-slow ## every figure of docs/5-reference/performance.md, next to Pacemaker (root; two hours; FULL=1: more samples; AGENT=DIR)
+bench: venv setup-slow ## measure and write the tables of docs/5-reference/performance.md (root; an hour; PART=, FULL=1, AGENT=DIR)
 	@tests/bench/install-peers
-	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
+	$(BIN)/python tests/bench/bench.py --document $(PART) $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 
 docs: venv ## write what follows from the code: rules, alarms, safety, limits, svc.env(5), the version in all packages
 	$(BIN)/python packaging/write-version

@@ -1,26 +1,21 @@
-"""`make bench`: every figure of docs/5-reference/performance.md, next to Pacemaker and keepalived.
+"""`make bench`: the tables of docs/5-reference/performance.md, next to Pacemaker and keepalived.
 
-    bench.py                      the benchmarks of that page; with --full, three times as many samples
-    bench.py takeover --services 1 --timeout 0.3 --repeat 5 --software opensvc_hb,keepalived
+    bench.py                 each benchmark of that page that has not finished for this code and these options
+    bench.py idle rented     only these, even if they have finished
     bench.py faults --application unit --fault crash,cable --software opensvc_hb,manager
-    bench.py --table FILE...      print the table of earlier runs
-    bench.py --document FILE...   put their tables into docs/5-reference/performance.md
 
-Prints a table, and writes all samples as JSON (build/bench/). Ours and the others run in
-turn, in the same kind of nodes (`tests/lab`), by the same code. Needs root. Exits 0 when all was
-measured, whether or not the targets were met; 1 when something could not be measured.
+Prints a table for each benchmark, and keeps its samples as JSON (build/bench/). Needs root. Exits 0 when all
+was measured, whether or not the targets were met; 1 when something could not be measured.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import shutil
-import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Callable, Collection, Sequence
+from typing import Callable, Collection, Mapping, Sequence
 
 from tests.bench import figures, product
 from tests.bench.benchmarks import BENCHMARKS
@@ -33,13 +28,13 @@ from tests.bench.keepalived import Keepalived
 from tests.bench.pacemaker import Pacemaker
 from tests.bench.plan import AT_ONCE, Plan, column_of, say
 from tests.nodes import LabError
+from tests.vm.image import digest_of
 
 TREE = Path(__file__).resolve().parents[2]
 RESULTS = TREE / "build/bench"
+PAGE = TREE / "docs/5-reference/performance.md"
 SOFTWARE = (Opensvc, Pacemaker, Keepalived)
-REFERENCES = {"none": figures.NO_CLUSTER, "release": figures.RELEASE, "manager": figures.MANAGER}
-"""The further columns that `--software` can name."""
-NAMES = (*(kind.name for kind in SOFTWARE), *REFERENCES, "agent")
+NAMES = (*(kind.name for kind in SOFTWARE), "manager", "agent")
 
 
 def parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -62,10 +57,7 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
         "--agent", type=Path, action="append", default=[], metavar="DIR", help="a real agent, for faults"
     )
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help=f"sites for faults and week; {AT_ONCE}")
-    parser.add_argument("--output", type=Path, help=f"JSON; default {RESULTS}/BENCHMARKS.json")
-    earlier = "earlier runs; of what was measured again, the last one"
-    parser.add_argument("--table", type=Path, nargs="+", metavar="FILE", help=f"print {earlier}")
-    parser.add_argument("--document", type=Path, nargs="+", metavar="FILE", help="the same, into the docs")
+    parser.add_argument("--document", action="store_true", help="write each finished table into that page")
     options = parser.parse_args(argv)
     for name in options.benchmarks:
         if name not in BENCHMARKS:
@@ -92,23 +84,9 @@ def _numbers(kind: Callable[[str], float]) -> Callable[[str], tuple[float, ...]]
     return lambda text: tuple(kind(part) for part in text.split(","))
 
 
-def read_runs(paths: Sequence[Path]) -> Results:
-    """Return earlier runs as one; a goal may compare figures of two of them."""
-    results = figures.joined([figures.read(path) for path in paths])
-    return Results(results.machine, with_goals(results.figures))
-
-
 def main(argv: Sequence[str]) -> int:
-    """Run benchmarks, or show those that were run."""
+    """Install the product, and run the benchmarks on it."""
     options = parse(argv)
-    if options.table:
-        print(figures.text_table(read_runs(options.table)), end="")
-        return 0
-    if options.document:
-        results = read_runs(options.document)
-        page = TREE / "docs/5-reference/performance.md"
-        page.write_text(figures.documented(page.read_text(), results))
-        return 0
     if os.geteuid() != 0:
         print("bench: the nodes are namespaces of this machine, which only root can make", file=sys.stderr)
         return 1
@@ -124,7 +102,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def installed_versions(wanted: Sequence[str]) -> dict[str, str]:
-    """Return the versions of the software that takes part, by its column, and docker's."""
+    """Return the versions of the software that takes part, by its column."""
     versions = {}
     for kind in SOFTWARE:
         if not wanted or kind.name in wanted:
@@ -133,46 +111,56 @@ def installed_versions(wanted: Sequence[str]) -> dict[str, str]:
                 versions[column_of(kind)] = version
             else:
                 say(f"{kind.name} is not installed: not compared")
-    if shutil.which("dockerd"):
-        versions["Docker"] = (
-            subprocess.check_output(["dockerd", "--version"], text=True).split()[2].strip(",")
-        )
     return versions
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the chosen benchmarks, and print their table; return the exit status."""
+    """Run the chosen benchmarks, and print their tables; return the exit status."""
     versions = installed_versions(options.software)
-    references = [column for name, column in REFERENCES.items() if name in (options.software or NAMES)]
-    plan = Plan(
-        (*versions, *references),
-        options.full,
-        options.services,
-        options.timeout,
-        options.repeat,
-        options.application,
-        options.fault,
-        tuple(tree.resolve() for tree in options.agent),
-        options.at_once,
-    )
-    machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
-    path = options.output or RESULTS / f"{'-'.join(options.benchmarks) or 'all'}.json"
+    has_manager = "manager" in (options.software or NAMES)
+    failures = []
     for name in options.benchmarks or figures.DOCUMENTED:
-        BENCHMARKS[name](plan)
-        facts = {
-            **machine,
-            "a million rounds of a loop": figures.loop_text(plan.speeds_s or [figures.loop_s()]),
-            "processor time taken by the host": figures.taken_text(time_before, processor_time()),
-            "duration": f"{(time.monotonic() - began_at) / 60:.0f} min",
-        }
-        figures.write(Results(facts, with_goals(plan.figures)), path)
-    results = figures.read(path)
-    print(figures.text_table(results))
-    aimed_at = sum(figure.target is not None for figure in results.figures)
-    print(f"{len(results.missed)} of {aimed_at} targets missed; {path}")
-    for failure in plan.failures:
+        plan = Plan(
+            (*versions, figures.MANAGER) if has_manager else tuple(versions),
+            options.full,
+            options.services,
+            options.timeout,
+            options.repeat,
+            options.application,
+            options.fault,
+            tuple(tree.resolve() for tree in options.agent),
+            options.at_once,
+        )
+        path = RESULTS / f"{name}-{digest_of([product.source_digest(), repr(plan).encode()])}.json"
+        if options.benchmarks or not path.exists():
+            results = measure(name, plan, versions)
+            path = path.with_suffix(".unfinished.json") if plan.failures else path
+            figures.write(results, path)
+        else:
+            say(f"{name} has finished earlier; to repeat it: make bench PART={name}")
+            results = figures.read(path)
+        aimed_at = sum(figure.target is not None for figure in results.figures)
+        print(f"{figures.text_table(results)}{len(results.missed)} of {aimed_at} targets missed; {path}\n")
+        if options.document and name in figures.DOCUMENTED and not plan.failures:
+            PAGE.write_text(figures.documented(PAGE.read_text(), name, results))
+        failures += plan.failures
+    for failure in failures:
         print(f"not measured: {failure}")
-    return 1 if plan.failures else 0
+    return 1 if failures else 0
+
+
+def measure(name: str, plan: Plan, versions: Mapping[str, str]) -> Results:
+    """Run one benchmark; its failures are in the plan afterwards."""
+    machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
+    with plan.attempt(name):
+        BENCHMARKS[name](plan)
+    facts = {
+        **machine,
+        "a million rounds of a loop": figures.loop_text(plan.speeds_s),
+        "processor time taken by the host": figures.taken_text(time_before, processor_time()),
+        "duration": f"{(time.monotonic() - began_at) / 60:.0f} min",
+    }
+    return Results(facts, with_goals(plan.figures))
 
 
 if __name__ == "__main__":

@@ -14,11 +14,9 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Sequence
 
-from opensvc_hb.core.model.config import beat_interval_for
 from tests.bench.bench_service import BenchService, service_names
 from tests.bench.readiness import is_ready
 from tests.bench.stamps import Stamps
-from tests.bench.wire import Wire
 from tests.lab.lab import Lab, Node
 from tests.nodes import LabError
 
@@ -59,7 +57,6 @@ class Cluster(ABC):
     """Kind of the frames by which a node shows that it lives."""
     cables = 2
     with_disk = False
-    lab_class = BenchLab
 
     def __init__(self, count: int, timeout_s: float) -> None:
         self.count = count
@@ -69,7 +66,7 @@ class Cluster(ABC):
         self._directory.chmod(0o755)
         self.stamps = Stamps(self._directory / "fifo")
         try:
-            self.lab = self.lab_class(self._directory / "lab", self.cables, self.with_disk)
+            self.lab = BenchLab(self._directory / "lab", self.cables, self.with_disk)
         except BaseException:
             self._remove()
             raise
@@ -94,16 +91,6 @@ class Cluster(ABC):
     def version(cls) -> str:
         """Return its version, "" when it is not installed."""
 
-    @property
-    def detection_s(self) -> float:
-        """Return the silence after which it is configured to call a node dead, exactly."""
-        return self.timeout_s
-
-    @property
-    def beat_interval_s(self) -> float:
-        """Return the pause between two signs of life."""
-        return min(1.0, self.timeout_s / 5)
-
     @abstractmethod
     def begin(self) -> None:
         """Configure both nodes and run all services on n1; returns when n2 is ready to take over."""
@@ -111,31 +98,6 @@ class Cluster(ABC):
     @abstractmethod
     def start_node(self, name: str) -> None:
         """Start the software on a node that has just booted; returns when it is ready to take over."""
-
-    @abstractmethod
-    def stop_in_order(self, node: Node) -> None:
-        """Have a node leave in order; may return before its services have stopped."""
-
-    @abstractmethod
-    def switch(self, node: Node) -> None:
-        """Move all services from a node to the other in order; may return before that is done."""
-
-    @abstractmethod
-    def after_switch(self, node: Node) -> None:
-        """Make the node that was switched from ready to take over again."""
-
-    def begin_cold(self) -> float:
-        """Have n1 start all services as soon as it can; return when the software was started."""
-        begun_at = now_s()
-        self.begin()
-        return begun_at
-
-    def after_power_cut(self) -> None:  # noqa: B027  # only a plain script needs this call
-        """Let the other node learn of a power cut; cluster software notices it by itself."""
-
-    def timeout_ended_at(self, wire: Wire, dead: Node) -> float:
-        """Return when a node had been silent for the timeout."""
-        return wire.last(dead.number, self.frames) + self.detection_s
 
     def return_node(self, name: str) -> None:
         """Boot a node that was killed, and make it ready to take over."""
@@ -156,15 +118,10 @@ class Opensvc(Cluster):
 
         return __version__
 
-    @property
-    def beat_interval_s(self) -> float:
-        """Return the pause between two beats of a node that runs services."""
-        return beat_interval_for((self.timeout_s,))
-
     def configure(self) -> None:
         """Write the files of the cluster and of its services on both nodes."""
         services = [BenchService(name, self.stamps.fifo) for name in self.services]
-        self.lab.configure(self.timeout_s, services, more=self._settings())
+        self.lab.configure(self.timeout_s, services)
 
     def begin(self) -> None:
         """Configure, start, and hand all services over, to n1 first."""
@@ -177,19 +134,6 @@ class Opensvc(Cluster):
         self._wait_own(n1, "STARTED")
         n2.hbmgr("unfreeze", "--all", timeout_s=READY_LIMIT_S).check()
         self._wait_ready(n2)
-
-    def begin_cold(self) -> float:
-        """Start both daemons, and unfreeze all services at once."""
-        self.configure()
-        begun_at = now_s()
-        self.lab.start_daemons()
-        for node in self.lab.nodes:
-            node.hbmgr("unfreeze", "--all", timeout_s=READY_LIMIT_S).check()
-        return begun_at
-
-    def _settings(self) -> str:
-        """Return more lines of hb.conf."""
-        return ""
 
     def _status(self, node: Node) -> dict:
         return node.hbmgr("status", "--format", "json").json()
@@ -230,26 +174,9 @@ class Opensvc(Cluster):
         node.start_daemon()
         self._wait_ready(node)
 
-    def stop_in_order(self, node: Node) -> None:
-        """`hbmgr leave`: what a halt of the node does."""
-        node.spawn([*hbmgr(), "leave"])
-
-    def switch(self, node: Node) -> None:
-        """`hbmgr switch --all`."""
-        node.spawn([*hbmgr(), "switch", "--all"])
-
-    def after_switch(self, node: Node) -> None:
-        """Wait until both nodes see it."""
-        self._wait_ready(node)
-
 
 class OpensvcWithDisk(Opensvc):
     """opensvc_hb, over two networks and a shared disk, hence with the lease."""
 
     name = "opensvc_hb with disk"
     with_disk = True
-
-
-def hbmgr() -> tuple[str, ...]:
-    """Return how a node calls hbmgr."""
-    return (sys.executable, "-m", "opensvc_hb.cli.hbmgr")

@@ -25,16 +25,14 @@ OUR_COLUMNS = (OURS, AGENT_1, AGENT_2)
 MANAGER = "systemd or docker alone"
 PACEMAKER = "Pacemaker"
 KEEPALIVED = "keepalived"
-RELEASE = "release 7873d9f8"
-NO_CLUSTER = "no cluster"  # a plain script that does the same work
-OUR_SHARE = "our share"  # our time minus that of the plain script
+NO_CLUSTER = "no cluster"  # a figure of the machine itself
 USUAL_SIZE = "usual size"
 MANY_SERVICES = "100 services"
 MANY_NODES = "16 nodes"
 FULL_JOURNAL = "full journal"
 COLUMNS = (
     *OUR_COLUMNS,
-    *(MANAGER, PACEMAKER, KEEPALIVED, RELEASE, NO_CLUSTER, OUR_SHARE),
+    *(MANAGER, PACEMAKER, KEEPALIVED, NO_CLUSTER),
     *(USUAL_SIZE, MANY_SERVICES, MANY_NODES, FULL_JOURNAL),
 )
 """A table has those of these columns for which it has figures."""
@@ -189,17 +187,6 @@ def read(path: Path) -> Results:
     return Results(document["machine"], figures)
 
 
-def joined(runs: Sequence[Results]) -> Results:
-    """Return several runs as one: what a later run measured again replaces what an earlier one had."""
-    names = dict.fromkeys(name for run in runs for name in run.machine)
-    machine = {
-        name: " / ".join(dict.fromkeys(run.machine[name] for run in runs if name in run.machine))
-        for name in names
-    }
-    figures = {(f.benchmark, f.case, f.what, f.software): f for run in runs for f in run.figures}
-    return Results(machine, tuple(figures.values()))
-
-
 def number(value: float) -> str:
     """Return a number with three significant digits, and no exponent."""
     if math.isinf(value):
@@ -232,7 +219,7 @@ def ratio_text(figure: Figure, figures: Sequence[Figure]) -> str:
         f"{number(figure.median / other.median)} x {other.software}"
         for other in figures
         if (other.benchmark, other.case, other.what) == same
-        and other.software not in (OURS, OUR_SHARE)
+        and other.software != OURS
         and 0 < other.median < math.inf
         and 0 < figure.median < math.inf
     ]
@@ -306,50 +293,22 @@ def markdown_table(figures: Sequence[Figure]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def week_table(figures: Sequence[Figure]) -> str:
-    """Return a table with a row for each event, and with the cluster and the plain server for each client."""
-    clients = dict.fromkeys(figure.what for figure in figures)
-    columns = [(client, software) for client in clients for software in (OURS, MANAGER)]
-    by_event: dict[str, dict[tuple[str, str], Figure]] = {}
-    for figure in figures:
-        by_event.setdefault(figure.case, {})[figure.what, figure.software] = figure
-    titles = (f"{client}, {'cluster' if software == OURS else 'plain'}" for client, software in columns)
-    lines = [f"| | {' | '.join(titles)} | samples |", "|---|" + "--:|" * (len(columns) + 1)]
-    for event, by_column in by_event.items():
-        count = min(len(figure.samples) for figure in by_column.values())
-        lines.append(
-            f"| {event} | {' | '.join(cell(by_column.get(column)) for column in columns)} | {count} |"
-        )
-    return "\n".join(lines) + "\n"
-
-
-def machine_text(machine: Mapping[str, str]) -> str:
-    """Return the hardware and the versions of a run, as a line of the documentation."""
-    versions = "; ".join(f"{name} {machine[name]}" for name in (*COLUMNS, *TOOLS) if name in machine)
-    return f"Processors: {machine['cpus']}. Memory: {machine['memory']}.\n{versions}.\n"
-
-
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
-TOOLS = ("Python", "Docker")
-TABLES = {
-    "faults": ("faults",),
-    "week": ("week",),
-    "docker": ("docker",),
-    "cost": ("idle", "commands"),
-    "growth": ("growth",),
-}
-"""The tables of the documentation, and the benchmarks that each of them shows."""
-DOCUMENTED = tuple(benchmark for benchmarks in TABLES.values() for benchmark in benchmarks)
+DOCUMENTED = ("rented", "faults", "docker", "idle", "commands", "growth")
+"""The benchmarks that have a table in the documentation."""
 
 
-def documented(document: str, results: Results) -> str:
-    """Return a document with the machine of a run, and with the tables for which it has figures."""
-    for name, benchmarks in TABLES.items():
-        found = [figure for figure in results.figures if figure.benchmark in benchmarks]
-        if found:
-            table = week_table(found) if name == "week" else markdown_table(found)
-            document = with_table(document, table, name)
-    return with_table(document, machine_text(results.machine), "machine")
+def machine_text(results: Results) -> str:
+    """Return the hardware of a run, and the versions of its columns, as a line of the documentation."""
+    machine = results.machine
+    columns = {OURS, *(figure.software for figure in results.figures)}
+    versions = "; ".join(f"{name} {machine[name]}" for name in COLUMNS if name in columns and name in machine)
+    return f"Measured on {machine['cpus']} with {machine['memory']}: {versions}.\n"
+
+
+def documented(document: str, benchmark: str, results: Results) -> str:
+    """Return a document with the table of one benchmark, and with its machine."""
+    return with_table(document, f"{markdown_table(results.figures)}\n{machine_text(results)}", benchmark)
 
 
 def with_table(document: str, table: str, name: str) -> str:

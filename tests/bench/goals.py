@@ -1,4 +1,4 @@
-"""The goals after a fault, those that compare two figures of one run, and the column "our share". Pure.
+"""The goals after a fault, and those that compare two figures of one run. Pure.
 
 A figure gets a target only if all figures that it is compared with were measured.
 """
@@ -9,16 +9,9 @@ from dataclasses import dataclass, replace
 from typing import Optional, Sequence
 
 from tests.bench import figures
-from tests.bench.figures import MANAGER, NO_CLUSTER, OUR_SHARE, OURS, PACEMAKER, Figure, Target
+from tests.bench.figures import MANAGER, OURS, PACEMAKER, Figure, Target
 
-CUT_OF_MANY = "power cut, from the timeout to the last start"
-MOVE_OF_ONE = "moved, from the stop to the start"
-MOVE_OF_MANY = "moved, from the first stop to the last start"
-MEDIAN_AWAY = "moved, the time that the median service is away"
-LONGEST_AWAY = "moved, the longest time that a service is away"
-SHUTDOWN = "clean shutdown, from the stop to the start"
 PROCESSOR = "share of one processor"
-CUT = "power cut, after the timeout"
 
 POWER_CUT = "power cut"
 ONLY_WAITS = "power cut, and the client only waits for a message"
@@ -29,9 +22,6 @@ DISK = "the data disk fails"
 HANG = "the program hangs"
 FAILED_MOVE = "a move fails on the other node"
 
-# After a power cut, our share of the outage of a page or a database may be the larger of these two.
-SHARE_MS = 100.0
-SHARE_OF_WHOLE = 0.1
 DOCKER_FACTOR = 1.2  # of a plain start of docker, for the takeover of a docker host
 # How many times the usual work each size has. A journal adds none, so its factor only allows for noise.
 WORK = {figures.MANY_SERVICES: 10.0, figures.MANY_NODES: 8.0, figures.FULL_JOURNAL: 1.5}
@@ -62,25 +52,17 @@ def fault_target(what: str, timeout_s: float, has_agent: bool = False) -> Option
     return Target(limits_s[what]) if what in limits_s else None
 
 
-def with_goals(taken: Sequence[Figure]) -> tuple[Figure, ...]:
-    """Return the figures with their targets, and with our share of each time that a plain script has."""
-    measured = [figure for figure in taken if figure.software != OUR_SHARE]
+def with_goals(measured: Sequence[Figure]) -> tuple[Figure, ...]:
+    """Return the figures with their targets."""
     judged = []
     for figure in measured:
         bound = _bound_of(figure)
         judged.append(replace(figure, target=_target(figure, bound, measured)) if bound else figure)
-        plain = _find(measured, figure.row, NO_CLUSTER)
-        if figure.software == OURS and figure.unit and plain is not None:
-            judged.append(_our_share(figure, plain))
     return tuple(judged)
 
 
 def _find(measured: Sequence[Figure], row: str, column: str) -> Optional[Figure]:
     return next((figure for figure in measured if figure.row == row and figure.software == column), None)
-
-
-def _is_outage(figure: Figure) -> bool:
-    return figure.benchmark in ("outage", "database", "container") and figure.unit == "ms"
 
 
 def _bound_of(figure: Figure) -> Optional[Bound]:
@@ -99,7 +81,7 @@ def _bound_of(figure: Figure) -> Optional[Bound]:
         return Bound(OURS, margin=2.0)
     if figure.what == ONLY_WAITS:
         return Bound(figure.software, row=f"{figure.case}: {POWER_CUT}", margin=1.0)
-    if _is_outage(figure) or figure.row == f"100 services: {MOVE_OF_MANY}":
+    if figure.what == PROCESSOR:
         return Bound(PACEMAKER)
     return None
 
@@ -107,10 +89,3 @@ def _bound_of(figure: Figure) -> Optional[Bound]:
 def _target(figure: Figure, bound: Bound, measured: Sequence[Figure]) -> Optional[Target]:
     other = _find(measured, bound.row or figure.row, bound.column)
     return None if other is None else Target(bound.factor * other.median + bound.margin)
-
-
-def _our_share(ours: Figure, plain: Figure) -> Figure:
-    samples = tuple(sample - plain.median for sample in ours.samples)
-    has_goal = ours.what == CUT and ours.benchmark in ("outage", "database")
-    target = Target(max(SHARE_MS, SHARE_OF_WHOLE * ours.median)) if has_goal else None
-    return replace(ours, software=OUR_SHARE, samples=samples, target=target)

@@ -6,14 +6,16 @@ import os
 import time
 from typing import Sequence
 
+from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX
+from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S
 from tests.bench.clusters import Cluster, now_s
 from tests.lab.machine import Machine
 from tests.lab.programs import node_init
 
 SETTLE_S = 65.0
 """What a cluster does once, as it begins, is no part of it: a minute later ours reads its files again."""
-WATCH_S = 110.0
-"""Ours checks each service once in 55 s, and Pacemaker once in 90 s."""
+WATCH_S = STATUS_INTERVALS_MAX * STATUS_INTERVAL_S
+"""Whole periods of the checks, and the longest time between two comparisons of our nodes."""
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 

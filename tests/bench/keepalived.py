@@ -10,7 +10,6 @@ since Keepalived refuses one without.
 from __future__ import annotations
 
 import shutil
-import signal
 import subprocess
 
 from tests.bench.bench_service import notify_text
@@ -40,16 +39,6 @@ class Keepalived(Cluster):
             return ""
         result = subprocess.run(["keepalived", "--version"], capture_output=True, text=True, check=False)
         return result.stderr.split()[1].lstrip("v")
-
-    @property
-    def detection_s(self) -> float:
-        """Three intervals and the skew: RFC 5798, Master_Down_Interval."""
-        return self._interval_s * (3 + (256 - PRIORITY) / 256)
-
-    @property
-    def beat_interval_s(self) -> float:
-        """The advertisement interval."""
-        return self._interval_s
 
     def begin(self) -> None:
         """Start n1 alone, so that it becomes master of all, then n2."""
@@ -99,19 +88,6 @@ class Keepalived(Cluster):
             f"keepalived on {name} is backup for all",
             limit_s=READY_LIMIT_S,
         )
-
-    def stop_in_order(self, node: Node) -> None:
-        """SIGTERM: it tells the other that it goes."""
-        node.daemon.signal(signal.SIGTERM)
-
-    def switch(self, node: Node) -> None:
-        """Keepalived moves a router away by ending, or by a change of its configuration."""
-        self.stop_in_order(node)
-
-    def after_switch(self, node: Node) -> None:
-        """The one that ended begins again."""
-        node.daemon.wait(READY_LIMIT_S)
-        self.start_node(node.name)
 
 
 def _backups(lines: list[str]) -> set[str]:

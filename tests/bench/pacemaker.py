@@ -8,11 +8,11 @@ lost node ran at once, which is what is compared; nobody should run it so with s
 from __future__ import annotations
 
 import shutil
-import signal
 import subprocess
 from typing import Mapping
 from xml.etree import ElementTree
 
+from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S
 from tests.bench.bench_service import ocf_text
 from tests.bench.clusters import READY_LIMIT_S, Cluster
 from tests.lab.lab import Node
@@ -55,10 +55,9 @@ CIB = """\
 </meta_attributes></rsc_defaults></configuration><status/></cib>
 """
 _RESOURCE = (
-    '<primitive id="{name}" class="ocf" provider="bench" type="stamp">{meta}<operations>'
-    '<op id="{name}-monitor" name="monitor" interval="90s"/></operations></primitive>'
+    '<primitive id="{name}" class="ocf" provider="bench" type="stamp"><operations>'
+    '<op id="{name}-monitor" name="monitor" interval="{interval_s:g}s"/></operations></primitive>'
 )
-"""Looked at as often as we look at ours."""
 OPTION = '<nvpair id="option-{name}" name="{name}" value="{value}"/>\n'
 FIRST_CIB = CIB.format(resources="", options=OPTION.format(name="dc-deadtime", value="1s")).replace(
     'admin_epoch="1"', 'admin_epoch="0"'
@@ -79,10 +78,6 @@ class Pacemaker(Cluster):
     name = "pacemaker"
     frames = "udp"
     options: Mapping[str, str] = {"stonith-enabled": "false", "no-quorum-policy": "ignore"}
-    devices = ""
-    """Resources that switch nodes off."""
-    meta = ""
-    """Of each resource that is a service."""
 
     @classmethod
     def version(cls) -> str:
@@ -95,11 +90,6 @@ class Pacemaker(Cluster):
         ]
         return f"{messages[0].split()[1]}, corosync {messages[1].split(chr(39))[1]}"
 
-    @property
-    def beat_interval_s(self) -> float:
-        """How long the token takes to come round without any message."""
-        return corosync_timeouts_ms(self.timeout_s)["token_ms"] / 1000 / 4
-
     def begin(self) -> None:
         """Start n1 alone, have it run everything, then n2."""
         nodes = ""
@@ -110,7 +100,9 @@ class Pacemaker(Cluster):
             )
             nodes += MEMBER.format(name=node.name, number=node.number, rings=rings)
         text = COROSYNC.format(nodes=nodes, **corosync_timeouts_ms(self.timeout_s))
-        resources = self._resources() + self.devices
+        resources = "".join(
+            _RESOURCE.format(name=name, interval_s=STATUS_INTERVAL_S) for name in self.services
+        )
         options = "".join(OPTION.format(name=name, value=value) for name, value in self.options.items())
         for node in self.lab.nodes:
             node.write("corosync.conf", text)
@@ -124,10 +116,6 @@ class Pacemaker(Cluster):
         n1.run(["cibadmin", "--replace", "--xml-file", str(n1.root / "cib.xml")]).check()
         self._wait_ready(n1, members=1)
         self.start_node("n2")
-
-    def _resources(self) -> str:
-        meta = {name: self.meta.format(name=name) for name in self.services}
-        return "".join(_RESOURCE.format(name=name, meta=meta[name]) for name in meta)
 
     def _write_agents(self, node: Node) -> None:
         node.write("providers/bench/stamp", ocf_text(self.stamps.fifo), mode=0o755)
@@ -190,18 +178,3 @@ class Pacemaker(Cluster):
         """Start both daemons, and wait until the cluster has settled."""
         self._launch(self.lab.node(name))
         self._wait_ready(self.lab.peer_of(name), members=2)
-
-    def stop_in_order(self, node: Node) -> None:
-        """SIGTERM, as an orderly halt does."""
-        node.daemon.signal(signal.SIGTERM)
-
-    def switch(self, node: Node) -> None:
-        """Set the node on standby."""
-        node.run(["crm_standby", "--node", node.name, "--update", "on"]).check()
-
-    def after_switch(self, node: Node) -> None:
-        """Take the standby away again."""
-        owner = self.lab.peer_of(node.name)
-        self._wait_ready(owner, members=2)
-        node.run(["crm_standby", "--node", node.name, "--delete"]).check()
-        self._wait_ready(owner, members=2)

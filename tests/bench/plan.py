@@ -14,6 +14,7 @@ from tests.bench.figures import Figure, Target
 
 FULL_FACTOR = 3
 SAMPLES = 3
+LONG_SAMPLES = 2  # of a figure whose sample takes a minute or more
 AT_ONCE = 3
 Kind = TypeVar("Kind", bound=type)
 

@@ -7,6 +7,7 @@ have another one.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import subprocess
 import sys
@@ -16,12 +17,21 @@ from typing import NoReturn, Sequence
 from tests.nodes import LabError
 
 _HERE = Path(__file__).resolve().parent
-ENVIRONMENT = _HERE.parent.parent / "build/bench/environment"
+_TREE = _HERE.parent.parent
+ENVIRONMENT = _TREE / "build/bench/environment"
 
 
 def runs_this() -> bool:
     """Tell whether this process is run by the installed product's interpreter."""
     return Path(sys.prefix) == ENVIRONMENT
+
+
+def source_digest() -> bytes:
+    """Return a value that changes with the product's code."""
+    digest = hashlib.sha256()
+    for path in sorted([*_TREE.glob("opensvc_hb/**/*.py"), *_TREE.glob("drivers/**/*.py")]):
+        digest.update(path.read_bytes())
+    return digest.digest()
 
 
 def install() -> None:

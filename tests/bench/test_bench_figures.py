@@ -70,13 +70,13 @@ def test_updating_benchmark_document_replaces_only_the_old_results_table():
 
 
 def test_updating_one_benchmark_table_leaves_the_other_table_unchanged():
-    names = ("cost", "growth", "machine")
+    names = ("idle", "growth")
     page = "".join(f"{figures.BEGIN.format(name)}old {name}\n{figures.END.format(name)}" for name in names)
-    machine = {"cpus": "2 x Z80", "memory": "1 GiB", "keepalived": "2.2"}
-    filled = figures.documented(page, Results(machine, (replace(aimed(1.0), benchmark="growth"),)))
-    assert [name for name in names if f"old {name}" in filled] == ["cost"]
+    machine = {"cpus": "2 x Z80", "memory": "1 GiB", "opensvc_hb": "9.1", "keepalived": "2.2"}
+    filled = figures.documented(page, "growth", Results(machine, (aimed(1.0),)))
+    assert [name for name in names if f"old {name}" in filled] == ["idle"]
     assert "| c: w | 2 ms (1 to 9) | 3 |" in filled
-    assert "Processors: 2 x Z80. Memory: 1 GiB.\nkeepalived 2.2." in filled
+    assert "Measured on 2 x Z80 with 1 GiB: opensvc_hb 9.1.\n" in filled
 
 
 def test_benchmark_table_in_documentation_shows_samples_and_no_targets():
@@ -88,30 +88,19 @@ def test_benchmark_table_in_documentation_shows_samples_and_no_targets():
     ]
 
 
-def test_table_of_the_week_has_one_row_for_each_event():
-    hang = Figure("week", "a hang", "nginx", "s", figures.OURS, (7.0, 8.0, 9.0))
-    crash = replace(hang, case="a crash", samples=(2.0,))
-    assert figures.week_table((hang, crash, replace(crash, software=figures.MANAGER))).splitlines() == [
-        "| | nginx, cluster | nginx, plain | samples |",
-        "|---|--:|--:|--:|",
-        "| a hang | 8 s (7 to 9) |  | 3 |",
-        "| a crash | 2 s | 2 s | 1 |",
-    ]
-
-
 def test_documentation_has_a_table_for_each_usual_benchmark_and_names_the_others():
     benchmarks = re.findall(r"(?m)^def bench_(\w+)", Path(__file__).with_name("benchmarks.py").read_text())
     assert set(figures.DOCUMENTED) <= set(benchmarks)
     page = (Path(__file__).parents[2] / "docs/5-reference/performance.md").read_text()
-    assert re.findall(r"<!-- (\w+) begin -->", page) == ["machine", *figures.TABLES]
+    assert re.findall(r"<!-- (\w+) begin -->", page) == list(figures.DOCUMENTED)
     assert [name for name in benchmarks if name not in figures.DOCUMENTED and f"`{name}`" not in page] == []
 
 
-def test_limit_comes_from_another_figure_of_the_run():
-    moved = Figure("switch", "100 services", goals.MOVE_OF_MANY, "ms", figures.OURS, (700.0,))
-    pacemaker = replace(moved, software=figures.PACEMAKER, samples=(900.0,))
-    assert goals.with_goals([moved, pacemaker])[0].target == Target(900.0)
-    assert goals.with_goals([moved])[0].verdict == ""
+def test_idle_node_may_cost_as_much_as_pacemaker_in_the_same_run():
+    ours = Figure("idle", "an idle node", goals.PROCESSOR, "%", figures.OURS, (0.7,))
+    pacemaker = replace(ours, software=figures.PACEMAKER, samples=(0.9,))
+    assert goals.with_goals([ours, pacemaker])[0].target == Target(0.9)
+    assert goals.with_goals([ours])[0].verdict == ""
 
 
 def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
@@ -138,19 +127,6 @@ def test_client_that_gave_up_meets_no_goal_and_gets_no_time(tmp_path):
     assert figures.cell(listener) == "over 120 s"
 
 
-@pytest.mark.parametrize(
-    ("ours_ms", "plain_ms", "verdict"),
-    [(300.0, 200.0, "ok"), (300.0, 190.0, "MISSED"), (2000.0, 1800.0, "ok"), (2000.0, 1790.0, "MISSED")],
-)
-def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verdict):
-    ours = Figure("database", "PostgreSQL", goals.CUT, "ms", figures.OURS, (ours_ms,))
-    judged = goals.with_goals([ours, replace(ours, software=figures.NO_CLUSTER, samples=(plain_ms,))])
-    (share,) = (figure for figure in judged if figure.software == figures.OUR_SHARE)
-    assert share.median == ours_ms - plain_ms
-    assert share.verdict == verdict
-    assert goals.with_goals(judged) == judged
-
-
 def test_cost_may_grow_as_fast_as_the_work():
     usual = Figure("growth", "a node for each service", "computing time", "ms", figures.USUAL_SIZE, (1.0,))
     services = replace(usual, software=figures.MANY_SERVICES, samples=(9.0,))
@@ -163,13 +139,6 @@ def test_failed_measurement_is_recorded_and_the_run_goes_on():
     with plan.attempt("database"):
         raise FileNotFoundError("no mmdebstrap")
     assert plan.failures == ["database: no mmdebstrap"]
-
-
-def test_repeated_measurement_replaces_earlier_one():
-    again = replace(OURS, samples=(1.0,))
-    earlier = Results({"when": "monday", "python": "3.13"}, (OURS, THEIRS))
-    run = figures.joined([earlier, Results({"when": "friday", "python": "3.13"}, (again,))])
-    assert run == Results({"when": "monday / friday", "python": "3.13"}, (again, THEIRS))
 
 
 def test_machine_speed_is_shown_as_median_and_range():

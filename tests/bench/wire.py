@@ -6,11 +6,10 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass
-from typing import IO, Optional, Union
+from typing import IO, Optional
 
 from tests.bench.programs import sniffer
 from tests.lab.machine import Machine
-from tests.lab.systemd_node import SystemdNode
 from tests.nodes import LabError
 
 
@@ -38,7 +37,7 @@ class Wire:
     wire.frames
     """
 
-    def __init__(self, switch: Union[Machine, SystemdNode]) -> None:
+    def __init__(self, switch: Machine) -> None:
         self._switch = switch
         self._process: Optional[subprocess.Popen] = None
         self._written: Optional[IO[str]] = None
@@ -63,17 +62,6 @@ class Wire:
         self._written.seek(0)
         self.frames = [_frame(line) for line in self._written]
         self._written.close()
-
-    def last(self, node: int, kind: str) -> float:
-        """Return when a node sent its last frame of a kind.
-
-        Raises:
-            LabError: it sent none.
-        """
-        sent = [frame.at for frame in self.frames if frame.node == node and frame.kind == kind]
-        if not sent:
-            raise LabError(f"node {node} sent no {kind} on any cable")
-        return max(sent)
 
 
 def _frame(line: str) -> Frame:

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from tests.bench.figures import MANAGER, OURS
-from tests.bench.plan import SAMPLES, Plan, say
+from tests.bench.plan import LONG_SAMPLES, Plan, say
 from tests.lab.docker_host.whole_host import STACK_COUNT, StartTimes, WholeHost
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, docker_site
 
@@ -30,7 +30,7 @@ def measure_docker_host(plan: Plan) -> None:
         host.n1.run(f"hbmgr add {SERVICE} --docker --ip {ADDRESS}", LIMIT_S, presses_enter=True)
         host.deploy_many_stacks()
         host.expect_green()
-        for _ in range(plan.times(SAMPLES)):
+        for _ in range(plan.times(LONG_SAMPLES)):
             for fault, measure in FAULTS.items():
                 samples[fault].append(measure(host))
                 say(f"{fault}: {samples[fault][-1]}")

@@ -23,7 +23,7 @@ from tests.bench.faults.setups import (
     Setup,
 )
 from tests.bench.faults.site import Files
-from tests.bench.plan import SAMPLES, Plan, say
+from tests.bench.plan import LONG_SAMPLES, Plan, say
 
 TIMEOUT_S = 5.0  # the default of `hbmgr setup`
 LOGS = Path(__file__).resolve().parents[3] / "build/bench/faults"
@@ -80,7 +80,7 @@ def _prepare_cells(plan: Plan, setup: Setup, kept: contextlib.ExitStack) -> list
 def _measure_in_turns(plan: Plan, cells: Sequence[Cell]) -> dict[Cell, dict[str, list[float]]]:
     """Take the columns of a row one after the other, so that a slow hour of the machine hits them all."""
     by_row = sorted(cells, key=lambda cell: (cell.application, list(FAULTS).index(cell.fault)))
-    jobs = list(itertools.product(range(1, plan.times(SAMPLES) + 1), by_row))
+    jobs = list(itertools.product(range(1, plan.times(LONG_SAMPLES) + 1), by_row))
     results: dict[Cell, dict[str, list[float]]] = {cell: {} for cell in cells}
     with ThreadPoolExecutor(plan.at_once) as pool:
         for (_number, cell), waits_s in zip(jobs, pool.map(lambda job: _attempt(plan, *job), jobs)):
