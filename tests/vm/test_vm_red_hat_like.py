@@ -21,7 +21,7 @@ drbdsetup events2 --now all; drbdadm get-gi postgresql; ls /etc/drbd.d /var/lib/
 """
 # The domains in which our programs run, and those which they enter by starting a tool or the application.
 OUR_DOMAINS = re.compile(
-    r"scontext=\w+:\w+:(kernel|initrc|unconfined|drbd|mount|fsadm|lvm|ifconfig|postgresql)_t"
+    r"scontext=\w+:\w+:(kernel|initrc|unconfined|drbd|mount|fsadm|lvm|ifconfig|semanage|postgresql)_t"
 )
 HARMLESS_DENIALS = re.compile(
     # Debian's policy lets no domain watch a whole file system.
@@ -50,14 +50,16 @@ def handler_result(node: Vm, exit_status: int) -> dict:
 
 
 def lose_the_module(node: Vm) -> None:
-    """Without our module, the handler cannot reach the daemon. `guard test` names a remedy that works."""
+    """Without our module, the handler fails. `check` and `guard test` name a remedy that works."""
     node.run("semodule --remove opensvc_hb", POLICY_LIMIT_S).check()
     handler = handler_result(node, 1)
     assert handler["verdict"] == "cannot answer"
     assert any("hb.sock" in line and ":drbd_t:" in line for line in denials(node))
     [remedy] = (step for step in handler["next"] if step.startswith("semodule"))
+    assert remedy in node.run("hbmgr check", POLICY_LIMIT_S).out
     node.run(remedy, POLICY_LIMIT_S).check()
     assert handler_result(node, 0)["verdict"] == "would pass"
+    assert remedy not in node.run("hbmgr check", POLICY_LIMIT_S).out
 
 
 def expect_no_denials(node: Vm) -> None:

@@ -28,6 +28,7 @@ from opensvc_hb.agent.resource import (
     integer,
     scoped,
 )
+from opensvc_hb.linux import selinux
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import (
@@ -188,6 +189,7 @@ class DiskDrbd(Resource):
         for text, is_fatal in self._config_problems(result.stdout):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
         yield from self._verification_findings(result.stdout)
+        yield from self._selinux_findings()
         drbd_status = self.look()
         if drbd_status is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
@@ -204,6 +206,18 @@ class DiskDrbd(Resource):
                 "repair that file before the disk grows"
             )
             yield Finding(cause, "", Severity.UNKNOWN, "res")
+
+    def _selinux_findings(self) -> Iterator[Finding]:
+        """Other rules may allow as much as our module, so its absence is only a doubt."""
+        if not selinux.is_enforcing(Path(self.top)):
+            return
+        risk = "so DRBD's handler may fail, and a takeover with it"
+        modules = self.context.run(selinux.LIST_MODULES, QUERY_TIMEOUT_S)
+        if modules.status != 0:
+            cause = f"SELinux may lack our module ({modules.error_text}), {risk}"
+            yield Finding(cause, "hbmgr guard test", Severity.UNKNOWN, "res")
+        elif selinux.MODULE_NAME not in modules.stdout.split():
+            yield Finding(f"SELinux lacks our module, {risk}", selinux.LOAD_MODULE, Severity.UNKNOWN, "res")
 
     def _verification_findings(self, config_dump: str) -> Iterator[Finding]:
         if self.options.get("verify_days") is None:

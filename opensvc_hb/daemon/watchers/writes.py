@@ -113,7 +113,9 @@ class WriteWatch(Worker):
         disks = [
             mount for mount in read_mounts() if is_disk_type(mount.fs_type) and mount.fs_type != "overlay"
         ]
-        events.watch(mount.mount_point for mount in disks if not is_below(mount.mount_point, skipped))
+        own_places = [mount.mount_point for mount in disks if not is_below(mount.mount_point, skipped)]
+        for path in events.watch(own_places):
+            log.info("short writes in %s are not noticed: a security policy forbids fanotify there", path)
         self._sources_without_data = sources_without_data(disks)
         self._watched_holdings = holdings
         self._watched_until = boottime() + MOUNTS_INTERVAL_S

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
 import struct
 from pathlib import Path
@@ -40,18 +41,29 @@ class WriteEvents:
         if self.descriptor < 0:
             raise last_error()
         self._mount_points: dict[int, str] = {}  # by the file system's id
+        self._forbidden: set[str] = set()  # mount points that are not tried again: SELinux logs each try
 
     def close(self) -> None:
         os.close(self.descriptor)
 
-    def watch(self, mount_points: Iterable[str]) -> None:
-        """Watch the file systems at these places, except those that have no handles."""
+    def watch(self, mount_points: Iterable[str]) -> list[str]:
+        """Watch the file systems at these places, except those that have no handles.
+
+        Returns the places that a security policy has forbidden for the first time.
+        """
         self._mount_points = {}
+        forbidden = []
         mask = ctypes.c_uint64(_EVENTS)
         for path in mount_points:
+            if path in self._forbidden:
+                continue
             if libc().fanotify_mark(self.descriptor, _MARK_ADD, mask, _AT_FDCWD, os.fsencode(path)) == 0:
                 with contextlib.suppress(OSError):  # it was unmounted meanwhile
                     self._mount_points.setdefault(os.statvfs(path).f_fsid, path)
+            elif ctypes.get_errno() == errno.EACCES:
+                forbidden.append(path)
+        self._forbidden.update(forbidden)
+        return forbidden
 
     def read(self) -> Iterator[WriteEvent]:
         """Wait for events, and yield the oldest ones."""

@@ -17,13 +17,13 @@ import re
 import shutil
 import signal
 import socket
-from pathlib import Path
 from typing import Iterator
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux import selinux
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.locks import lock_within, open_lock
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.drbd import OUTDATED, SCRATCH_RESOURCE, parse, size_record, status_argv
@@ -31,7 +31,6 @@ from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
-POLICY_MODULE = Path(__file__).resolve().parents[3] / "conf_d/selinux/opensvc_hb.cil"
 # An old drbdadm fails if a file is removed between its listing and its reading. This name is read first.
 SCRATCH_FILE = f"etc/drbd.d/0-{SCRATCH_RESOURCE}.res"
 COMMAND_LIMIT_S = 60.0  # DRBD calls a handler that fails up to four times, and each call may wait for 10 s
@@ -89,11 +88,11 @@ class HandlerTest:
         return LeaseCheck(False, f"the kernel's call does not reach the daemon, {harm}", self._remedies())
 
     def _remedies(self) -> tuple[str, ...]:
-        if text_of(self._root.top / "sys/fs/selinux/enforce") != "1":
+        if not selinux.is_enforcing(self._root.top):
             return ("see the helper's exit code: journalctl -k -g drbd",)
         return (
             "SELinux is enforcing. Load our module, and test again:",
-            f"semodule --install {POLICY_MODULE}",
+            selinux.LOAD_MODULE,
             "if that does not help, see what is denied: ausearch -m avc -ts recent",
         )
 

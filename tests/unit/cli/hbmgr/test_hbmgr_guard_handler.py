@@ -13,8 +13,9 @@ import pytest
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr import drbd_handler
 from opensvc_hb.cli.hbmgr.check import guard_handler
-from opensvc_hb.cli.hbmgr.check.guard_handler import POLICY_MODULE, SCRATCH_FILE, HandlerTest, NotTested
+from opensvc_hb.cli.hbmgr.check.guard_handler import SCRATCH_FILE, HandlerTest, NotTested
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.selinux import POLICY_MODULE
 from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE
 from opensvc_hb.node.paths import Root
 

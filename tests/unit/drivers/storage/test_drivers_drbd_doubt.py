@@ -13,6 +13,7 @@ from opensvc_hb.agent.resource import Occasion, PersonNeededError, Severity
 from opensvc_hb.cli.hbmgr import replica_commands
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.selinux import LOAD_MODULE
 from opensvc_hb.linux.storage.drbd_doubt import Doubt
 from opensvc_hb.linux.storage.drbd_verification import DAY_S
 from tests.unit.driver_loader import module
@@ -46,6 +47,7 @@ class Node:
         self.flags = CLEAN
         self.dry_runs = {"get-gi": f"drbdsetup-84 get-gi 0\n{DRBDMETA} get-gi\n"}
         self.dump = self.journal = ""
+        self.modules = (0, "", "")
         self.may_yield = self.is_held = False
         self._changes = []
         self._links = 0
@@ -54,6 +56,8 @@ class Node:
 
     def _run(self, argv, _limit_s):
         line = " ".join(argv)
+        if "semodule" in argv:
+            return CommandResult(tuple(argv), *self.modules)
         if "--dry-run" in argv:
             return CommandResult(tuple(argv), 0, self.dry_runs[argv[2]], "")
         if not set(QUERIES) & set(argv):
@@ -312,6 +316,24 @@ def test_service_that_is_never_verified_gets_a_note(node, days, severities):
     node.answer = says()
     node.disk.options = {**node.disk.options, "verify_days": days}
     assert [finding.severity for finding in node.findings()] == severities
+
+
+@pytest.mark.parametrize(
+    ("enforce", "answer", "fixes"),
+    [
+        ("1", (0, "drbd\nopensvc_hb\n", ""), []),
+        ("1", (0, "drbd\n", ""), [LOAD_MODULE]),
+        ("1", (1, "", "semodule: Could not access policy store\n"), ["hbmgr guard test"]),
+        ("0", (0, "drbd\n", ""), []),
+    ],
+)
+def test_enforcing_selinux_without_our_module_is_a_doubt(node, enforce, answer, fixes):
+    Path(node.disk.top, "sys/fs/selinux").mkdir(parents=True)
+    Path(node.disk.top, "sys/fs/selinux/enforce").write_text(enforce)
+    node.answer = says()
+    node.modules = answer
+    doubts = [each for each in node.disk.findings(Occasion.ROUND) if each.severity is Severity.UNKNOWN]
+    assert [doubt.fix for doubt in doubts] == fixes
 
 
 def verify(node, monkeypatch, *answers):
