@@ -93,7 +93,7 @@ def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     taken = peer.acquired
     if taken is None or not taken.announced or taken.resumed or beat.incarnation > taken.incarnation:
         return peer
-    running_names = sorted(name for name, peer_entry in peer.table.items() if _may_still_run(peer_entry))
+    running_names = sorted(name for name, entry in peer.table.items() if _may_still_run(turn, entry))
     if not running_names or not peer.table_current:
         return peer
     message = f"{peer.node} is back, and still runs {', '.join(running_names)}"
@@ -102,9 +102,10 @@ def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     return replace(peer, acquired=replace(taken, resumed=True))
 
 
-def _may_still_run(entry: Entry) -> bool:
-    """A node that waits for its reserved disk reports a failed stop, and the disk refuses its writes."""
-    return entry.state in RUNNING and not (entry.state is State.STOP_FAILED and entry.locks_out)
+def _may_still_run(turn: Turn, entry: Entry) -> bool:
+    """A node that waits for its replica or its reserved disk reports an unfinished stop, but cannot write."""
+    may_wait = entry.locks_out or entry.service in turn.config.replicated
+    return entry.state in RUNNING and not (may_wait and entry.state in (State.STOPPING, State.STOP_FAILED))
 
 
 def _clear_acked_pill(turn: Turn, peer: Peer) -> Peer:

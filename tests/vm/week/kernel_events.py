@@ -39,9 +39,13 @@ def lose_some_packets(week: KernelWeek) -> None:
 
 def isolate_active_node(week: KernelWeek) -> None:
     """With its only cable the node also loses its data disk, or the disk's other copy."""
+    new_owner = week.spare
     with isolated(week):
         week.wait_until_moved()
         week.wait_until_served(3.0)
+    status = new_owner.run("hbmgr status --format json").out
+    assert week.bed.service in status
+    assert "takeover-unnoticed" not in status, "nothing has run on both nodes"
 
 
 @contextlib.contextmanager

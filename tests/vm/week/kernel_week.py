@@ -283,6 +283,12 @@ class SharedDiskWeek(DatabaseWeek):
         type_on(self.pair, f"echo {line} >>/etc/fstab; sync; systemctl daemon-reload")
         super().begin()
 
+    def set_lease_storage(self, is_connected: bool) -> None:
+        """The NAS has the data too, so no server can answer without it."""
+        super().set_lease_storage(is_connected)
+        if is_connected:
+            self.end_outage()
+
     def _data_of(self, node: Vm) -> tuple[Vm, Path]:
         _heartbeat_disk, data_disk = self.third_machine.disks
         return self.third_machine, data_disk

@@ -292,6 +292,17 @@ def test_poison_pill_does_not_reset_node_that_already_noticed_its_lease_loss():
     assert only(effects, fx.ArmGuardian)[0].until < NOW - 1.0
 
 
+@pytest.mark.parametrize("disk", ["reserved", "replicated", "plain"])
+@pytest.mark.parametrize("theirs", [State.STARTED, State.STOPPING, State.STOP_FAILED])
+def test_returning_peer_has_run_the_service_unless_it_has_waited_for_its_disk(disk, theirs):
+    before = node(taken=AcquiredLease(THEIR_LIFE, (1, 1)))
+    service = replace(before.config.services["svc1"], replicates=disk == "replicated")
+    before = replace(before, config=replace(before.config, services={"svc1": service}))
+    entry = make_entry(theirs, 2, sequence=2, locks_out=disk == "reserved")
+    state, _ = receive(before, make_beat(before.config, [entry]))
+    assert (state.takeover is not None) is (disk == "plain" or theirs is State.STARTED)
+
+
 # -- words that are old --------------------------------------------------------------------------
 
 
