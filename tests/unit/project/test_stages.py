@@ -343,7 +343,7 @@ def test_contributing_has_the_time_of_each_stage(golden):
 def test_release_always_needs_the_stages_of_ci_the_weeks_and_the_upgrades():
     always = {name for name, stage in read_stages(TOP).items() if is_needed_for_release(stage, [])}
     of_ci = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", (TOP / "Makefile").read_text()))
-    weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores"
+    weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores vm-week-restored-copies"
     others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long agent-1.8 agent-2.1"
     assert always == set(f"{of_ci} {weeks} {others}".split())
 
