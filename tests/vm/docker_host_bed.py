@@ -77,7 +77,8 @@ class DockerHostBed(WitnessBed):
     service = "stacks"
     unit = "docker"
     mounted_disk = "/dev/drbd0"
-    add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS}"
+    # After each power cut all blocks are compared. For the 10 GiB of Enter, these machines need 15 minutes.
+    add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS} --replicate {GROUP}:512M"
 
     def _make_node(self, name: str, number: int) -> Vm:
         node = super()._make_node(name, number)

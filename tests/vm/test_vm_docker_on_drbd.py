@@ -1,4 +1,4 @@
-"""`hbmgr add --docker` with Enter protects three compose stacks by DRBD. A sleep is the duration of a fault.
+"""`hbmgr add --docker` protects three compose stacks by DRBD. A sleep is the duration of a fault.
 
 The links of User-mode Linux keep their carrier, so a pulled cable also sets its interfaces down.
 """
@@ -121,13 +121,14 @@ def grow_and_cut_power(week):
 
     old_bytes = size_bytes(week.active)
     recipe = excerpt("3-run/drbd.md#grow-the-disk").replace("web", week.bed.service)
+    recipe = recipe.replace("+10G", "+200M")  # the power cut is followed by a comparison of all blocks
     nodes_by_prompt = {"both": week.pair, "n1": [week.active], "n2": [week.spare]}
     for prompt, line in re.findall(r"(?m)^    (both|n1|n2)# +(.+)", recipe):
         type_on(nodes_by_prompt[prompt], line)
     assert_sizes_recorded(week)
     week.wait_until_protected()
     cut_power_with_carrier(week)
-    assert size_bytes(week.spare) > old_bytes + (9 << 30)
+    assert size_bytes(week.spare) > old_bytes + (150 << 20)
 
 
 def use_released_resource(week):
