@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import LIMIT_S, Trait
-from tests.vm.docker_host_bed import DockerHostBed
+from tests.vm.docker_host_bed import DIRECT_LINK, DockerHostBed
 from tests.vm.readme_beds import SERVICE_ADDRESS
-from tests.vm.vm import wait
+from tests.vm.vm import Vm, wait
 from tests.vm.week.kernel_week import KernelWeek
 
 FOLDERS = {"proxy:/certificates", "blog:/files", "blog-db:/var/lib/db", "vault:/data"}
@@ -61,6 +61,11 @@ class DockerHostWeek(KernelWeek):
 
     def stored_rows(self) -> set[int]:
         return wait(lambda: self._clients.submit(ask_stacks).result(), LIMIT_S, "the rows are listed")
+
+    def set_cable(self, node: Vm, is_connected: bool) -> None:
+        super().set_cable(node, is_connected)
+        if node in self.pair:
+            (self.bed.heal if is_connected else self.bed.cut)(node, DIRECT_LINK)
 
     def set_data_disk(self, is_connected: bool) -> None:
         raise AssertionError("no event of this site takes the disk away")

@@ -20,6 +20,7 @@ from tests.nodes import on_each
 from tests.vm.docker_host_bed import CLIENTS_LINK, DIRECT_LINK, DIRECT_NETWORK, GROUP, STACKS_DIR
 from tests.vm.docker_host_week import DockerHostWeek
 from tests.vm.vm import File
+from tests.vm.week.kernel_events import isolated
 from tests.vm.week.player import Player
 
 LARGE_DISK_LIMIT_S = 600.0
@@ -62,13 +63,10 @@ def set_links(nodes, link, state):
 
 
 def isolate(week):
-    for link in (CLIENTS_LINK, DIRECT_LINK):
-        week.bed.cut(week.active, link)
-    week.wait_until_moved()
-    assert week.active.status("pgrep --list-name 'dockerd|httpd'") == ""
-    week.wait_until_served(3.0)
-    for link in (CLIENTS_LINK, DIRECT_LINK):
-        week.bed.heal(week.active, link)
+    with isolated(week):
+        week.wait_until_moved()
+        assert week.active.status("pgrep --list-name 'dockerd|httpd'") == ""
+        week.wait_until_served(3.0)
 
 
 def pull_cable_of_clients(week):

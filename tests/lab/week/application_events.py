@@ -93,6 +93,8 @@ def recover_slowly(week: Week) -> None:
     cp --archive /root/settings {settings}
     """
     type_on(week.servers, script)
+    # The restart returns after a minute, while the recovery goes on.
+    week.plain.wait_for(lambda: week.plain.run("pg_isready").status == 0, "the recovery ends", LIMIT_S)
     week.end_outage()
 
 
