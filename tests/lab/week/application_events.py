@@ -94,7 +94,7 @@ def recover_slowly(week: Week) -> None:
     """
     type_on(week.servers, script)
     # The restart returns after a minute, while the recovery goes on.
-    week.plain.wait_for(lambda: week.plain.run("pg_isready").status == 0, "the recovery ends", LIMIT_S)
+    week.plain.run("until pg_isready --quiet; do sleep 0.2; done", LIMIT_S)
     week.end_outage()
 
 
