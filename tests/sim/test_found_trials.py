@@ -78,3 +78,16 @@ def test_daemon_that_is_killed_as_it_stops_keeps_its_services():
 @pytest.mark.xfail(reason="a beat does not say which takeover is newer", raises=KnownFaultSeen, strict=True)
 def test_later_of_two_unheard_takeovers_keeps_its_services():
     expect_no_fault(run_trial(Profile.RELOAD, 428281579930, 2, nodes=2), "old word obeyed")
+
+
+def test_no_thread_goes_on_after_its_resumed_daemon_has_exited():
+    assert run_trial(Profile.SYNCED, 1, 24, nodes=2).violation is None
+
+
+@pytest.mark.xfail(reason="it is killed 0.83 s after it resumes", raises=KnownFaultSeen, strict=True)
+def test_node_that_is_reverted_to_a_running_snapshot_ends_its_service_in_time():
+    expect_no_fault(run_trial(Profile.RESTORED, 2026, 4, nodes=2), "two instances after waking")
+
+
+def test_addresses_are_announced_again_as_soon_as_the_peers_table_is_current():
+    assert run_trial(Profile.CHAOS, 4028925356, 2, nodes=2).violation is None

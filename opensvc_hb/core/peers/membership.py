@@ -176,6 +176,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     if is_current and not peer.table_current:  # a split brain is judged by a current table only
         active_here = (name for name, instance in turn.instances.items() if instance.state in ACTIVE)
         turn.dirty.update(name for name in active_here if peer.state_of(name) in ACTIVE)
+        turn.dirty.update(name for name, instance in turn.instances.items() if instance.contested)
         turn.dirty.update(turn.summary().offering)  # the acknowledgement may have come before the table
     services = peer.services if beat.partial or not is_current else frozenset(peer.table)
     if services != peer.services:

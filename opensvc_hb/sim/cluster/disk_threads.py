@@ -94,6 +94,7 @@ def when_running(host: Host, callback: Callable[[], None], daemon_run_id: Option
     if host.core is None or (daemon_run_id is not None and host.run_id != daemon_run_id):
         return
     if host.paused:
-        host.deferred.append(callback)
+        # An earlier deferred call may end the daemon.
+        host.deferred.append(lambda: when_running(host, callback, daemon_run_id))
     else:
         callback()
