@@ -84,9 +84,8 @@ def test_no_thread_goes_on_after_its_resumed_daemon_has_exited():
     assert run_trial(Profile.SYNCED, 1, 24, nodes=2).violation is None
 
 
-@pytest.mark.xfail(reason="it is killed 0.83 s after it resumes", raises=KnownFaultSeen, strict=True)
-def test_node_that_is_reverted_to_a_running_snapshot_ends_its_service_in_time():
-    expect_no_fault(run_trial(Profile.RESTORED, 2026, 4, nodes=2), "two instances after waking")
+def test_reverted_node_ends_a_service_that_was_moved_by_an_order_after_one_round_trip():
+    assert run_trial(Profile.RESTORED, 2026, 4, nodes=2).violation is None
 
 
 def test_addresses_are_announced_again_as_soon_as_the_peers_table_is_current():

@@ -50,7 +50,7 @@ class SuspendChecker:
         self._check_counts: dict[str, int] = {}
         self._lease_lost_at: dict[str, float] = {}  # by node, when a peer last acquired its lease
         self._reverted_at: dict[str, float] = {}  # by node, when it was last reverted to a snapshot
-        # Nodes that were reverted to an older incarnation than their peers have heard.
+        # Reverted nodes that get no poison pill before a peer has heard their new incarnation.
         self._reverted_nodes: set[str] = set()
         self._up_since: dict[tuple[str, str], float] = {}
         # By node, the daemon that made its last takeover, if it had read no beat since the peer's takeover.
@@ -81,13 +81,18 @@ class SuspendChecker:
         self._up_since[node, service] = self._world.now
 
     def on_revert(self, node: str) -> None:
-        """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
+        """Record that a node is reverted to a snapshot, and whether a peer must hear it before a pill."""
         self._reverted_at[node] = self._world.now
         core_state = self._world.hosts[node].core
         peer_cores = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
-        incarnations = [other.peers[node].incarnation for other in peer_cores if node in other.peers]
+        views = [other.peers[node] for other in peer_cores if node in other.peers]
+        # If the services moved by an order after the snapshot, no peer has acquired the node's lease.
+        has_no_pill = all(view.acquired is None for view in views)
+        is_outdated = core_state is not None and any(
+            view.incarnation > core_state.incarnation for view in views
+        )
         self._reverted_nodes.discard(node)
-        if core_state is not None and max(incarnations, default=0) > core_state.incarnation:
+        if has_no_pill or is_outdated:
             self._reverted_nodes.add(node)
 
     def on_journal_entry(self, node: str, entry: fx.Journal) -> None:
@@ -178,7 +183,7 @@ class SuspendChecker:
         run_id_by_node = {node: host.run_id for node, host in self._world.hosts.items()}
         check_delay_s = STOP_WITHIN_S + self._world.settings.kill_s
         if self._reverted_nodes & set(self._world.nodes_running(service)):
-            # A reverted node needs one more round trip: it must first raise its outdated incarnation.
+            # A reverted node needs one more round trip: it must first raise its incarnation.
             check_delay_s += 2 * READ_S
         self._world.timeline.after(check_delay_s, self._check_overlap, service, check_number, run_id_by_node)
 
