@@ -36,6 +36,7 @@ from opensvc_hb.agent.service.jobs import ServiceNames, unguarded_jobs
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import read_paths
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.mount_points import MountPoints
 from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.service.relations import relation_findings
@@ -246,6 +247,12 @@ class _NodeChecker:
             finding = finding._replace(is_advisory=True)
             yield finding if is_guarded else as_advice(finding, is_hint=True)
 
+    def _of_mount_points(self, service: Service) -> Iterator[Finding]:
+        """An ordinary upgrade of a package may fill a mount point, so that is a note, and no alarm."""
+        if self._occasion is Occasion.CHECK:
+            for path, text in MountPoints(self._loader, service).filled():
+                yield as_advice(check_finding(service.name, path, Severity.ADVICE, text), is_hint=True)
+
     def _of_resources(self, config: ResolvedConfig) -> list[Finding]:
         svcname = config.svcname
         service = self._loader.service(svcname)
@@ -256,6 +263,7 @@ class _NodeChecker:
             return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
         findings += self._of_jobs(config, service)
+        findings += self._of_mount_points(service)
         if self._choice.active is None:
             findings += _unapplied_changes(self._loader, svcname)
             for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):

@@ -92,12 +92,23 @@ class MountPoints:
         bound = binding_pids(paths)  # after a boot, such a unit needs its directory again
         removable = [path for path in paths if path not in bound]
         troubles = [*self._fill_reserve(len(paths)), *self._write_rules(removable)]
-        troubles += _kept_directories(paths, bound)
+        troubles += _bound_directories(paths, bound)
         if self._unused() and not (is_started(self._root, self._name) or busy_packager()):
             # An action that has the lock tidies at its end.
             with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
                 troubles += self.tidy()
         return troubles
+
+    def filled(self) -> list[Trouble]:
+        """Name those that have files although nothing is mounted, as after an upgrade of MariaDB or CUPS."""
+        paths = list(filter(_has_files, _unmounted(self._paths)))
+        of_others = self.of_other_services() if paths else []
+        problem = "is not mounted, and has files of this node, perhaps from a package's upgrade"
+        return [
+            Trouble(path, f"{path} {problem}. A job may take them for the data: move them away")
+            for path in paths
+            if not is_below(path, of_others)
+        ]
 
     def of_other_services(self) -> list[str]:
         """Return their mount points by their files, which is slow."""
@@ -152,13 +163,10 @@ class MountPoints:
             yield Trouble(str(file), f"{problem}: {error}")
 
 
-def _kept_directories(paths: list[str], bound: Mapping[str, int]) -> Iterator[Trouble]:
-    """Name the mount points that stay although nothing is mounted on them."""
+def _bound_directories(paths: list[str], bound: Mapping[str, int]) -> Iterator[Trouble]:
+    """Name the empty mount points that stay although nothing is mounted on them."""
     for path in _unmounted(paths):
-        if _has_files(path):
-            problem = f"{path} is not mounted, and has files of this node, perhaps from a package's upgrade"
-            yield Trouble(path, f"{problem}. A job may take them for the data: move them away")
-        elif path in bound:
+        if path in bound and not _has_files(path):
             problem = f"the empty {path} stays, because process {bound[path]} has bound it"
             yield Trouble(path, f"{problem}. A job may take it for the data: give each job its guard")
 

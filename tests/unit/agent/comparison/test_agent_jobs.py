@@ -247,10 +247,12 @@ def test_mount_point_stays_while_another_process_has_bound_it(nodes, source, sta
 
 
 @pytest.mark.parametrize(("name", "is_named"), [("data/mysql/ibdata1", True), ("data/.keep", False)])
-def test_files_in_a_bare_mount_point_are_named(nodes, name, is_named):
+def test_files_in_a_bare_mount_point_are_a_note_of_the_check_and_no_alarm(nodes, name, is_named):
     nodes.write(name)
-    troubles = configure_mount(nodes, nodes.top / "data").review([])
-    assert [trouble.subject for trouble in troubles] == [str(nodes.top / "data")] * is_named
+    configure_mount(nodes, nodes.top / "data")
+    findings = node_findings(Loader(nodes.root, "n2"))
+    assert [each.id for each in findings if each.subject == str(nodes.top / "data")] == ["hint"] * is_named
+    assert not decode_results(nodes._round("n2", {"checked": ["db"]}, "01")).checked["db"]
 
 
 def test_rule_for_the_boot_names_the_target_of_a_link_and_goes_with_the_service(nodes):
