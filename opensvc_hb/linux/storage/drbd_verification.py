@@ -16,6 +16,7 @@ from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
 
 DAY_S = 86400
 LOW_RATE = "20M"  # bytes a second, of a regular verification
+DEFAULT_RATE = "100M"  # of DRBD 8.4, for a file that states none
 _FILE = "verified"
 
 
@@ -58,8 +59,12 @@ def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: boo
 
 def restore_rate(history: ReplicaHistory) -> None:
     """Return to the rate of the resource's file. DRBD passes a rate to the peer, so both nodes need this."""
-    if not history.is_version_9:
-        history.drbdadm("disk-options")
+    if history.is_version_9:
+        for argv in history.commands_of("peer-device-options"):
+            history.run_ok([*argv, "--set-defaults"])  # for a file that states no rate
         return
-    for argv in history.commands_of("peer-device-options"):
-        history.run_ok([*argv, "--set-defaults"])  # for a file that states no rate
+    # With DRBD 8.4, `drbdadm disk-options` passes no option of the file. Only an attachment has them.
+    for _program, verb, minor, *words in history.commands_of("attach"):
+        if verb == "attach":
+            rates = [word for word in words if word.startswith("--c-max-rate=")]
+            history.run_ok(["drbdsetup", "disk-options", minor, *(rates or [f"--c-max-rate={DEFAULT_RATE}"])])

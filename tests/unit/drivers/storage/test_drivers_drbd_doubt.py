@@ -22,6 +22,8 @@ from tests.unit.drivers.storage.drbd_disk import LOST, says
 
 DRBDMETA = "drbdmeta 0 v08 /dev/sdb internal"
 MARK = f"{DRBDMETA} set-gi ::::::0:0:1::0 --force"
+ATTACH = "drbdsetup-84 attach 0 /dev/sdb /dev/sdb internal --fencing=resource-and-stonith"
+FULL_RATE = "drbdsetup disk-options 0 --c-max-rate=1G"
 ABSENT = (10, "", "web: No such resource\n")
 ALL_MARKED = {"out_of_sync": 196508}
 RECONNECT = ["drbdadm disconnect web", "drbdadm connect web"]
@@ -45,7 +47,10 @@ class Node:
         self.next_answers = []
         self.generation = 0xA0
         self.flags = CLEAN
-        self.dry_runs = {"get-gi": f"drbdsetup-84 get-gi 0\n{DRBDMETA} get-gi\n"}
+        self.dry_runs = {
+            "get-gi": f"drbdsetup-84 get-gi 0\n{DRBDMETA} get-gi\n",
+            "attach": f"{DRBDMETA} apply-al\n{ATTACH} --c-max-rate=1G --c-min-rate=10M\n",
+        }
         self.dump = self.journal = ""
         self.modules = (0, "", "")
         self.may_yield = self.is_held = False
@@ -289,7 +294,15 @@ def test_running_node_verifies_slowly_when_the_period_is_over(node, monkeypatch)
     node.poll(says("Primary"))
     node.now += replica_care.VERIFY_RETRY_S
     node.poll(says("Primary"))
-    assert node.changes() == ["drbdadm disk-options web"]
+    assert node.changes() == [FULL_RATE]
+
+
+def test_verification_ends_with_the_default_rate_if_the_file_states_none(node):
+    node.dry_runs["attach"] = ATTACH
+    node.attach_by_hand(says(peer_role="Primary"))
+    node.poll(says(peer_role="Primary", replication="VerifyT"))
+    node.poll(says(peer_role="Primary"))
+    assert node.changes() == ["drbdsetup disk-options 0 --c-max-rate=100M"]
 
 
 def test_difference_is_repaired_only_from_a_running_node_and_is_reported(node):
@@ -346,7 +359,7 @@ def verify(node, monkeypatch, *answers):
 def test_command_verifies_at_once_and_waits_for_the_repair(node, monkeypatch):
     answers = (says(), says(replication="VerifyS"), says(out_of_sync=8), says())
     assert verify(node, monkeypatch, *answers) == 8
-    assert node.changes() == ["drbdsetup verify 0 --start=0", "drbdadm disk-options web"]
+    assert node.changes() == ["drbdsetup verify 0 --start=0", FULL_RATE]
 
 
 @pytest.mark.parametrize(
