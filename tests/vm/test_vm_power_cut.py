@@ -81,7 +81,8 @@ def loses_its_power(cluster, tell):
 
     deb1.power_on()
     deb1.wait_booted()
-    deb1.wait_state(WEB, "STOPPED")
+    # A node that has booted only listens at first, and no service moves to a node that is not heard.
+    deb2.wait_for(lambda: deb2.states(WEB)[deb1.name] == "STOPPED", "deb1 is heard")
     assert_kept_out(deb1)
     tell("deb1 has booted, and is kept out")
     deb2.run(f"echo written on deb2 >>{MOUNT_POINT}/file && sync {MOUNT_POINT}/file").check()
