@@ -221,14 +221,16 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
 @pytest.mark.parametrize("is_replaced", [False, True], ids=["it goes on", "it is replaced"])
 def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_hangs(lab, is_replaced):
     n1, n2 = lab.nodes
-    command = f"/{lab.kind.command.relative_to(lab.agent)}"
-    n1.run(["sh", "-c", "cp $0 $0.kept; printf '#!/bin/sh\\nsleep 600' > $0", command]).check()
+    command = n1.run(["realpath", f"/{lab.kind.command.relative_to(lab.agent)}"]).check().out.strip()
+    # A file cannot be written while a status executes it, so another one takes its name.
+    hangs = "cp -p $0 $0.kept; cp -p $0 $0.new; printf '#!/bin/sh\\nsleep 600' > $0.new; mv $0.new $0"
+    n1.run(["sh", "-ec", hangs, command]).check()
     n1.daemon.signal(signal.SIGSTOP)
     lab.wait_state("n2", "web", "STARTED")
     assert lab.overlaps("web") == []
     assert "10.99.99.1" not in n1.run(["ip", "address"]).check().out
     lab.wait(lambda: "finds nothing left of web" in guardian_log(n1), "the guardian's proof")
-    n1.run(["sh", "-c", "cat $0.kept > $0", command]).check()
+    n1.run(["mv", f"{command}.kept", command]).check()
     if is_replaced:
         n1.stop_daemon(signal.SIGKILL)
         lab.wait(lambda: "the guardian ends" in guardian_log(n1), "the next daemon needs a new guardian")
