@@ -37,8 +37,10 @@ def systems(workdir, needs_root, source_of, request):
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
     for name in ("release", "today"):
         subprocess.run([*build, "--wheel-dir", first.root / name, workdir / name], check=True)
-    page = (source_of(request.param) / "docs/install.md").read_text()
-    by_hand = page.partition("pip install '.[fencing]'\n")[2].partition("systemctl daemon-reload")[0]
+    [page] = (source_of(request.param) / "docs").rglob("install.md")  # 0.7.0 has moved it
+    by_hand = (
+        page.read_text().partition("pip install '.[fencing]'\n")[2].partition("systemctl daemon-reload")[0]
+    )
     if request.param != released.PREVIOUS:
         by_hand = by_hand.partition("\n")[0]  # hbmgr install
     for name, text in {

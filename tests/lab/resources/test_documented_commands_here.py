@@ -39,7 +39,7 @@ ALONE = "confirm-dead"
 """What is typed while the other node is dead, last."""
 NAMED_ONLY = re.compile(
     r"hbmgr (on|off|hold|retry|switch|start|stop|freeze-\w+|unfreeze|force-\w+|confirm-dead)$|svcmgr [a-z]"
-    r"|hbmgr (giveback|sync|restart|logs)$|svcmgr -s SVC$"
+    r"|hbmgr (giveback|sync|restart|logs|rejoin)$|svcmgr -s SVC$"
 )
 """The name of a command, in a sentence."""
 REFUSED = {
