@@ -47,7 +47,7 @@ class Fact(enum.Enum):
     STUBBORN = enum.auto()  # a service has something that a kill does not end, or the guardian cannot see
     ENDING = enum.auto()  # its guardian has rightly begun to end the services
     PILL = enum.auto()  # it reads a poison pill; `suspend` judges whether it should obey
-    DISKS_TAKEN = enum.auto()  # a service that it runs or guards has lost its reserved disks
+    DISKS_TAKEN = enum.auto()  # a service that it runs or guards has lost its reserved disks, or lacks them
     CLONED = enum.auto()  # two machines have one name
     RETIMED = enum.auto()  # a node's timeout changes
     WAITS_IN_VAIN = enum.auto()  # it has a suspended replica, whose writes will not go on
@@ -155,11 +155,12 @@ class NeedChecker:
             yield Fact.CLONED
         order = host.guardian.memory.order
         guarded = [] if order is None else [name for name, _ in order.services]
+        reservations = self._world.reservations
         # Rule K1 also stops a service for which the guardian has no order.
-        if any(
-            (host.name, name) in self._world.reservations.disks_lost_at for name in (*guarded, *host.running)
-        ):
-            yield Fact.DISKS_TAKEN
+        for name in (*guarded, *host.running):
+            has_other_holder = reservations.holder(name) not in (None, host.name)  # as after a force-start
+            if has_other_holder or (host.name, name) in reservations.disks_lost_at:
+                yield Fact.DISKS_TAKEN
         if order is None:
             return
         for service in host.runner.suspended:
