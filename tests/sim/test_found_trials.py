@@ -90,3 +90,11 @@ def test_reverted_node_ends_a_service_that_was_moved_by_an_order_after_one_round
 
 def test_addresses_are_announced_again_as_soon_as_the_peers_table_is_current():
     assert run_trial(Profile.CHAOS, 4028925356, 2, nodes=2).violation is None
+
+
+def test_loser_of_a_split_brain_may_end_at_once_if_the_winner_has_its_disks():
+    assert run_trial(Profile.RESERVED, 170, 4, ("both_networks_cut",), nodes=2).violation is None
+
+
+def test_resource_is_restarted_as_soon_as_an_earlier_restart_no_longer_counts():
+    assert run_trial(Profile.RESOURCES, 1, 0, ("resource_dies_on_both",), nodes=2).violation is None

@@ -57,6 +57,7 @@ class Summary:
     requesting: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
     paused: tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
     pausing: tuple[str, ...] = ()  # instances that wait before the next restart of a resource
+    restarted: tuple[str, ...] = ()  # instances with a resource that has been restarted
     # (heartbeat name, OpenSVC name) of instances that have checks, or run with monitored resources
     watched: tuple[tuple[str, str], ...] = ()
     idle: tuple[str, ...] = ()  # instances that a decision may start

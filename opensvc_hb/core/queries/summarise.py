@@ -192,6 +192,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "requesting": instance.switchover.request is not None,
         "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
         "pausing": instance.monitored.pause_ends or instance.monitored.spare_since is not None,
+        "restarted": service is not None and any(each.restarts for each in instance.monitored.resources),
         "moving": instance.move,
         "moved": instance.monitored.moves,
         "watched": service is not None

@@ -319,6 +319,15 @@ def has_expired_move(state: NodeState, instance: Instance, now: float) -> bool:
     return now - instance.monitored.moves[0] >= window_s
 
 
+def has_regained_restart(turn: Turn, instance: Instance, since: float) -> bool:
+    """Tell whether a restart has left its window after `since`."""
+    window_s = turn.config.services[instance.service].monitoring.restart_window_s
+    return any(
+        within_window(record.restarts, window_s, since) != within_window(record.restarts, window_s, turn.now)
+        for record in instance.monitored.resources
+    )
+
+
 def count_move(turn: Turn, instance: Instance) -> Instance:
     return turn.announce(replace(instance, monitored=record_move(instance.monitored, turn.now)))
 
