@@ -162,7 +162,8 @@ class Trial:
             node = line.split()[1]
             self.checker.restores.on_disk_replaced(node, run_times[node])
         if keyword == "revert":
-            self.checker.on_revert(line.split()[1])
+            node = line.split()[1]
+            self.checker.on_revert(node, self.script.snapshots[node].taken_at)
         self.checker.late_s = max(self.checker.late_s, self.network.faults.delay_s)
 
     # -- second phase: end the faults, and check recovery --------------------------------------

@@ -30,6 +30,7 @@ class Snapshot:
     clock_reading: float  # the machine's clock at the snapshot
     forced_stops: frozenset[str]
     permit: StartPermit  # it names actions by the IDs of `core`
+    taken_at: float  # the true time
 
 
 def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
@@ -46,7 +47,9 @@ def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
     clock_s = host.clock.reading_at(now)
     stops = frozenset(host.force_stopped)
     newest_beats = dict(host.newest_beat_ids)
-    return Snapshot(core, host.back_up(), host.timer, newest_beats, sets, memory, clock_s, stops, host.permit)
+    return Snapshot(
+        core, host.back_up(), host.timer, newest_beats, sets, memory, clock_s, stops, host.permit, now
+    )
 
 
 def restore_snapshot(host: Host, snapshot: Snapshot) -> None:

@@ -153,14 +153,14 @@ class Checker:
         self._move_times.pop(node, None)
         self._beat_checker.forget(node)
 
-    def on_revert(self, node: str) -> None:
+    def on_revert(self, node: str, snapshot_at: float) -> None:
         """Reset the checks for a node that was restored from a snapshot."""
         host = self.world.hosts[node]
         self._last_states[node] = (host.run_id, host.core)
         order = None if host.core is None else host.core.guard_order
         self._guarded_by_node[node] = frozenset(() if order is None else order.services)
         self._beat_checker.allow_silence(node)
-        self._suspend_checker.on_revert(node)
+        self._suspend_checker.on_revert(node, snapshot_at)
 
     def must(self, holds: bool, error_text: str, invariant: str = "") -> None:
         """Unless `holds`, raise a `Violation` with the sentence and the end of the log."""

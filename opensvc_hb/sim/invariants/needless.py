@@ -21,7 +21,7 @@ from typing import Callable, Iterator
 from opensvc_hb.core.lease.replica_wait import RECONNECT_S
 from opensvc_hb.core.model.crash_notice import NOTICES_MAX
 from opensvc_hb.core.model.node_state import Phase
-from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.network import NO_FAULTS, Network
 from opensvc_hb.sim.invariants.witness import Witness
@@ -47,7 +47,7 @@ class Fact(enum.Enum):
     STUBBORN = enum.auto()  # a service has something that a kill does not end, or the guardian cannot see
     ENDING = enum.auto()  # its guardian has rightly begun to end the services
     PILL = enum.auto()  # it reads a poison pill; `suspend` judges whether it should obey
-    DISKS_TAKEN = enum.auto()  # a service that it runs or guards has lost its reserved disks, or lacks them
+    DISKS_TAKEN = enum.auto()  # one of its services has lost its reserved disks, or was forced without them
     CLONED = enum.auto()  # two machines have one name
     RETIMED = enum.auto()  # a node's timeout changes
     WAITS_IN_VAIN = enum.auto()  # it has a suspended replica, whose writes will not go on
@@ -158,8 +158,7 @@ class NeedChecker:
         reservations = self._world.reservations
         # Rule K1 also stops a service for which the guardian has no order.
         for name in (*guarded, *host.running):
-            has_other_holder = reservations.holder(name) not in (None, host.name)  # as after a force-start
-            if has_other_holder or (host.name, name) in reservations.disks_lost_at:
+            if (host.name, name) in reservations.disks_lost_at or self._was_forced_without_disks(host, name):
                 yield Fact.DISKS_TAKEN
         if order is None:
             return
@@ -168,6 +167,12 @@ class NeedChecker:
             is_alone = any(not self._world.hosts[node].is_on for node in self._witness.confirmed_dead)
             if has_waited_long or is_alone or _shuts_down(host) or self._has_later_start(host, service):
                 yield Fact.WAITS_IN_VAIN
+
+    def _was_forced_without_disks(self, host: Host, service: str) -> bool:
+        """Tell whether an operator has force-started a service here, whose disks another node holds."""
+        if self._world.reservations.holder(service) in (None, host.name):
+            return False
+        return host.name in self._witness.ordering_nodes(service, {Verb.FORCE_START})
 
     def _has_later_start(self, host: Host, service: str) -> bool:
         """Tell whether another machine has stored a start since this one; it may have died just after."""

@@ -80,14 +80,15 @@ class SuspendChecker:
         """Record when a service comes up on a node."""
         self._up_since[node, service] = self._world.now
 
-    def on_revert(self, node: str) -> None:
+    def on_revert(self, node: str, snapshot_at: float) -> None:
         """Record that a node is reverted to a snapshot, and whether a peer must hear it before a pill."""
         self._reverted_at[node] = self._world.now
         core_state = self._world.hosts[node].core
         peer_cores = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
         views = [other.peers[node] for other in peer_cores if node in other.peers]
         # If the services moved by an order after the snapshot, no peer has acquired the node's lease.
-        has_no_pill = all(view.acquired is None for view in views)
+        was_taken_over = self._lease_lost_at.get(node, -math.inf) >= snapshot_at
+        has_no_pill = not was_taken_over and all(view.acquired is None for view in views)
         is_outdated = core_state is not None and any(
             view.incarnation > core_state.incarnation for view in views
         )
