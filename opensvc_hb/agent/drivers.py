@@ -73,17 +73,20 @@ def call_site_driver(module: str, function: Callable[[], T]) -> T:
 
 
 def _try_in_child(function: Callable[[], object], file: str) -> None:
+    from opensvc_hb.linux.process.signals import signals_deferred
     from opensvc_hb.linux.process.terminate import ended_within
 
-    child_pid = os.fork()
-    if not child_pid:
-        exit_code = 1
-        try:
-            with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call, and reports the error
-                function()
-            exit_code = _TRIAL_OK_EXIT
-        finally:
-            os._exit(exit_code)
+    with signals_deferred() as allow_signals:
+        child_pid = os.fork()
+        if not child_pid:
+            exit_code = 1
+            try:
+                allow_signals()
+                with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call and reports the error
+                    function()
+                exit_code = _TRIAL_OK_EXIT
+            finally:
+                os._exit(exit_code)
     child_has_exited = False
     try:
         child_has_exited = ended_within(child_pid, SITE_TIMEOUT_S)

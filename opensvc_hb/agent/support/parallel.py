@@ -25,6 +25,7 @@ from typing import Any, Callable, NamedTuple, NoReturn, Optional, Sequence
 
 from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.signals import signals_deferred
 from opensvc_hb.linux.process.terminate import ended_within, wait_for_group
 
 _CHUNK_BYTES = 65536
@@ -124,6 +125,10 @@ class _ChildPool:
         sys.stderr.flush()
         if self._limit_s is not None:
             gc.freeze()  # else garbage collection in the child would copy every shared page
+        with signals_deferred() as allow_signals:  # until the pool knows the child, and can end it
+            return self._add_child(allow_signals)
+
+    def _add_child(self, allow_signals: Callable[[], None]) -> bool:
         opened_fds: list[int] = []
         try:
             opened_fds += os.pipe()
@@ -143,7 +148,7 @@ class _ChildPool:
                 os.close(child.result_fd)
             os.close(request_fd)
             os.close(result_fd)
-            _run_worker(self._tasks, self._limit_s, child_read_fd, child_write_fd)
+            _run_worker(self._tasks, self._limit_s, child_read_fd, child_write_fd, allow_signals)
         os.close(child_read_fd)
         os.close(child_write_fd)
         if self._limit_s is not None:
@@ -211,10 +216,17 @@ class _ChildPool:
         return os.waitstatus_to_exitcode(wait_status) if reaped_pid else None
 
 
-def _run_worker(tasks: Sequence[Task], limit_s: Optional[float], request_fd: int, result_fd: int) -> NoReturn:
+def _run_worker(
+    tasks: Sequence[Task],
+    limit_s: Optional[float],
+    request_fd: int,
+    result_fd: int,
+    allow_signals: Callable[[], None],
+) -> NoReturn:
     """In a child, run one task after another, until none is left or a thread hangs."""
     exit_code = 1
     try:
+        allow_signals()
         if limit_s is not None:
             _new_process_group(0)
             signal.signal(signal.SIGALRM, signal.SIG_DFL)

@@ -11,6 +11,7 @@ import stat
 from pathlib import Path
 from typing import Collection, Optional, Union
 
+from opensvc_hb.linux.process.signals import signals_deferred
 from opensvc_hb.linux.safe_paths import pinned
 
 SIDE_SUFFIXES = (b"-wal", b"-journal", b"-shm")  # of the files that SQLite keeps next to a database
@@ -106,13 +107,15 @@ def back_up_sqlite(source: Path, target: Path) -> Backup:
         status = (folder / source.name).lstat()
         if not stat.S_ISREG(status.st_mode):
             return Backup.NO_DATABASE
-        pid = os.fork()
-        if pid == 0:
-            result = Backup.FAILED
-            try:
-                result = _back_up_as_owner(folder, source.name, status, target)
-            finally:
-                os._exit(result)
+        with signals_deferred() as allow_signals:
+            pid = os.fork()
+            if pid == 0:
+                result = Backup.FAILED
+                try:
+                    allow_signals()
+                    result = _back_up_as_owner(folder, source.name, status, target)
+                finally:
+                    os._exit(result)
         exit_status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     return Backup(exit_status) if exit_status >= 0 else Backup.FAILED
 

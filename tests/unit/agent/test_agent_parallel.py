@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -134,6 +136,33 @@ def test_task_without_time_limit_gets_its_own_worker_process():
     answers = run_forked(tasks, None, 5, lambda index, pid: begun.append((index, [pid, os.getpgrp()])))
     assert begun == [(index, answer.value) for index, answer in enumerate(answers)]
     assert len({pid for _, (pid, _) in begun}) == 5
+
+
+SIGNAL_DURING_FORK = """
+import os, signal, sys, time
+from opensvc_hb.agent.support.parallel import run_forked
+
+number = signal.Signals[sys.argv[1]]
+signal.signal(number, lambda *_: sys.exit(7))
+os.register_at_fork(after_in_parent=lambda: signal.raise_signal(number))
+run_forked([lambda: time.sleep(2)], None)
+"""
+
+
+@pytest.mark.parametrize("name", ["SIGALRM", "SIGINT", "SIGTERM"])
+def test_exception_of_a_signal_that_comes_during_the_fork_is_not_lost(name):
+    # A hook of a fork cannot be removed, so it gets a process of its own.
+    ended = subprocess.run([sys.executable, "-c", SIGNAL_DURING_FORK, name], timeout=LIMIT_S, check=False)
+    assert ended.returncode == 7
+
+
+def test_task_gets_the_signal_mask_of_its_caller():
+    def blocked_signals():
+        return sorted(signal.pthread_sigmask(signal.SIG_BLOCK, ()))
+
+    before = blocked_signals()
+    assert run_forked([blocked_signals], LIMIT_S)[0].value == before
+    assert blocked_signals() == before
 
 
 def _lives(pid):
