@@ -37,7 +37,9 @@ class OldAgent(Node):
 
     def svcmon(self, *words, **variables):
         argv = [self.python, "-B", self.library / "svcmon.py", *words]
-        return run(argv, {**os.environ, "OPENSVC_HB_SOCKET": str(self.socket), **variables})
+        environment = {**os.environ, "OPENSVC_HB_SOCKET": str(self.socket), **variables}
+        environment.pop("PYTHONSAFEPATH", None)  # the agent imports modules from its own folder
+        return run(argv, environment)
 
     def edit(self, name, old, new):
         text = (self.library / name).read_text()
