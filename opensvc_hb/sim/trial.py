@@ -156,12 +156,12 @@ class Trial:
         self.checker.needs.observe_all()
         run_times = {node: host.run_time_s for node, host in self.world.hosts.items()}
         with self.checker.operator() if keyword in _OPERATOR_VERBS else nullcontext():
-            self.script.do(line)
+            has_applied = self.script.do(line)
         self.checker.needs.observe_all()
         if keyword in _DISK_REPLACEMENTS:
             node = line.split()[1]
             self.checker.restores.on_disk_replaced(node, run_times[node])
-        if keyword == "revert":
+        if keyword == "revert" and has_applied:
             node = line.split()[1]
             self.checker.on_revert(node, self.script.snapshots[node].taken_at)
         self.checker.late_s = max(self.checker.late_s, self.network.faults.delay_s)
