@@ -13,6 +13,7 @@ from opensvc_hb.admin.daemon import reload_daemon
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import run_ok
+from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.admin.sync.install import incoming_folder, install, require_room
 from opensvc_hb.admin.sync.messages import Change, Image, Placement, Placements
@@ -20,6 +21,7 @@ from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.daemon_link import compare_nodes
@@ -107,7 +109,7 @@ class SendContents(Request[None]):
         digests = list(paths)
         for start in range(0, len(digests), _OPEN_FILES_MAX):
             part = {digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}
-            _send_files(part, self.destination)
+            _send_files(part, node, self.destination)
 
 
 @dataclass(frozen=True)
@@ -128,9 +130,7 @@ class FetchLibrary(Request[None]):
             )
             result = run(argv, COMMAND_LIMIT_S)
         if result.status != 0:
-            raise StepFailed(
-                f"rsync from {self.source}: {remote.reason_of(result.stderr, '', result.status)}"
-            )
+            raise StepFailed(f"rsync from {self.source}: {_failure_text(result, node, self.source)}")
 
 
 @dataclass(frozen=True)
@@ -287,7 +287,7 @@ def _made_incoming_folder(root: Root, svcname: str) -> Path:
     return folder
 
 
-def _send_files(path_by_digest: Mapping[str, Path], destination: str) -> None:
+def _send_files(path_by_digest: Mapping[str, Path], node: str, destination: str) -> None:
     """Rsync gets pinned names, because a user may have put a link in a file's place since the plan."""
     with tempfile.TemporaryDirectory(prefix="hbmgr-sync-") as links, contextlib.ExitStack() as stack:
         for digest, path in path_by_digest.items():
@@ -298,8 +298,16 @@ def _send_files(path_by_digest: Mapping[str, Path], destination: str) -> None:
         options = ("--recursive", "--copy-links", "--checksum", "--chmod=F600", "--protect-args")
         result = run(remote.rsync_argv(options, [f"{links}/"], destination), COMMAND_LIMIT_S)
     if result.status != 0:
-        reason = remote.reason_of(result.stderr, "", result.status)
-        raise StepFailed(f"rsync to {destination.partition(':')[0]}: {reason}")
+        peer = destination.partition(":")[0]
+        raise StepFailed(f"rsync to {peer}: {_failure_text(result, node, peer)}")
+
+
+def _failure_text(rsync: CommandResult, node: str, peer: str) -> str:
+    """The command may have been typed on the peer, whose ssh works, so the remedy names its node."""
+    reason = remote.reason_of(rsync.stderr, "", rsync.status)
+    if rsync.status != remote.SSH_FAILED:
+        return reason
+    return f"{reason}; on {node}, {Login(peer).remedy(rsync.stderr)}"
 
 
 def _reload(root: Root, node: str, svcname: str) -> None:

@@ -110,6 +110,14 @@ def test_service_file_that_another_command_has_made_equal_counts_as_unchanged(cl
     assert "written on n1" in (cluster.roots["n2"].etc / "web.env").read_text()
 
 
+def test_sync_names_the_node_that_has_not_accepted_the_host_key_of_the_other(cluster):
+    cluster.differ("conf/a")
+    cluster.write("bin", "ssh", "#!/bin/sh\necho Host key verification failed. >&2; exit 255\n")
+    cluster.write("bin", "rsync", "#!/bin/sh\nexec ssh\n").chmod(0o755)  # its own status depends on a race
+    assert cluster.sync() is ExitCode.FAILED
+    assert "on n1, log in once, and accept its host key: ssh n2" in cluster.printed
+
+
 def test_damaged_record_causes_a_question(cluster):
     cluster.compare()
     (cluster.roots["n2"].var / "hb/last-equal/n1.json").write_text("{")
