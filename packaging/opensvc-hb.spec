@@ -275,5 +275,5 @@ hbmgr compat install || echo "opensvc-hb-openha: mend that, then: hbmgr compat i
 [ $1 -gt 0 ] || hbmgr compat remove || :
 
 %changelog
-* Mon Jan 04 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.8.0-1
+* Tue Jan 05 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.8.0-1
 - Release 0.8.0. CHANGELOG.md lists the changes and the upgrade steps.
