@@ -54,22 +54,35 @@ def hurried():
 CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
 
 
-@pytest.mark.parametrize(
-    ("kind", "part", "message"),
-    [
-        (SIZED, b" ", "does not answer in time"),
-        (CHUNKED, CHUNK, "answers with more than 4 MiB"),
-        (b"Content-Length: 9000000000", CHUNK, "answers with more than 4 MiB"),
-    ],
-    ids=["drop by drop", "without an end", "as long as it says"],
-)
-def test_etcd_reply_has_total_size_and_time_limit(kind, part, message):
+@pytest.fixture
+def one_round(monkeypatch):
+    """A clock that stands still until the etcd client pauses after its first round, and then ends 60 s.
+
+    The number of reads for a large answer depends on the kernel, so `hurried` could end that answer first.
+    """
+    pauses = []
+    monkeypatch.setattr("opensvc_hb.links.etcd.client.time", SimpleNamespace(sleep=pauses.append))
+    return lambda: 60.0 * len(pauses)
+
+
+def ask_etcd(listener, limit_s, clock):
+    url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+    return EtcdClient([url], NO_ACCESS, limit_s, clock=clock).request("kv/range", {"key": "YQ=="})
+
+
+def test_etcd_reply_has_total_time_limit():
     listener = socket.create_server(("127.0.0.1", 0))
-    with answering(listener, kind, part):
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        client = EtcdClient([url], NO_ACCESS, 5.0, clock=hurried())
-        with pytest.raises(OSError, match=message):
-            client.request("kv/range", {"key": "YQ=="})
+    with answering(listener, SIZED, b" "), pytest.raises(OSError, match="does not answer in time"):
+        ask_etcd(listener, 5.0, hurried())
+
+
+@pytest.mark.parametrize(
+    "kind", [CHUNKED, b"Content-Length: 9000000000"], ids=["without an end", "as long as it says"]
+)
+def test_etcd_reply_has_total_size_limit(kind, one_round):
+    listener = socket.create_server(("127.0.0.1", 0))
+    with answering(listener, kind, CHUNK), pytest.raises(OSError, match="answers with more than 4 MiB"):
+        ask_etcd(listener, 60.0, one_round)
 
 
 @pytest.mark.parametrize(
@@ -111,15 +124,11 @@ def answering_with(listener, size_bytes):
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-def test_etcd_reply_may_have_4_mib(excess, monkeypatch):
-    pauses = []
-    monkeypatch.setattr("opensvc_hb.links.etcd.client.time", SimpleNamespace(sleep=pauses.append))
+def test_etcd_reply_may_have_4_mib(excess, one_round):
     outcome = pytest.raises(OSError, match="more than 4 MiB") if excess else contextlib.nullcontext()
-    with socket.create_server(("127.0.0.1", 0)) as listener, answering_with(listener, (4 << 20) + excess):
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        client = EtcdClient([url], NO_ACCESS, 60.0, clock=lambda: 60.0 * len(pauses))
-        with outcome:
-            assert client.request("kv/range", {"key": "YQ=="}) == {"header": {}}
+    listener = socket.create_server(("127.0.0.1", 0))
+    with listener, answering_with(listener, (4 << 20) + excess), outcome:
+        assert ask_etcd(listener, 60.0, one_round) == {"header": {}}
 
 
 @pytest.mark.parametrize("excess", [0, 1])
