@@ -16,6 +16,7 @@ from opensvc_hb.admin.cluster.logins import (
     RememberLogin,
     RemoveKey,
     SetOwnUser,
+    TryLogin,
 )
 from opensvc_hb.admin.cluster.messages import DescribeMessages, InstallApprise, SendTest, StoreUrl
 from opensvc_hb.admin.cluster.requests import (
@@ -104,7 +105,7 @@ EARLIER_STEP_S = 60.0  # how long a request waits for an earlier command's step 
 _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     # setup
     (DescribeNode, ReadDisk, ProbeDisk, JudgeFiles, WriteFiles, TakeFilesBack, AdmitNode),
-    (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService),
+    (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService, TryLogin),
     (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
     (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins, ChangeFirewall),
     # rejoin

@@ -27,7 +27,7 @@ from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.network import ssh_sockets
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok
-from opensvc_hb.admin.nodes.login import as_user, sudo_caller
+from opensvc_hb.admin.nodes.login import Login, as_user, sudo_caller
 from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
@@ -95,6 +95,27 @@ class DescribeLogins(SetupRequest[LoginFacts]):
             has_key=bool(_public_key(_key_path(root).with_suffix(".pub"))),
             reached=tuple(peer for peer in self.peers if _login_problem(root, peer) is None),
         )
+
+
+@dataclass(frozen=True)
+class LoginResult:
+    """The reply to `TryLogin`."""
+
+    remedy: Optional[str] = None  # None if the login works
+
+
+@dataclass(frozen=True)
+class TryLogin(SetupRequest[LoginResult]):
+    """Have a node log in to another one, as its copies and commands will."""
+
+    verb = "login try"
+
+    peer: str
+
+    def answer(self, root: Root, node: str) -> LoginResult:
+        if not NODE_PATTERN.fullmatch(self.peer):
+            raise StepFailed(f"{self.peer!r} is no node's name")
+        return LoginResult(Login(self.peer).needed_remedy())
 
 
 @dataclass(frozen=True)

@@ -7,11 +7,12 @@ next setup completes one that was killed, and a rebuilt node gets the files of t
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Callable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.cluster.existing_cluster import ExistingCluster
 from opensvc_hb.admin.cluster.link_wait import await_links
-from opensvc_hb.admin.cluster.logins import login_steps
+from opensvc_hb.admin.cluster.logins import TryLogin, login_steps
 from opensvc_hb.admin.cluster.new_cluster import NewCluster
 from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import (
@@ -29,6 +30,7 @@ from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, result
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.parsing.printable import printable
 
 
 class CheckResult(NamedTuple):
@@ -93,6 +95,7 @@ class Setup:
             steps = [*login_steps(session, user, self._facts, self._draft.monitor), *steps]
         elif remote.login_file(peer) is None:
             self._warn_of_passing_names()
+            self._warn_of_failing_logins(host)
         steps = [*node_port_steps(session, self._facts, self._draft.monitor), *steps]
         stopped_nodes = [node for node in (peer, own) if not self._facts[node].runs]
         nodes_to_start = [node for node in stopped_nodes if self._facts[node].can_start]
@@ -134,6 +137,21 @@ class Setup:
                     "/etc/hosts, and add and sync then fail: also write the line into the template that "
                     "the head of that file names"
                 )
+
+    def _warn_of_failing_logins(self, host: str) -> None:
+        """This command needs only the way to `host`. Copies start on the node that runs their service."""
+        for node, other in permutations(self._facts, 2):
+            if (node, other) == (self._session.node, host):
+                continue
+            try:
+                remedy = self._session.nodes.send(node, TryLogin(other)).remedy
+            except Refused:  # an older release cannot try it
+                remedy = f"see whether this works for root: ssh {other} true"
+                self._report(f"warning: the login of {node} to {other} is untested: on {node}, {remedy}")
+                continue
+            if remedy is not None:
+                problem = f"{node} cannot log in to {other}, so its copies and hbmgr sync would fail"
+                self._report(f"warning: {problem}: on {node}, {printable(remedy)}")
 
     def _last_steps(
         self, own: str, peer: str, nodes_to_start: Sequence[str], is_new_cluster: bool

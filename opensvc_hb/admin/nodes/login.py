@@ -173,6 +173,11 @@ class Login:
             return f"to use your own login, name it {user}@{self.host} in hbmgr setup; for root's, {remedy}"
         return remedy
 
+    def needed_remedy(self) -> Optional[str]:
+        """Try to log in; return what to do if ssh fails. Raises Refused if ssh hangs or is missing."""
+        result = self._attempt(self.program(["true"], ""), remote.ANSWER_LIMIT_S)
+        return self.remedy(result.stderr) if result.status == remote.SSH_FAILED else None
+
     def run(self, words: Sequence[str], input_text: str, limit_s: float) -> CommandResult:
         """Run a program there as root; raises Refused if ssh fails."""
         return self._result_of(self.program(words, input_text), limit_s)

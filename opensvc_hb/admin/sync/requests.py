@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Mapping, Optional
 
 from opensvc_hb.admin.daemon import reload_daemon
-from opensvc_hb.admin.errors import StepFailed
+from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.nodes.login import Login
@@ -305,9 +305,11 @@ def _send_files(path_by_digest: Mapping[str, Path], node: str, destination: str)
 def _failure_text(rsync: CommandResult, node: str, peer: str) -> str:
     """The command may have been typed on the peer, whose ssh works, so the remedy names its node."""
     reason = remote.reason_of(rsync.stderr, "", rsync.status)
-    if rsync.status != remote.SSH_FAILED:
+    try:
+        remedy = Login(peer).needed_remedy()  # rsync's exit status does not tell whether its ssh has failed
+    except Refused:
         return reason
-    return f"{reason}; on {node}, {Login(peer).remedy(rsync.stderr)}"
+    return reason if remedy is None else f"{reason}; on {node}, {remedy}"
 
 
 def _reload(root: Root, node: str, svcname: str) -> None:

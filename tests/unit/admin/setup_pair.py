@@ -29,6 +29,7 @@ class Pair:
         """Where a disk's name leads a node that sees another one."""
         self.watchdogs = {}
         self.open_login = pytest.fail  # the way to a witness
+        self.login_remedies = {}  # for each node whose ssh fails
         self.runs_check = False
         self.asks_nobody = False
         """Whether etcd and cards are believed in: there are none."""
@@ -42,6 +43,8 @@ class Pair:
                 raise Refused(f"{name}: no space left on device")
             if request["do"] == "check" and not self.runs_check:  # a program of its own
                 return {"text": "in order", "is_right": True}
+            if request["do"] == "login try":
+                return {"remedy": self.login_remedies.get(name)}
             if request["do"] == "judge" and self.asks_nobody:
                 return {"errors": []}
             if name in self.disks and "disk" in request:

@@ -21,6 +21,7 @@ from opensvc_hb.admin.cluster.files import (
     shared_nets,
 )
 from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files, parse_rows
+from opensvc_hb.admin.cluster.logins import TryLogin
 from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
@@ -91,6 +92,28 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
     code, output = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, output
     golden(Path(__file__).parents[2] / "golden/hbmgr/setup.txt", output + "\n")
+
+
+def test_setup_warns_of_a_node_that_cannot_log_in_to_this_one(pair):
+    pair.login_remedies = {"n1": "ssh n2", "n2": "ssh-copy-id n1"}  # the command itself has reached n2
+    for _ in range(2):
+        code, output = pair.set_up("--networks-alone")
+        (warning,) = [line for line in output.splitlines() if "cannot log in" in line]
+        assert (code, warning.endswith("on n2, ssh-copy-id n1")) == (ExitCode.DONE, True)
+
+
+def test_setup_goes_on_if_a_node_cannot_try_its_login(pair):
+    pair.refusing["n2"] = "login try"
+    code, output = pair.set_up("--networks-alone")
+    assert (code, "ssh n1 true" in output) == (ExitCode.DONE, True)
+
+
+@pytest.mark.parametrize(
+    ("status", "remedy"), [(0, None), (255, "log in once, and accept its host key: ssh n1")]
+)
+def test_node_tries_its_login_by_ssh(pair, monkeypatch, status, remedy):
+    monkeypatch.setattr(remote, "SSH", ("sh", "-c", f"echo Host key verification failed. >&2; exit {status}"))
+    assert TryLogin("n1").answer(pair.roots["n2"], "n2").remedy == remedy
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
@@ -492,6 +515,7 @@ def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message,
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("releases")  # one process unpacks and compiles each, once
 @pytest.mark.parametrize("commit", released.RELEASES)
 @pytest.mark.parametrize("step", [SurveyNode, FindParts, FindObstacles])
 def test_step_sent_to_node_of_older_release_names_both_versions(

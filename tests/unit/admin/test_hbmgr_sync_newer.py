@@ -110,10 +110,11 @@ def test_service_file_that_another_command_has_made_equal_counts_as_unchanged(cl
     assert "written on n1" in (cluster.roots["n2"].etc / "web.env").read_text()
 
 
-def test_sync_names_the_node_that_has_not_accepted_the_host_key_of_the_other(cluster):
+@pytest.mark.parametrize("rsync_status", [12, 255])  # the real one has either, by a race
+def test_sync_names_the_node_that_has_not_accepted_the_host_key_of_the_other(cluster, rsync_status):
     cluster.differ("conf/a")
     cluster.write("bin", "ssh", "#!/bin/sh\necho Host key verification failed. >&2; exit 255\n")
-    cluster.write("bin", "rsync", "#!/bin/sh\nexec ssh\n").chmod(0o755)  # its own status depends on a race
+    cluster.write("bin", "rsync", f"#!/bin/sh\nssh\nexit {rsync_status}\n").chmod(0o755)
     assert cluster.sync() is ExitCode.FAILED
     assert "on n1, log in once, and accept its host key: ssh n2" in cluster.printed
 
