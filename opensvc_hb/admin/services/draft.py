@@ -6,7 +6,9 @@ import itertools
 import os
 import re
 import secrets
-from typing import Iterable, Mapping, Optional, Sequence
+import textwrap
+from functools import partial
+from typing import Callable, Iterable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.admin.data.choice import DataChooser, likely_places, places_text
 from opensvc_hb.admin.data.directories import measure
@@ -29,13 +31,14 @@ from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, shared_n
 from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
 from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
-from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
+from opensvc_hb.admin.services.wanted import AddQuestions, Programs, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, volume_of
 
+Answer = TypeVar("Answer")
 _ADJUSTMENT = re.compile(r"(DEFAULT|env|(ip|hb|check)#\w+)\.|fs#\w+\.mnt_opt")
 _NO_PLACES = (
     "No directory with its data was found. If it will store any, such as uploads in the users' homes,\n"
@@ -187,12 +190,28 @@ class ServiceDraft:
         lacks_disk = self.kind.brings_directories and not self.disk
         return self._operator.is_interactive and (lacks_programs or lacks_disk)
 
+    def _ask_until_usable(self, question: Callable[[], Answer], take: Callable[[Answer], None]) -> Answer:
+        """Repeat a question while the nodes refuse its answer, so that a typo costs no earlier answer."""
+        while True:
+            answer = question()
+            try:
+                take(answer)
+            except (Refused, WrongInvocation) as error:
+                self._session.report(textwrap.indent(str(error), "  "))
+            else:
+                return answer
+
+    def _take_programs(self, chosen: Programs) -> None:
+        self._choose(chosen.kind, chosen.names)
+        if self.programs:
+            self.discover()
+            self._require_programs()
+
     def _complete_programs(self, questions: AddQuestions, is_dialogue: bool) -> None:
         takes_all_stacks = self._wanted.all_stacks
         if is_dialogue and not (takes_all_stacks or self.programs):
-            chosen = questions.choose_programs(self._name, self.own_facts.programs)
-            takes_all_stacks = chosen.takes_all_stacks
-            self._choose(chosen.kind, chosen.names)
+            question = partial(questions.choose_programs, self._name, self.own_facts.programs)
+            takes_all_stacks = self._ask_until_usable(question, self._take_programs).takes_all_stacks
         if takes_all_stacks or self.kind.is_stack:
             self._choose_stacks(takes_all_stacks)
         if is_dialogue or takes_all_stacks:
@@ -217,12 +236,17 @@ class ServiceDraft:
             self.directories = [questions.choose_mount(proposal) if is_interactive else proposal]
 
     def _choose_addresses(self, questions: AddQuestions) -> None:
-        self.addresses = questions.choose_addresses(
-            shared_networks(self.node_facts), self._data_report().ports
+        question = partial(
+            questions.choose_addresses, shared_networks(self.node_facts), self._data_report().ports
         )
-        self._interfaces()  # it finds the routed addresses
+        self._ask_until_usable(question, self._take_addresses)
         if self._placer.netmasks and self._ip_command is None and not self.own_facts.dialect:
             self._ip_command = questions.choose_ip_command()
+
+    def _take_addresses(self, addresses: Sequence[str]) -> None:
+        self.addresses = addresses
+        self._placer.netmasks.clear()  # those of a refused answer
+        self._interfaces()  # it finds the routed addresses
 
     def _check_choices(self) -> None:
         self._require_complete()
@@ -365,8 +389,18 @@ class ServiceDraft:
                 self._offer_replica(report)
             if self.replica is None:
                 proposal = _proposed_disk(self._name, disks, report.needs_bytes)
-                self.disk = questions.choose_disk(disks, proposal, _has_data(report)) or ""
-                self.discover()
+                question = partial(questions.choose_disk, disks, proposal, _has_data(report))
+                self._ask_until_usable(question, self._take_disk)
+
+    def _take_disk(self, disk: Optional[str]) -> None:
+        self.disk = disk or ""
+        self.discover()
+        self._require_usable_disk()
+
+    def _require_usable_disk(self) -> None:
+        disk = self.wanted_disk
+        if disk is not None:
+            require_usable_disk(disk)
 
     def _offer_replica(self, report: DataReport) -> None:
         if _has_data(report) or self.directories:
@@ -410,9 +444,7 @@ class ServiceDraft:
         if self.replica is not None:
             self._unfinished_nodes = self._replica_chooser.unfinished_nodes()
             return
-        disk = self.wanted_disk
-        if disk is not None:
-            require_usable_disk(disk)
+        self._require_usable_disk()
         if self.is_disk_blank and not may_format:
             problem = f"{self.disk} has no file system"
             if not (

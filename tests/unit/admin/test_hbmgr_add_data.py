@@ -28,6 +28,7 @@ from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.admin.add_cluster import EXT4, NODES, Keyboard
 from tests.unit.admin.data_cluster import IDLE, ROWS, Killed, cluster, cut_copy, files_in, fill
+from tests.unit.admin.fake_nodes import reply_of
 
 __all__ = ["cluster"]
 
@@ -275,6 +276,42 @@ def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monk
     assert ("  /d          1 GiB  empty\n" in asked, "/of-n1" in asked) == (True, False)
     assert (files_in(cluster.bound_data), cluster.is_started) == (ROWS, True)
     assert files_in(cluster.disk / f".hbmgr{tmp_path}/volumes/rows/_data") == {"n": "17"}
+
+
+def test_dialogue_repeats_a_question_whose_answer_the_nodes_refuse(cluster, monkeypatch, capsys):
+    def seen_by(name):
+        def survey(request):
+            facts = reply_of(cluster.roots[name], name, {**request, "disk": ""})
+            return {
+                **facts,
+                "addresses": NODES[name],
+                "programs": {"script": [str(cluster.script)]},
+                "disks": {"/d": EXT4},
+                "disk": {"problem": "there is no such disk"} if request["disk"] == "/typo" else EXT4,
+            }
+
+        return survey
+
+    for name in NODES:
+        cluster.seen[name]["service look"] = seen_by(name)
+    unit = ["2", "ssh"]
+    addresses = ["10.0.0.300", "10.0.0.2", "10.9.9.9", "10.0.0.9"]
+    answers = [*unit, "1", "/typo", "/d", str(cluster.data), *addresses]
+    monkeypatch.setattr("sys.stdin", Keyboard("\n".join(answers) + "\n" * 5))
+    cluster.add(form="text")
+    asked = capsys.readouterr().out
+    for refusal in ("ssh must run", "there is no such disk", "is no address", "n2's own", "in no network"):
+        assert refusal in asked
+    text = (cluster.roots["n2"].etc / "web.env").read_text()
+    assert ("dev = /d\n" in text, "ipname = 10.0.0.9\n" in text, cluster.is_started) == (True, True, True)
+
+
+def test_dialogue_ends_if_a_repeated_question_gets_no_answer(cluster, monkeypatch):
+    cluster.seen["n1"]["programs"] = {"script": [str(cluster.script)]}
+    monkeypatch.setattr("sys.stdin", Keyboard("2\nssh\n"))
+    with pytest.raises(Refused, match="not answered"):
+        cluster.add(form="text")
+    assert cluster.is_as_before()
 
 
 def test_each_further_mount_option_moves_its_directory(cluster, tmp_path):
