@@ -263,5 +263,6 @@ def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
         yield from (f"    {command}" for command, _ in parts.mounts)
         if parts.drop_ins:
-            yield "Its units start only while these are mounted. If a node has the data itself, run there:"
+            yield "Its units start only while these are mounted: other files in that place are not its data."
+            yield "If you have copied the data from the disk to a node, run there:"
             yield f"    rm {' '.join(parts.drop_ins)}; systemctl daemon-reload"
