@@ -13,15 +13,12 @@ from opensvc_hb.cli.hbmgr.text import MAX_COLS
 from opensvc_hb.core.reporting.history import History, Moment, Outage
 from opensvc_hb.parsing.printable import duration_text, sanitize
 
-_MIN_TEXT_WIDTH = 20
-
 
 class _Row(NamedTuple):
     at_s: float
     route: str
     away: str
     text: str
-    is_unabridged: bool = False  # True if the text needs the operator's attention and must not be cut
 
 
 def local_moment(at_s: float, time_zone: Optional[tzinfo] = None) -> datetime:
@@ -65,12 +62,7 @@ def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -
     for row in rows:
         moment = local_moment(row.at_s, zone)
         head = f"{moment:%Y-%m-%d %H:%M:%S}  {row.route:<{route_width}}  {row.away:>{away_width}}  "
-        free_width = MAX_COLS - len(head)
-        if row.is_unabridged or free_width < _MIN_TEXT_WIDTH:
-            lines += textwrap.wrap(sanitize(head + row.text), MAX_COLS, subsequent_indent=" " * 23) or [head]
-        else:
-            text = textwrap.shorten(sanitize(row.text), free_width, placeholder=" ...")
-            lines.append(f"{head}{text}".rstrip())
+        lines += textwrap.wrap(sanitize(head + row.text), MAX_COLS, subsequent_indent=" " * 23)
     return lines
 
 
@@ -87,13 +79,13 @@ def _history_rows(history: History, zone: Optional[tzinfo]) -> Iterator[_Row]:
 
 def _outage_rows(outage: Outage, zone: Optional[tzinfo]) -> Iterator[_Row]:
     for failure in outage.failures:
-        yield _Row(failure.at_s, failure.node, failure.state, failure.why, is_unabridged=True)
+        yield _Row(failure.at_s, failure.node, failure.state, failure.why)
     text = cause_text(outage, zone)
     if outage.end is not None:
         route = outage.source if outage.source == outage.target else f"{outage.source} -> {outage.target}"
         duration = away_text(outage, 0.0)
         away = f"{duration} away" if duration else ""
-        yield _Row(outage.end.latest_s, route, away, text, is_unabridged=not outage.begin.is_exact)
+        yield _Row(outage.end.latest_s, route, away, text)
     elif not outage.failures:
         if outage.resource:
             word = "down"
@@ -101,4 +93,4 @@ def _outage_rows(outage: Outage, zone: Optional[tzinfo]) -> Iterator[_Row]:
             word = "away"
         else:
             word = "stopped"
-        yield _Row(outage.begin.at_s, outage.source, word, text, is_unabridged=True)
+        yield _Row(outage.begin.at_s, outage.source, word, text)
