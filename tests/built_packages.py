@@ -1,4 +1,4 @@
-"""The Debian packages of a source tree, which all tests and stages share: a build takes half a minute."""
+"""The Debian packages of a source tree, which all tests and stages share: a build takes 10 s."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def _built(source: Path) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not folder.exists():
             unfinished = folder.with_suffix(".unfinished")
-            subprocess.run(
-                [source / "packaging/build-deb", unfinished], check=True, stdout=subprocess.DEVNULL
-            )
+            environment = {**os.environ, "DPKG_DEB_COMPRESSOR_LEVEL": "1"}  # the default takes 10 s more
+            argv = [source / "packaging/build-deb", unfinished]
+            subprocess.run(argv, check=True, stdout=subprocess.DEVNULL, env=environment)
             unfinished.rename(folder)
     return folder

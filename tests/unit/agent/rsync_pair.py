@@ -31,7 +31,8 @@ if [ ! -d {top}/$node ]; then
 fi
 if [ -n "$master" ] && [ -n "$socket" ]; then : >"$socket"; fi
 if [ -e {top}/slow ]; then case "$*" in rsync*) exec sleep 600 ;; esac; fi
-export OSVC_ROOT={top}/$node OSVC_NODENAME=$(cat {top}/$node/name 2>/dev/null || echo $node)
+export OSVC_ROOT={top}/$node OSVC_NODENAME=$node
+if [ -e {top}/$node/name ]; then OSVC_NODENAME=$(cat {top}/$node/name); fi
 eval "$*"
 """
 

@@ -111,6 +111,7 @@ def test_each_pattern_of_a_stage_fits_a_file():
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("stage files")  # one process reads all tests, once
 @pytest.mark.parametrize(
     ("file", "voided", "kept"),
     [
