@@ -151,7 +151,7 @@ class Setup:
                 continue
             if remedy is not None:
                 problem = f"{node} cannot log in to {other}, so its copies and hbmgr sync would fail"
-                self._report(f"warning: {problem}: on {node}, {printable(remedy)}")
+                self._report(f"warning: {problem}. For root on {node}: {printable(remedy)}")
 
     def _last_steps(
         self, own: str, peer: str, nodes_to_start: Sequence[str], is_new_cluster: bool

@@ -46,9 +46,9 @@ _NO_NAME = "Could not resolve"
 _ROOT_REMEDIES = (
     (_CHANGED_KEY, "if it was reinstalled, run ssh-keygen -R {machine}, and log in once: ssh {host}"),
     (_UNKNOWN_KEY, "log in once, and accept its host key: ssh {host}"),
-    (_DENIED, "let root log in without a password: ssh-copy-id {host}"),
-    (_NO_NAME, "correct the name, or write it into /etc/hosts"),
-    ("", "start the node, or fix its network or its sshd, until ssh {host} works for root"),
+    (_DENIED, "let root log in with a key (ssh-keygen makes one): ssh-copy-id {host}"),
+    (_NO_NAME, "correct the name, or write {machine} with its address into /etc/hosts"),
+    ("", "start {machine}, or fix its network or its sshd, until ssh {host} works for root"),
 )
 _USER_REMEDIES = (
     (_CHANGED_KEY, "if it was reinstalled, run as {caller}: ssh-keygen -R {machine}"),

@@ -226,7 +226,7 @@ class SendLater(Request[Lines]):
         if not services.is_embedded or not services.loader.service(self.service).of_group("hb"):
             return Lines()
         note_unsent(services.loader, self.service, [self.node])
-        promise = f"{self.node} gets its files in /etc/opensvc when it returns"
+        promise = f"{self.node} gets its files in /etc/opensvc when it can be reached"
         return Lines((f"{self.service}: {promise}; for the rest, repeat the command then",))
 
 

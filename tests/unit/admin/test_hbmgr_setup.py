@@ -99,7 +99,7 @@ def test_setup_warns_of_a_node_that_cannot_log_in_to_this_one(pair):
     for _ in range(2):
         code, output = pair.set_up("--networks-alone")
         (warning,) = [line for line in output.splitlines() if "cannot log in" in line]
-        assert (code, warning.endswith("on n2, ssh-copy-id n1")) == (ExitCode.DONE, True)
+        assert (code, warning.endswith("on n2: ssh-copy-id n1")) == (ExitCode.DONE, True)
 
 
 def test_setup_goes_on_if_a_node_cannot_try_its_login(pair):
@@ -500,7 +500,7 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
 @pytest.mark.parametrize(
     ("message", "remedy"),
     [
-        ("ssh: connect to host n2 port 22: No route to host", "start the node, or fix its network"),
+        ("ssh: connect to host n2 port 22: No route to host", "start n2, or fix its network"),
         ("root@n2: Permission denied (publickey).", "ssh-copy-id n2"),
         ("Host key verification failed.", "accept its host key: ssh n2"),
         ("REMOTE HOST IDENTIFICATION HAS CHANGED!\nHost key verification failed.", "ssh-keygen -R n2"),

@@ -47,7 +47,7 @@ def test_file_for_a_node_that_is_off_is_left_to_the_daemon(cluster):
     assert unsent_files.transfers(cluster.roots["n1"]) == []
     assert cluster.sync() is ExitCode.FAILED
     assert unsent_files.transfers(cluster.roots["n1"]) == [("web", "n2")]
-    assert "n2 gets its files in /etc/opensvc when it returns" in cluster.printed
+    assert "n2 gets its files in /etc/opensvc when it can be reached" in cluster.printed
 
 
 @pytest.mark.parametrize("typed_on", NODES)
