@@ -62,7 +62,8 @@ def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -
     for row in rows:
         moment = local_moment(row.at_s, zone)
         head = f"{moment:%Y-%m-%d %H:%M:%S}  {row.route:<{route_width}}  {row.away:>{away_width}}  "
-        lines += textwrap.wrap(sanitize(head + row.text), MAX_COLS, subsequent_indent=" " * 23)
+        text = sanitize(head + row.text)
+        lines += textwrap.wrap(text, MAX_COLS, subsequent_indent=" " * 23, break_on_hyphens=False)
     return lines
 
 
