@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
-from typing import Mapping
+from typing import Container, Mapping
 
 from opensvc_hb.admin.data.directories import DirStats, measure, rename_aside, restore_dir, trusted_path
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.disks import device_of
 from opensvc_hb.admin.host.new_service import NewService
+from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.host.units import units_using
 from opensvc_hb.admin.kinds.table import of_application_kinds
 from opensvc_hb.admin.nodes.request import Request
@@ -28,6 +29,16 @@ class DiskUse:
     mounted: tuple[str, ...]
     in_use_by: str
     further: tuple[str, ...] = ()  # the mount points of the disk's further directories
+    services: tuple[str, ...] = ()  # the other services whose files name one of these mount points
+
+    def conflicts(self, node: str, device: str, allowed_paths: Container[str]) -> list[str]:
+        """Return why a new service cannot have the disk. Nobody is told to unmount a service's data."""
+        paths = [path for path in self.mounted if path not in allowed_paths]
+        if paths and self.services:
+            return [f"{node} has {device} mounted for {' and '.join(self.services)}: choose another disk"]
+        if self.in_use_by and not self.mounted:
+            return [f"{node}: {device} is in use: {self.in_use_by}"]
+        return [f"{node} has {device} mounted on {path}: umount {path}" for path in paths]
 
 
 @dataclass(frozen=True)
@@ -63,10 +74,14 @@ class FindDiskUse(Request[DiskUse]):
         facts = device_facts(device)
         if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
             return DiskUse(mounted=(), in_use_by="", further=())
+        mounted = tuple(mount.mount_point for mount in mounts)
+        by_mount_point = services_by_mount_point(root, node) if mounted else {}
+        services = {name for path, name in by_mount_point.items() if os.path.realpath(path) in mounted}
         return DiskUse(
-            mounted=tuple(mount.mount_point for mount in mounts),
+            mounted=mounted,
             in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
             further=tuple(mount.mount_point for mount in further),
+            services=tuple(sorted(services - {self.service})),
         )
 
 

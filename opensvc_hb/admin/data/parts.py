@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Iterator, Optional
 
 from opensvc_hb.admin.host.disks import identity_of
-from opensvc_hb.admin.host.services import own_file_text, service_files
+from opensvc_hb.admin.host.services import own_file_text, service_files, values_in
 from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.data_copies import data_sections
@@ -49,6 +49,7 @@ class Parts:
     own_layers: tuple[tuple[str, str], ...] = ()  # kind and name of the disk layers that only it has
     has_copies: bool = False  # a [sync#N] copies its data to the other nodes
     ran_last: bool = False  # the daemon knows that no other node has started it since this one has
+    addresses: tuple[str, ...] = ()  # those that move with it
 
 
 @dataclass(frozen=True)
@@ -88,7 +89,15 @@ class FindParts(Request[Parts]):
             reserving_text=_reserving_text(root, node, name),
             has_copies=_has_copies(root, node, name),
             ran_last=_ran_last(root, node, name),
+            addresses=_addresses(root, node, name),
         )
+
+
+def _addresses(root: Root, node: str, name: str) -> tuple[str, ...]:
+    with contextlib.suppress(HbError):  # a missing or invalid file names none
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        return tuple(values_in(config, ["ipname"]))
+    return ()
 
 
 def _has_copies(root: Root, node: str, name: str) -> bool:

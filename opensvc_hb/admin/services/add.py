@@ -447,10 +447,7 @@ class AddCommand:
             is_here = node == self._session.node
             if is_here and os.path.realpath(mount_point) in use.mounted:
                 self._mounted = [mount_point, os.path.realpath(mount_point), *use.further]
-            paths = [path for path in use.mounted if not (is_here and path in self._mounted)]
-            conflicts += [f"{node} has {device} mounted on {path}: umount {path}" for path in paths]
-            if use.in_use_by and not use.mounted:
-                conflicts.append(f"{node}: {device} is in use: {use.in_use_by}")
+            conflicts += use.conflicts(node, device, self._mounted if is_here else ())
         if conflicts:
             raise Refused("\n".join([*conflicts, "nothing was written"]))
 

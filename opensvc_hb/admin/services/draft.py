@@ -10,13 +10,15 @@ import textwrap
 from functools import partial
 from typing import Callable, Iterable, Mapping, Optional, Sequence, TypeVar
 
+from opensvc_hb.admin.data.application import ProbeAddresses
 from opensvc_hb.admin.data.choice import DataChooser, likely_places, places_text
+from opensvc_hb.admin.data.contents import FindDiskUse
 from opensvc_hb.admin.data.directories import measure
 from opensvc_hb.admin.data.paths import disk_directory, parse_mounts
 from opensvc_hb.admin.data.survey import DataReport, FindData
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.replicas import Replica
-from opensvc_hb.admin.host.services import services_by_mount_point
+from opensvc_hb.admin.host.services import service_configs, services_by_mount_point, values_in
 from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, Position, WantedDisk
 from opensvc_hb.admin.kinds.copies import is_copyable
 from opensvc_hb.admin.kinds.disk import common_disks, usable_bytes
@@ -244,9 +246,17 @@ class ServiceDraft:
             self._ip_command = questions.choose_ip_command()
 
     def _take_addresses(self, addresses: Sequence[str]) -> None:
+        for config in service_configs(self._session.root, self._session.node):
+            for address in values_in(config, ["ipname"]):
+                if address in addresses and config.svcname != self._name:
+                    raise Refused(f"{address} is the address of {config.svcname}: choose a free one")
         self.addresses = addresses
         self._placer.netmasks.clear()  # those of a refused answer
         self._interfaces()  # it finds the routed addresses
+        if addresses and not self._placer.netmasks:  # a routed one is probed when its provider is known
+            conflicts = self._session.send_here(ProbeAddresses(self._name, self.render())).errors
+            if conflicts:
+                raise Refused("\n".join(conflicts))
 
     def _check_choices(self) -> None:
         self._require_complete()
@@ -395,7 +405,15 @@ class ServiceDraft:
     def _take_disk(self, disk: Optional[str]) -> None:
         self.disk = disk or ""
         self.discover()
+        if disk is None:
+            return
         self._require_usable_disk()
+        conflicts = []
+        for node, use in self._session.nodes.send_to_all(FindDiskUse(self._name, disk)).items():
+            may_stay_mounted = node == self._session.node and not use.services  # the next answer decides
+            conflicts += use.conflicts(node, disk, use.mounted if may_stay_mounted else ())
+        if conflicts:
+            raise Refused("\n".join(conflicts))
 
     def _require_usable_disk(self) -> None:
         disk = self.wanted_disk

@@ -255,6 +255,8 @@ def _require_no_dependents(name: str, replies: Mapping[str, Parts]) -> None:
 def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
+    if parts.addresses:
+        yield f"No node has {' or '.join(parts.addresses)} now: its clients need another address"
     if parts.triggers:
         yield f"To start its socket and path units at boot: systemctl reenable {' '.join(parts.triggers)}"
     if parts.disk_sharers:
@@ -262,6 +264,7 @@ def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     elif parts.mounts:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
         yield from (f"    {command}" for command, _ in parts.mounts)
+        yield "Then start the application. A boot does not repeat these mounts."
         if parts.drop_ins:
             yield "Its units start only while these are mounted: other files in that place are not its data."
             yield "If you have copied the data from the disk to a node, run there:"

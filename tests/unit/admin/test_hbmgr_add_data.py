@@ -6,7 +6,7 @@ import types
 import pytest
 
 from opensvc_hb.admin.daemon import is_at_rest
-from opensvc_hb.admin.data import directories
+from opensvc_hb.admin.data import contents, directories
 from opensvc_hb.admin.data import disk as data_disk
 from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.data.holders import DISK, Holders
@@ -227,6 +227,7 @@ def test_a_directory_that_another_process_writes_to_is_not_copied(cluster, monke
     ("there", "message"),
     [
         ({"mounted": ["/srv"]}, "n2 has /d mounted on /srv: umount /srv"),
+        ({"mounted": ["/srv"], "services": ["db"]}, "n2 has /d mounted for db: choose another disk"),
         ({"in_use_by": "it is part of md0"}, "n2: /d is in use: it is part of md0"),
     ],
 )
@@ -294,16 +295,31 @@ def test_dialogue_repeats_a_question_whose_answer_the_nodes_refuse(cluster, monk
 
     for name in NODES:
         cluster.seen[name]["service look"] = seen_by(name)
+    of_db = {**IDLE, "mounted": ["/srv/db"], "services": ["db"]}
+    cluster.seen["n1"]["service data"] = lambda it: of_db if it["disk"] == "/db" else IDLE
+    cluster.seen["n1"]["service probe"] = lambda it: {"errors": ["is up"] * ("10.0.0.8" in it["text"])}
+    (cluster.roots["n1"].etc / "db.env").write_text("[ip#1]\nipname = 10.0.0.7\n")
     unit = ["2", "ssh"]
-    addresses = ["10.0.0.300", "10.0.0.2", "10.9.9.9", "10.0.0.9"]
-    answers = [*unit, "1", "/typo", "/d", str(cluster.data), *addresses]
+    addresses = ["10.0.0.300", "10.0.0.2", "10.9.9.9", "10.0.0.7", "10.0.0.8", "10.0.0.9"]
+    answers = [*unit, "1", "/typo", "/db", "/d", str(cluster.data), *addresses]
     monkeypatch.setattr("sys.stdin", Keyboard("\n".join(answers) + "\n" * 5))
     cluster.add(form="text")
     asked = capsys.readouterr().out
-    for refusal in ("ssh must run", "there is no such disk", "is no address", "n2's own", "in no network"):
+    of_addresses = ("is no address", "n2's own", "in no network", "the address of db", "is up")
+    for refusal in ("ssh must run", "there is no such disk", "mounted for db", *of_addresses):
         assert refusal in asked
     text = (cluster.roots["n2"].etc / "web.env").read_text()
     assert ("dev = /d\n" in text, "ipname = 10.0.0.9\n" in text, cluster.is_started) == (True, True, True)
+
+
+def test_node_names_the_other_service_that_has_a_disk_mounted(cluster, monkeypatch):
+    mount = types.SimpleNamespace(source="/d", root="/", mount_point="/srv/db")
+    monkeypatch.setattr(contents, "read_mounts", lambda: [mount])
+    monkeypatch.setattr(contents, "device_facts", lambda _device: types.SimpleNamespace(in_use_by="a mount"))
+    root = cluster.roots["n1"]
+    (root.etc / "db.env").write_text("[fs#1]\ndev = /d\nmnt = /srv/db/\n")
+    assert contents.FindDiskUse("web", "/d").answer(root, "n1").services == ("db",)
+    assert contents.FindDiskUse("db", "/d").answer(root, "n1").services == ()
 
 
 def test_dialogue_ends_if_a_repeated_question_gets_no_answer(cluster, monkeypatch):
@@ -367,6 +383,11 @@ def test_remove_checks_that_all_nodes_answer_first_and_prints_where_data_remains
 def daemon(monkeypatch):
     status = {"status": {"services": {"web": {"service": "web"}}}}
     monkeypatch.setattr(daemon_queries, "query", lambda *_: status)
+
+
+def test_remove_names_the_address_that_no_node_has_any_more(cluster, daemon):
+    cluster.add_all("--ip", "10.0.0.9")
+    assert [line for line in cluster.type("remove").output if "10.0.0.9" in line]
 
 
 def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, daemon):
