@@ -17,7 +17,7 @@ from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
 from opensvc_hb.links.host_check import NO_SUCH_DEVICE, device_facts
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.paths import Root
 
@@ -76,7 +76,8 @@ class FindDiskUse(Request[DiskUse]):
             return DiskUse(mounted=(), in_use_by="", further=())
         mounted = tuple(mount.mount_point for mount in mounts)
         by_mount_point = services_by_mount_point(root, node) if mounted else {}
-        services = {name for path, name in by_mount_point.items() if os.path.realpath(path) in mounted}
+        untouched = frozenset(mount.mount_point for mount in read_mounts())  # another disk may hang
+        services = {name for path, name in by_mount_point.items() if real_path(path, untouched) in mounted}
         return DiskUse(
             mounted=mounted,
             in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
