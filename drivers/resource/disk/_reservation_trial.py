@@ -87,7 +87,8 @@ class ReservationTrial:
         for disk in self.disks:
             view = self.reservations.view(disk)
             if not view.live_paths:
-                raise ActionError(f"{disk.device} does not answer")
+                problems = "; ".join(path.problem for path in view.paths) or "it has no path"
+                raise ActionError(f"{disk.device} does not answer: {problems}")
             for key in view.other_keys(self.reservations.key):
                 if key not in self.keys:
                     raise ActionError(f"{disk.device} is in use by {self.reservations.owner(key)}")

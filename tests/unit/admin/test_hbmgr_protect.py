@@ -14,6 +14,7 @@ from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add, protect, protection_choice
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.daemon.configuration.settings import read_settings
+from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.storage.disks import disk_named
 from opensvc_hb.node.stored_plans import stored_plans
 from tests.core_builders import make_config
@@ -190,6 +191,16 @@ def test_killed_command_is_finished_by_the_words_of_its_finding(site, number):
     site.type("protect")
     key = site.nodes["n2"].key
     assert (site.disk.holder, site.disk.keys, stored_plans(site.roots["n1"])) == (key, [key], [])
+
+
+def test_disk_that_stops_answering_in_the_trial_is_named_with_the_cause(site):
+    def fail_after_registration(words):
+        if site.disk.keys and "--in" in words:
+            raise ActionError("sg_persist did not end in time")
+
+    site.before_each_command(fail_after_registration)
+    with pytest.raises(StepsFailed, match=r"does not answer: .*did not end in time"):
+        site.type("protect")
 
 
 def test_dry_run_registers_nothing(site):
