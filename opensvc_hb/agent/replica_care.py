@@ -18,9 +18,9 @@ from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
 from opensvc_hb.linux.storage.drbd_verification import (
     DAY_S,
     begin_verification,
+    end_verification,
     last_verified,
     note_verified,
-    restore_rate,
 )
 
 # Before a repair, `hbmgr replica verify` gets time to see the differences. The secondary repairs only what
@@ -135,11 +135,12 @@ class ReplicaCare:
         self._is_generation_begun = is_writing_alone
 
     def _follow_verification(self, state: DrbdStatus) -> None:
-        if self._is_verifying and not state.is_verifying:
-            restore_rate(self._history)
+        has_ended = self._is_verifying and not state.is_verifying
+        self._is_verifying = state.is_verifying
+        if has_ended:
             if state.is_established:
                 note_verified(self._history, 0)  # a repair notes its own result
-        self._is_verifying = state.is_verifying
+            end_verification(self._history, state)
 
     def _keep_equal(self, state: DrbdStatus, now: float) -> bool:
         """Tell whether the replicas were reconnected."""

@@ -392,8 +392,6 @@ def recipe(heading):
 def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
     deb1, deb2 = bed.nodes
     add_checksums, _discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
-    for node in bed.nodes:
-        node.run("sed -i 's/ping-int 1;/& verify-alg crc32c;/' /etc/drbd.d/web.res").check()
     cluster.type_lines(add_checksums)
     with deb2.disks[0].open("r+b") as disk:
         disk.seek(150 << 20)
@@ -404,15 +402,15 @@ def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
     assert "differed" not in deb1.run(f"hbmgr replica verify {WEB}", 300).check().out
     tell("a block was repaired, and reported")
 
-    for node in bed.nodes:
-        node.run(f"sed -i '/^res = web/a verify_days = 30' /etc/opensvc/{WEB}.env; hbmgr reload").check()
     verified = "/var/lib/opensvc/hb/replicas/web/verified"
     long_ago = '{"at": 1, "repaired_kib": 0}'
     deb1.write(File.of(verified, long_ago))
     deb1.wait_for(lambda: "20480k" in deb1.run("drbdsetup show web").out, "a slow verification runs")
+    assert re.search(r"verify-alg\s+\"?sha256", deb2.run("drbdsetup show web").out)
     assert cluster.why_not(deb2) == ""
     for node in bed.nodes:
         node.wait_for(lambda node=node: "20480k" not in node.run("drbdsetup show web").out, "it has ended")
+        assert "verify-alg" not in node.run("drbdsetup show web").out
     deb1.wait_for(lambda: deb1.read(verified) != long_ago, "its end is noted")
     tell("the monthly verification has run")
 

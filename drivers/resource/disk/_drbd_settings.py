@@ -24,7 +24,6 @@ _DEFAULTS: Mapping[str, str] = {
     "auto-promote": "",
     "ping-int": "10",
     "csums-alg": "",
-    "verify-alg": "",
 }
 _HOST_SECTION = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 

@@ -48,7 +48,7 @@ from opensvc_hb.linux.tracking.holdings import drbd_primaries
 from .._commands import run_logged
 from .._installed_programs import is_installed
 from .._keywords import regex_converter, required_word
-from ._drbd_settings import config_problems, parse_dump, unit_problems, units_argv
+from ._drbd_settings import config_problems, unit_problems, units_argv
 
 # How long a start waits for the peer: after a boot, DRBD may count a copy as outdated until both connect.
 CONNECT_WAIT_S = 5.0
@@ -87,7 +87,8 @@ class DiskDrbd(Resource):
         scoped(
             "verify_days",
             "Days between two slow comparisons of the replicas; a difference is repaired from the running "
-            "node. By default, and with 0, there is none.",
+            "node. With 0 there is none.",
+            default=30,
             convert=parse_days,
             kind=Kind.NUMBER,
         ),
@@ -118,7 +119,7 @@ class DiskDrbd(Resource):
 
     @property
     def verify_days(self) -> int:
-        return int(self.options.get("verify_days") or 0)
+        return int(self.options["verify_days"])
 
     @property
     def history(self) -> ReplicaHistory:
@@ -188,7 +189,7 @@ class DiskDrbd(Resource):
             return
         for text, is_fatal in self._config_problems(result.stdout):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
-        yield from self._verification_findings(result.stdout)
+        yield from self._verification_findings()
         yield from self._selinux_findings()
         drbd_status = self.look()
         if drbd_status is None:
@@ -219,16 +220,7 @@ class DiskDrbd(Resource):
         elif selinux.MODULE_NAME not in modules.stdout.split():
             yield Finding(f"SELinux lacks our module, {risk}", selinux.LOAD_MODULE, Severity.UNKNOWN, "res")
 
-    def _verification_findings(self, config_dump: str) -> Iterator[Finding]:
-        if self.options.get("verify_days") is None:
-            cause = "nothing verifies that the replicas are equal; to do that monthly, write verify_days = 30"
-            yield Finding(cause, "", Severity.ADVICE, "res")
-        elif self.verify_days and not parse_dump(config_dump)["verify-alg"]:
-            cause = (
-                f"DRBD cannot verify the replicas: on both nodes, write net {{ verify-alg crc32c; }} into "
-                f"/etc/drbd.d/{self.name}.res, and then run drbdadm adjust {self.name}"
-            )
-            yield Finding(cause, "", Severity.WARNING, "verify_days", is_advisory=True)
+    def _verification_findings(self) -> Iterator[Finding]:
         last = last_verified(self.history)
         if last is not None and last.repaired_kib and last.age_s < DAY_S:
             cause = (

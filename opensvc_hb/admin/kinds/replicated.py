@@ -45,7 +45,7 @@ class ReplicatedDisk(StorageKind):
     def sections(self, disk: WantedDisk, dialect: str) -> list[str]:
         if disk.replica is None:
             return []
-        return [section_text(SECTION, {"type": "drbd", "res": disk.replica.resource, "verify_days": "30"})]
+        return [section_text(SECTION, {"type": "drbd", "res": disk.replica.resource})]
 
     def steps_before_copy(self, disk: WantedDisk) -> list[Step]:
         replica = disk.replica
@@ -167,7 +167,7 @@ def resource_text(replica: Replica, secret: str) -> str:
         *(["    options { auto-promote no; }"] if is_version_9 else []),
         "    net {",
         *([fencing] if is_version_9 else []),
-        "        protocol C; verify-alg crc32c; csums-alg sha256; max-buffers 8000;",
+        "        protocol C; verify-alg sha256; csums-alg sha256; max-buffers 8000;",
         f"        {times_text(replica.timeout_s)}",
         f'        cram-hmac-alg sha256; shared-secret "{secret}";',
         "    }",

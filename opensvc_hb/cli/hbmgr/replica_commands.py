@@ -13,7 +13,12 @@ from opensvc_hb.errors import ActionError, ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.storage.drbd import DrbdStatus
 from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
-from opensvc_hb.linux.storage.drbd_verification import begin_verification, note_verified, restore_rate
+from opensvc_hb.linux.storage.drbd_verification import (
+    begin_verification,
+    end_verification,
+    note_verified,
+    restore_rate,
+)
 from opensvc_hb.node.paths import Root, node_name
 
 POLL_S = 0.5
@@ -68,6 +73,7 @@ def _verify(options: argparse.Namespace, disk: Any) -> int:
         print(f"DRBD compares all blocks of {disk.name}. Ctrl-C ends only this wait", flush=True)
     while (status := _connected(disk)).is_verifying:
         time.sleep(POLL_S)  # DRBD reports no end by itself
+    end_verification(history, status)  # the daemon may have missed a short one
     differing_kib = status.unsynced_kib
     if not differing_kib:
         note_verified(history, 0)

@@ -1,12 +1,17 @@
-"""When were a DRBD resource's replicas last verified, and how does a verification begin?
+"""Begins and ends the verification of a DRBD resource's replicas, and records its result.
 
 A verification compares checksums while both replicas stay usable. It only marks the blocks that differ.
 Its schedule outlasts boots, so it follows the wall clock; it permits nothing.
+
+A block of ext4 that carries its own crc32c has the same crc32c in each valid version, so DRBD gets sha256
+for the time of a verification. Its file is not edited: DRBD refuses to connect nodes whose algorithms differ,
+and one node may be away. Connected nodes pass a new algorithm to each other.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import time
 from typing import NamedTuple, Optional
 
@@ -18,6 +23,7 @@ DAY_S = 86400
 LOW_RATE = "20M"  # bytes a second, of a regular verification
 DEFAULT_RATE = "100M"  # of DRBD 8.4, for a file that states none
 _FILE = "verified"
+_ALGORITHM = "sha256"
 
 
 class Verified(NamedTuple):
@@ -46,6 +52,8 @@ def note_verified(history: ReplicaHistory, repaired_kib: int) -> None:
 
 def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: bool) -> None:
     """Raises ActionError. Without --start, DRBD would go on where an earlier run was interrupted."""
+    stated = _stated_algorithm(history)
+    history.drbdadm("--", f"--verify-alg={stated if _is_strong(stated) else _ALGORITHM}", "net-options")
     if history.is_version_9:  # it verifies, and has a rate, for each peer
         history.drbdadm("--", "--start=0", "verify")
         if is_slow:
@@ -55,6 +63,23 @@ def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: boo
         history.run_ok(["drbdsetup", "verify", volume.minor, "--start=0"])
         if is_slow:
             history.run_ok(["drbdsetup", "disk-options", volume.minor, f"--c-max-rate={LOW_RATE}"])
+
+
+def _stated_algorithm(history: ReplicaHistory) -> str:
+    """Only a dry run adds the settings of the section `common` to the dump."""
+    stated = re.search(r'^\s*verify-alg\s+"?([^\s";]+)', history.drbdadm("--dry-run", "dump"), re.MULTILINE)
+    return "" if stated is None else stated[1]
+
+
+def _is_strong(algorithm: str) -> bool:
+    return bool(algorithm) and not algorithm.startswith("crc")
+
+
+def end_verification(history: ReplicaHistory, status: DrbdStatus) -> None:
+    """Return to the file's settings. The algorithm is first, because DRBD sends it along with a rate."""
+    if not status.is_standalone:  # otherwise the next connection takes the algorithm from the file
+        history.drbdadm("--", f"--verify-alg={_stated_algorithm(history)}", "net-options")
+    restore_rate(history)
 
 
 def restore_rate(history: ReplicaHistory) -> None:

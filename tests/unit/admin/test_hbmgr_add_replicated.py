@@ -47,10 +47,7 @@ def test_data_move_to_a_replicated_disk_whose_settings_the_driver_accepts(cluste
     output = replicate(cluster)
     assert (files_in(cluster.disk), files_in(cluster.data), cluster.is_started) == (ROWS, {}, True)
     text = (cluster.roots["n1"].etc / "web.env").read_text()
-    assert (
-        "[disk#1]\ntype = drbd\nres = web\nverify_days = 30\n\n[fs#1]\ntype = ext4\ndev = /dev/drbd0\n"
-        in text
-    )
+    assert "[disk#1]\ntype = drbd\nres = web\n\n[fs#1]\ntype = ext4\ndev = /dev/drbd0\n" in text
     assert [line for line in cluster.drbd.ran if "--force" in line] == []
     assert cluster.drbd.machines["n1"].role == "Secondary"
     text, other = resource_files(cluster)

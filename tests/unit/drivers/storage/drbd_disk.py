@@ -38,9 +38,7 @@ def disk(tmp_path):
     """The resource, below a folder that has what the kernel and udev show of it."""
     kind = driver("disk.drbd")
     recorder = Recorder()
-    made = kind(
-        "disk#1", converted(kind, type="drbd", res="web", verify_days="30"), context(tmp_path, recorder)
-    )
+    made = kind("disk#1", converted(kind, type="drbd", res="web"), context(tmp_path, recorder))
     made.top, made.retry_s = f"{tmp_path}/", 0.0
     device = tmp_path / "sys/block/drbd0"
     device.mkdir(parents=True)

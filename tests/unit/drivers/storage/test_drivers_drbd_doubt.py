@@ -24,6 +24,8 @@ DRBDMETA = "drbdmeta 0 v08 /dev/sdb internal"
 MARK = f"{DRBDMETA} set-gi ::::::0:0:1::0 --force"
 ATTACH = "drbdsetup-84 attach 0 /dev/sdb /dev/sdb internal --fencing=resource-and-stonith"
 FULL_RATE = "drbdsetup disk-options 0 --c-max-rate=1G"
+SHA256 = "drbdadm -- --verify-alg=sha256 net-options web"
+NO_ALGORITHM = "drbdadm -- --verify-alg= net-options web"
 ABSENT = (10, "", "web: No such resource\n")
 ALL_MARKED = {"out_of_sync": 196508}
 RECONNECT = ["drbdadm disconnect web", "drbdadm connect web"]
@@ -63,7 +65,7 @@ class Node:
         line = " ".join(argv)
         if "semodule" in argv:
             return CommandResult(tuple(argv), *self.modules)
-        if "--dry-run" in argv:
+        if "--dry-run" in argv and "dump" not in argv:
             return CommandResult(tuple(argv), 0, self.dry_runs[argv[2]], "")
         if not set(QUERIES) & set(argv):
             self._changes.append(line)
@@ -289,12 +291,13 @@ def test_running_node_verifies_slowly_when_the_period_is_over(node, monkeypatch)
     node.poll(says(peer_role="Primary"))
     assert node.changes() == []
     node.poll(says("Primary"))
-    assert node.changes() == ["drbdsetup verify 0 --start=0", "drbdsetup disk-options 0 --c-max-rate=20M"]
+    slow = "drbdsetup disk-options 0 --c-max-rate=20M"
+    assert node.changes() == [SHA256, "drbdsetup verify 0 --start=0", slow]
     assert node.poll(says("Primary", replication="VerifyS"))["condition"] == "replicated"
     node.poll(says("Primary"))
     node.now += replica_care.VERIFY_RETRY_S
     node.poll(says("Primary"))
-    assert node.changes() == [FULL_RATE]
+    assert node.changes() == [NO_ALGORITHM, FULL_RATE]
 
 
 def test_verification_ends_with_the_default_rate_if_the_file_states_none(node):
@@ -302,11 +305,10 @@ def test_verification_ends_with_the_default_rate_if_the_file_states_none(node):
     node.attach_by_hand(says(peer_role="Primary"))
     node.poll(says(peer_role="Primary", replication="VerifyT"))
     node.poll(says(peer_role="Primary"))
-    assert node.changes() == ["drbdsetup disk-options 0 --c-max-rate=100M"]
+    assert node.changes() == [NO_ALGORITHM, "drbdsetup disk-options 0 --c-max-rate=100M"]
 
 
 def test_difference_is_repaired_only_from_a_running_node_and_is_reported(node):
-    node.dump = "verify-alg crc32c;"
     node.attach_by_hand(says())
     node.poll(says(out_of_sync=8), 30)
     node.is_held = True
@@ -322,13 +324,15 @@ def test_difference_is_repaired_only_from_a_running_node_and_is_reported(node):
     assert node.findings() == []
 
 
-@pytest.mark.parametrize(
-    ("days", "severities"), [(None, [Severity.ADVICE]), (0, []), (30, [Severity.WARNING])]
-)
-def test_service_that_is_never_verified_gets_a_note(node, days, severities):
-    node.answer = says()
-    node.disk.options = {**node.disk.options, "verify_days": days}
-    assert [finding.severity for finding in node.findings()] == severities
+def test_service_that_says_no_is_never_verified(node, monkeypatch):
+    node.disk.options = {**node.disk.options, "verify_days": 0}
+    node = Node(node.disk)
+    node.attach_by_hand(says("Primary"))
+    node.poll(says("Primary"), 2)
+    later = time.time() + 300 * DAY_S
+    monkeypatch.setattr(time, "time", lambda: later)
+    node.poll(says("Primary"), 2)
+    assert (node.changes(), node.findings()) == ([], [])
 
 
 @pytest.mark.parametrize(
@@ -356,10 +360,13 @@ def verify(node, monkeypatch, *answers):
     return replica_commands._verify(SimpleNamespace(format="json"), node.disk)
 
 
-def test_command_verifies_at_once_and_waits_for_the_repair(node, monkeypatch):
+@pytest.mark.parametrize(("stated", "used"), [("crc32c", "sha256"), ("sha512", "sha512")])
+def test_command_verifies_with_a_strong_checksum_and_waits_for_the_repair(node, monkeypatch, stated, used):
+    node.dump = f"    verify-alg {stated};"
     answers = (says(), says(replication="VerifyS"), says(out_of_sync=8), says())
     assert verify(node, monkeypatch, *answers) == 8
-    assert node.changes() == ["drbdsetup verify 0 --start=0", FULL_RATE]
+    before, after = (f"drbdadm -- --verify-alg={name} net-options web" for name in (used, stated))
+    assert node.changes() == [before, "drbdsetup verify 0 --start=0", FULL_RATE, after, FULL_RATE]
 
 
 @pytest.mark.parametrize(
@@ -458,6 +465,6 @@ def test_drbd_9_verifies_and_limits_the_rate_for_its_peer(node_9, monkeypatch):
     monkeypatch.setattr(time, "time", lambda: later)
     node_9.poll(says("Primary"))
     slow = "drbdadm -- --c-max-rate=20M peer-device-options web"
-    assert node_9.changes() == ["drbdadm -- --start=0 verify web", slow]
+    assert node_9.changes() == [SHA256, "drbdadm -- --start=0 verify web", slow]
     node_9.poll(says("Primary"))
-    assert node_9.changes() == [f"{RATES_9} --set-defaults"]
+    assert node_9.changes() == [NO_ALGORITHM, f"{RATES_9} --set-defaults"]
