@@ -23,6 +23,7 @@ from opensvc_hb.linux.network.addresses import (
     read_network,
 )
 from opensvc_hb.linux.network.node_address import node_address_reason
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 def remove_addresses(names: AbstractSet[str], runtime: str) -> list[str]:
@@ -44,7 +45,7 @@ def _entries_of(names: AbstractSet[str], network: NetState, runtime: str) -> Ite
     """Yield the services' addresses; never the node's own, which a service's file may name by mistake."""
     records = [record for record in all_records(runtime) if record.is_active]
     recorded = {str(record) for record in records}
-    wanted = {name.partition(" on ")[0] for name in names}
+    wanted = {Holding(HoldingKind.ADDRESS, name).address for name in names}
     wanted |= {str(record.address) for record in records if f"{record.name} on {record.interface}" in names}
     for entry in network.addresses:
         address = str(entry.address)

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.node.finding.checks import check_finding, sync_fix, without_fix
-from opensvc_hb.node.finding.edge import facts_of_old_check, is_old_data_warning
 from opensvc_hb.node.finding.record import Finding, Fix, Severity
 from opensvc_hb.node.ownership import Holding, HoldingKind, UsedDisk
 from opensvc_hb.parsing.printable import printable
@@ -276,9 +275,9 @@ def _decode_description(encoded: Any) -> Description:
 
 
 def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> dict[str, object]:
-    """0.4.0 takes only whole lines. So further keys tell the commands in which the lines end."""
+    """A result is a whole line. Further keys tell the commands in which the lines end."""
     encoded: dict[str, object] = {key: _map_values(encode_differences, by_svcname)}
-    synced: dict[str, list[str]] = {}  # 0.5.0 knows only this command
+    synced: dict[str, list[str]] = {}
     other_fixes: dict[str, dict[str, Sequence[str]]] = {}
     for svcname, findings in by_svcname.items():
         for finding in findings:
@@ -353,14 +352,13 @@ def _decode_findings(encoded: Any) -> Sequence[Finding]:
     findings = []
     for row in encoded:
         severity = Severity(row["severity"]) if row["severity"] in ("error", "warning") else Severity.UNKNOWN
-        facts = row.get("facts") or facts_of_old_check(row["subject"], row["cause"])
+        facts = row["facts"]
         finding = check_finding("", row["subject"], severity, facts["reason"], row["fix"]).with_facts(**facts)
         findings.append(finding._replace(is_advisory=bool(row.get("is_advisory"))))
     return findings
 
 
 def _encode_observations(observations: Sequence[Finding], key: str) -> dict[str, object]:
-    """A row has only the two columns that 0.4.0 accepts, so the third has a key of its own."""
     encoded: dict[str, object] = {key: [(each.service, each.cause) for each in observations]}
     if observations:
         encoded["is_data"] = [is_local_data(each) for each in observations]
@@ -369,5 +367,4 @@ def _encode_observations(observations: Sequence[Finding], key: str) -> dict[str,
 
 def _decode_observations(encoded: Any, key: str) -> list[Finding]:
     rows = encoded.get(key, ())
-    flags = encoded.get("is_data") or [is_old_data_warning(text) for _, text in rows]
-    return [undeclared_use(svcname, text, flags[index]) for index, (svcname, text) in enumerate(rows)]
+    return [undeclared_use(name, text, encoded["is_data"][index]) for index, (name, text) in enumerate(rows)]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import enum
-from typing import Iterable
+from typing import Iterable, Optional
 
-from opensvc_hb.node.finding.encoding import decode_status, encode_status
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.entries import Entry, make_entries
-from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
+from opensvc_hb.node.finding.record import Fix, FixKind
+from opensvc_hb.node.status_types import FindingStatus, NodeStatus, ServiceStatus, VerdictStatus
 
 WELL = "well"
 FAULTS = ("error", "warning")
@@ -22,20 +24,23 @@ class HealthScope(enum.Enum):
 
 
 def findings_of(document: NodeStatus) -> list[FindingStatus]:
-    """Return the findings. After an upgrade, the daemon may still be one that sends only its alarms."""
-    if "findings" in document:
-        return document["findings"]
-    return [encode_status(decode_status(alarm, document["node"])) for alarm in document["alarms"]]
+    return document["findings"]
 
 
 def verdict_of(document: NodeStatus) -> VerdictStatus:
-    """Return the verdict; that of an older daemon is at best unknown."""
-    if "verdict" in document:
-        return document["verdict"]
-    severities = [finding["severity"] for finding in findings_of(document)]
-    alarms_text = "there are alarms, and" if severities else "no alarm, but"
-    level = min(severities, key=LEVELS.index, default="unknown")
-    return {"level": level, "text": f"{alarms_text} the upgrade is not finished"}
+    return document["verdict"]
+
+
+def readiness_fix(service: ServiceStatus, node: str) -> Optional[Fix]:
+    """Return what makes a standby node ready for a service; None if nothing is known or needed."""
+    readiness = service.get("readiness", {}).get(node)
+    return None if readiness is None else fix_of_line(readiness["fix"], node)
+
+
+def awaits_retry(service: ServiceStatus, node: str) -> bool:
+    """Tell whether a service has failed on a standby node, so that only a retry makes the node ready."""
+    fix = readiness_fix(service, node)
+    return fix is not None and fix.kind is FixKind.RETRY
 
 
 def is_alarm(finding: FindingStatus) -> bool:
@@ -61,6 +66,5 @@ def finding_lines(document: NodeStatus, findings: Iterable[FindingStatus]) -> li
 
 
 def remarks_of(document: NodeStatus, with_guards: bool = False) -> list[str]:
-    """Return the notes that describe settings. An older daemon does not tell them from its doubts."""
-    remarks = document.get("remarks", document["notes"])
-    return [remark for remark in remarks if with_guards or remark not in document.get("guards", ())]
+    """Return the notes that describe settings."""
+    return [remark for remark in document["remarks"] if with_guards or remark not in document["guards"]]

@@ -83,6 +83,16 @@ class Holding(NamedTuple):
     kind: HoldingKind
     name: str  # the mount point; the address as text; the name of the volume group or pool; the backing file
 
+    @property
+    def address(self) -> str:
+        """The IP address or the host name of an ADDRESS, whose name is `IP` or `IP on DEVICE`."""
+        return self.name.partition(" on ")[0]
+
+    @property
+    def interface(self) -> str:
+        """The device of an ADDRESS; "" if it names none."""
+        return self.name.partition(" on ")[2]
+
     def __str__(self) -> str:
         return f"{self.kind.value} {self.name.removeprefix('? ')}"  # "? " marks an unknown project name
 
@@ -157,3 +167,8 @@ def scope_part(svcname: str) -> str:
 def without_tags(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the environment for a process of ours, without the tags of a service."""
     return {name: value for name, value in environment.items() if name not in TAGS}
+
+
+def addresses_of(holdings: Iterable[Holding]) -> set[str]:
+    """Return the IP addresses and host names among the holdings, without their devices."""
+    return {holding.address for holding in holdings if holding.kind is HoldingKind.ADDRESS}

@@ -1,6 +1,6 @@
 """The status document: what `daemon/control/documents.py` builds, and `hbmgr status --format json` prints.
 
-Keys are only ever added. An older daemon omits the newer keys, so read those with `get`.
+Keys are only ever added. The daemon may be of the last release, so read the newer keys with `get`.
 """
 
 from typing import Optional, Sequence, TypedDict
@@ -17,7 +17,7 @@ Order = TypedDict("Order", {"word": str, "who": str, "why": str, "when": str, "n
 ActionStatus = TypedDict(
     "ActionStatus", {"verb": str, "running_for_s": float, "awaits": str, "awaits_for_s": Optional[float]}
 )
-AlarmStatus = TypedDict(  # `text` ends with the command; an older daemon omits id, subject and severity
+AlarmStatus = TypedDict(  # `text` ends with the command
     "AlarmStatus", {"id": str, "service": str, "subject": str, "severity": str, "text": str, "command": str}
 )
 NotifyStatus = TypedDict(
@@ -32,7 +32,7 @@ class FixStatus(TypedDict):
 
 class FindingStatus(AlarmStatus):
     node: str  # the node that has found it; "" for a conclusion
-    advisory: bool  # True for a warning that fails no command; a daemon of 0.4.0 omits it and the keys below
+    advisory: bool  # True for a warning that fails no command
     cause: str  # the text without the command
     variant: str
     facts: dict[str, str]
@@ -148,7 +148,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     findings: list[FindingStatus]  # the findings of all nodes
     alarms: list[AlarmStatus]  # the alarms of this node
     notes: list[str]
-    remarks: list[str]  # the `notes` that are no findings; a daemon of 0.4.0 omits the key
+    remarks: list[str]  # the `notes` that are no findings
     guards: list[str]  # the subset of `notes` that describes the fencing methods
     takeovers: int
     standby: dict[str, Order]  # the standby order of each node in standby; these have no `word` key

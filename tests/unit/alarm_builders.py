@@ -5,6 +5,7 @@ from dataclasses import replace
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.node.finding.encoding import decode_alarm, encode_status
 from tests.core_builders import (
     NOW,
     make_config,
@@ -26,3 +27,9 @@ def alarm_lines(state, notices=None):
     """Return the lines of the alarms about the service."""
     found = alarms(AlarmInput(state, NOW, notices or DaemonProblems()))
     return [alarm.line for alarm in found if alarm.service == "svc1"]
+
+
+def findings_of_alarms(node, alarms):
+    """The `findings` of a status whose node has these `alarms`; omitted keys have no meaning for the test."""
+    empty = {"id": "", "service": "", "subject": "", "severity": "error", "command": ""}
+    return [encode_status(decode_alarm({**empty, **alarm}, node)) for alarm in alarms]

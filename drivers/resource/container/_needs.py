@@ -110,7 +110,7 @@ def _is_nodes_own(context: ResourceContext, text: str) -> bool:
     of_services = {str(record.address) for record in all_records(context.runtime)}
     for resource in context.service_resources():
         holdings = resource.holds() if resource.group == "ip" else ()
-        of_services.update(held.name.split()[0] for held in holdings if held.kind is HoldingKind.ADDRESS)
+        of_services.update(held.address for held in holdings if held.kind is HoldingKind.ADDRESS)
     interfaces = [entry.interface for entry in read_network().entries_of(address)]
     return str(address) not in of_services and not any(map(_ENGINE_INTERFACE.fullmatch, interfaces))
 

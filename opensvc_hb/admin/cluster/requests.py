@@ -41,7 +41,6 @@ from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
-from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.requirements import require_hash
@@ -322,7 +321,7 @@ class AdmitNode(SetupRequest[None]):
         try:
             _write_files(root, _safe(self.files))
             reply = query_daemon(root, {"request": "reload"}, REPLY_TIMEOUT_S)
-            if not was_reload_applied(reply):  # keep the files if only a service's file is invalid
+            if not (reply["ok"] or reply.get("applied")):  # a service's invalid file does not count
                 raise DaemonRefused(reply)
         except DaemonDown:
             pass  # the daemon reads the files when it starts

@@ -15,7 +15,6 @@ from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.support.remote import BACKUP_FOLDER
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query, query_daemon
-from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.paths import Root
 
 
@@ -55,7 +54,7 @@ class RenewFiles(Request[None]):
         WriteFiles(self.files, self.before).answer(root, node)
         # The old files may promise a protection that the cluster has given up, so the reload is forced.
         reply = query_daemon(root, {"request": "reload", "force": True}, REPLY_TIMEOUT_S)
-        if not was_reload_applied(reply):
+        if not (reply["ok"] or reply.get("applied")):
             raise DaemonRefused(reply)
 
     def _keep_old_files(self, root: Root) -> None:

@@ -13,7 +13,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
-from opensvc_hb.node.findings import finding_lines, findings_of
+from opensvc_hb.node.findings import awaits_retry, finding_lines, findings_of
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import FindingStatus, NodeStatus, ServiceStatus, states_of
 
@@ -50,7 +50,7 @@ def early_deaths(status: NodeStatus, names: Iterable[str]) -> dict[tuple[str, st
     for name in names:
         service = status["services"].get(name, {})
         for node, readiness in service.get("readiness", {}).items():
-            if readiness["fix"] == f"hbmgr retry {name}" and states_of(service).get(node) == "STOPPED":
+            if awaits_retry(service, node) and states_of(service).get(node) == "STOPPED":
                 deaths[name, node] = f"{name}: {readiness['cause']}. After the repair: {readiness['fix']}"
     return deaths
 

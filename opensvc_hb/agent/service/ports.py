@@ -18,7 +18,7 @@ from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.network.listeners import ANY_ADDRESS, FIRST_RANDOM_PORT, TCP, UDP, Listener
 from opensvc_hb.node.comparison_records import Endpoint
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, addresses_of
 from opensvc_hb.node.paths import Root
 
 _LISTEN_PROPERTY = re.compile(r"^Listen=\[?([\da-f.:]+)\]?:(\d+) \((Stream|Datagram)\)$", re.MULTILINE)
@@ -63,8 +63,7 @@ class ServicePorts:
     def endpoints(self) -> list[Endpoint]:
         """Return the TCP ports at the service's addresses; one that is bound to them is always its own."""
         endpoints = set()
-        for name in names_of(self._holdings, HoldingKind.ADDRESS):
-            address = name.partition(" ")[0]
+        for address in addresses_of(self._holdings):
             bound = [listener for listener in self._listeners.values() if listener.address == address]
             for listener in (*self._sockets.values(), *self._published, *bound):
                 if listener.protocol == TCP and listener.serves(address):

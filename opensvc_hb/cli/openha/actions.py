@@ -19,7 +19,7 @@ from opensvc_hb.cli.openha.view import ServiceView
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.node.finding.edge import offers_force, script_result
+from opensvc_hb.node.finding.edge import script_result
 
 
 class Action(enum.Enum):
@@ -213,8 +213,7 @@ class ActionRunner:
         has_changed = target.own is not state or current_view.peer_state(self.node) not in _PEER_ALLOWS_START
         if _is_start(action, target) and state is State.STOPPED and has_changed:
             return self._report_rollback(action, target, current_view)
-        hint = f" (hbmgr {action.value} {current_view.name} --force)" if offers_force(error_text) else ""
-        self.console.print_error(f"{error_text}{hint}")
+        self.console.print_error(error_text)
         return EXIT_FAILED
 
     def _report_start_failure(self, action: Action, service: ServiceView) -> int:

@@ -158,9 +158,10 @@ _DISKS_TAKEN_TEXT = "another node has its disks, and may run it unheard: hbmgr s
 
 
 def _refuse_for_state(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    wait_or_force = f"wait for its end, or: hbmgr stop {instance.service} --force"
     state_advice = {
-        State.STARTING: "its start action is running: wait for its end, or use stop --force",
-        State.STOPPING: "its stop action is running: wait for its end, or use stop --force",
+        State.STARTING: f"its start action is running: {wait_or_force}",
+        State.STOPPING: f"its stop action is running: {wait_or_force}",
         State.START_FAILED: "after the repair: retry to start it again, freeze-stop to let the peer start",
         State.STOP_FAILED: "end its resources by hand, or repair their stop, then retry",
         State.FROZEN_STOP: _DISKS_TAKEN_TEXT if lost_disks(instance) else "unfreeze it first",
@@ -464,7 +465,8 @@ def _handle_force_start(turn: Turn, instance: Instance, event: CommandGiven) -> 
         if entry is None or peer.liveness not in _PEER_ALIVE_STATES:
             continue
         if entry.state in _PEER_ACTIVE_STATES and not event.force:
-            cause = f"{peer.node} is alive and has it {entry.state.name}: stop it there first, or use --force"
+            advice = f"stop it there first, or: hbmgr force-start {instance.service} --force"
+            cause = f"{peer.node} is alive and has it {entry.state.name}: {advice}"
             _reply_error(turn, event, ExitCode.REFUSED, cause)
             return
     if not _lease_allows_run(turn, instance, event):

@@ -401,5 +401,5 @@ def _finish_force_stop(turn: Turn, instance: Instance, action: RunningAction, ev
     turn.put(replace(pending_stop.freeze_after(instance, freeze), pending=()))
     for waiter in waiters:
         command = f"svcmgr -s {turn.config.services[instance.service].svcname} --cluster stop"
-        reply_text = f"{instance.service}: {problem_text}: stop it first ({command}), or use --force"
-        turn.reply(waiter.command_id, ExitCode.REFUSED, reply_text)
+        advice = f"stop it first ({command}), or: hbmgr force-stop {instance.service} --force"
+        turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: {problem_text}: {advice}")

@@ -13,7 +13,7 @@ from typing import AbstractSet, Iterable, Mapping, Optional, Sequence
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import ACTIVE, RUNNING, UP, State
 from opensvc_hb.linux.network.addresses import IpRecord
-from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+from opensvc_hb.node.ownership import Holding, addresses_of
 
 
 @dataclass(frozen=True)
@@ -34,8 +34,7 @@ def addresses_by_svcname(
     addresses: dict[str, set[bytes]] = {svcname: set() for svcname in holdings}
     svcname_by_host = {}
     for svcname, service_holdings in holdings.items():
-        for holding_name in names_of(service_holdings, HoldingKind.ADDRESS):
-            name = holding_name.partition(" on ")[0]
+        for name in addresses_of(service_holdings):
             address = _packed(name)
             if address is None:
                 svcname_by_host[name] = svcname

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.node.finding.catalog import ALARMS, ids_with
-from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.encoding import decode_alarm, decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.finding.traits import Basis
 from opensvc_hb.node.findings import findings_of
@@ -38,7 +38,7 @@ def notable_findings(status: NodeStatus, with_repetitions: bool = True) -> list[
     # The list omits this node's alarm if a peer says the same. But that peer may have no notify command.
     listed = {finding.key for finding in findings}
     for fields in status["alarms"]:
-        alarm = decode_status(fields, status["node"])
+        alarm = decode_alarm(fields, status["node"])
         if with_repetitions and alarm.key not in listed and alarm.id not in DIFFERENCE_IDS:
             findings.append(alarm)
     doubts = [finding for finding in findings if finding.severity is Severity.UNKNOWN]

@@ -29,7 +29,11 @@ from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS
 from opensvc_hb.linux.hangs.record import Hang, write_hangs
 from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, identity_of, names_of
+from opensvc_hb.node.ownership import (
+    CONTAINER_KINDS,
+    Holding,
+    addresses_of,
+)
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
@@ -129,7 +133,7 @@ class HangWatch(Worker):
         found = []
         for svcname in sorted(svcnames):
             processes = [member.process for member in members.get(svcname, ())]
-            addresses = names_of(map(identity_of, holdings.get(svcname, ())), HoldingKind.ADDRESS)
+            addresses = sorted(addresses_of(holdings.get(svcname, ())))
             found.append(RunningService(svcname, services[svcname].start_limit_s, processes, addresses))
         return found
 

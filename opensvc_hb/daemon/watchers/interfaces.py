@@ -22,7 +22,7 @@ from opensvc_hb.linux.network import netlink
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.network.node_address import parse_ip
 from opensvc_hb.linux.network.uplinks import has_uplink, with_upper_interfaces
-from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+from opensvc_hb.node.ownership import Holding, HoldingKind, addresses_of
 
 HoldingsByService = Mapping[str, Sequence[Holding]]
 
@@ -38,7 +38,7 @@ def services_on(interfaces: Optional[AbstractSet[str]], holdings: HoldingsByServ
     """Return the svcnames that have an address on one of these interfaces; None stands for all interfaces."""
     svcnames = []
     for svcname, service_holdings in holdings.items():
-        used = {address.partition(" on ")[2] for address in names_of(service_holdings, HoldingKind.ADDRESS)}
+        used = {holding.interface for holding in service_holdings if holding.kind is HoldingKind.ADDRESS}
         if used and (interfaces is None or used & interfaces):
             svcnames.append(svcname)
     return svcnames
@@ -48,7 +48,7 @@ def services_with(addresses: AbstractSet[str], holdings: HoldingsByService) -> l
     """Return the svcnames that have one of these addresses, or a name whose address only DNS knows."""
     svcnames = []
     for svcname, service_holdings in holdings.items() if addresses else ():
-        names = [address.partition(" on ")[0] for address in names_of(service_holdings, HoldingKind.ADDRESS)]
+        names = addresses_of(service_holdings)
         if names and (not addresses.isdisjoint(names) or not any(map(parse_ip, names))):
             svcnames.append(svcname)
     return svcnames

@@ -131,16 +131,15 @@ def _comparable_names(holding: Holding) -> tuple[str, ...]:
     """Return the names under which `NodeHoldings` may read a holding; `*` is any interface with ARP."""
     if holding.kind is not HoldingKind.ADDRESS or _is_host(holding):
         return (holding.name,)
-    address_text, separator, interface = holding.name.partition(" on ")
-    address = ipaddress.ip_address(address_text)
-    return (f"{address}{separator}{interface}", f"{address} on *")
+    address = ipaddress.ip_address(holding.address)
+    return (f"{address} on {holding.interface}" if holding.interface else str(address), f"{address} on *")
 
 
 @functools.lru_cache(maxsize=4096)
 def _is_host(holding: Holding) -> bool:
     """Tell whether a holding is an address that is given by name."""
     try:
-        ipaddress.ip_address(holding.name.partition(" on ")[0])
+        ipaddress.ip_address(holding.address)
     except ValueError:
         return holding.kind is HoldingKind.ADDRESS
     return False

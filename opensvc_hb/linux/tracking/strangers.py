@@ -25,7 +25,7 @@ from opensvc_hb.linux.storage.mount_users import is_open_for_writing
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below, link_of
 from opensvc_hb.linux.tracking.escaped import escaped_from
-from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+from opensvc_hb.node.ownership import Holding, HoldingKind, addresses_of, names_of
 
 _CONTAINER_GROUP = re.compile(r"/(docker|libpod)[-/](?:conmon-|payload-)?([0-9a-f]{64})")
 _JOB_RUNNER = re.compile(r"(crond?|anacron|atd|sshd?|rsyncd?)\.service")
@@ -87,7 +87,7 @@ class StrangerFinder:
         unit_by_pid = {found.process.pid: found.unit for found in escaped_from(units_of(holdings))}
         mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
         mounts = [mount for mount in self._mounts if mount.mount_point in mount_points]
-        addresses = _addresses_of(holdings)
+        addresses = addresses_of(holdings)
         sockets = {name: address for name, address in self._listeners.items() if address in addresses}
         if not (unit_by_pid or mounts or sockets):
             return
@@ -148,7 +148,3 @@ def _uses_mount(usage: _Usage, mount: Mount) -> bool:
         return True
     prefix = f"{mount.mount_point}/"
     return mount.mount_point in usage.files or any(name.startswith(prefix) for name in usage.files)
-
-
-def _addresses_of(holdings: Sequence[Holding]) -> set[str]:
-    return {name.partition(" on ")[0] for name in names_of(holdings, HoldingKind.ADDRESS)}

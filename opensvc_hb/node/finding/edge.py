@@ -1,4 +1,4 @@
-"""Turns sentences into values: those of older releases, of sites' drivers, and of the agents' logs.
+"""Turns sentences into values: those of the peers' reports, of sites' drivers, and of the agents' logs.
 
 The phrases here are those that were released, so they never follow a change of `catalog`. The core's formats
 are read in `core/model/edge.py`, and the entries of old journals in `daemon/journal/old_entries.py`. Pure.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from typing import Any, Callable, Mapping, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.node.finding.file_errors import (
     file_error,
@@ -43,13 +43,11 @@ TOO_SLOW_TEXT = "needs more than"
 
 
 def fix_of_line(line: str, node: str = "") -> Optional[Fix]:
-    """Return the fix of a finished command line; None for an empty one."""
+    """Return the fix of a finished command line; None for an empty one. An order gets its words back."""
+    order = Fix(tuple(line.split()), node)
+    if order.kind and order.line == line:
+        return order
     return Fix(node=node, quoted=line) if line else None
-
-
-def cause_in_old_status(fields: Mapping[str, Any]) -> str:
-    """Return the cause of a finding of a daemon up to 0.4.0, whose text ends with the command."""
-    return str(fields["text"]).removesuffix(fields.get("command", "")).rstrip()
 
 
 def finding_of_error_line(line: str) -> Finding:
@@ -57,24 +55,6 @@ def finding_of_error_line(line: str) -> Finding:
     source = line.partition(":")[0]
     svcname = source.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
     return file_error(source, line, [svcname])
-
-
-def was_reload_applied(answer: Mapping[str, Any]) -> bool:
-    """Tell whether a daemon has taken the cluster's files. Up to 0.4.0, only its words say so."""
-    if answer.get("ok"):
-        return True
-    return bool(answer.get("applied", "the rest was read again" in answer.get("error", "")))
-
-
-def facts_of_old_check(subject: str, cause: str) -> dict[str, str]:
-    """Return the facts of a check of 0.4.0, whose cause may begin with a place and the subject."""
-    place, separator, reason = cause.partition(f": {subject}: ")
-    return {"place": place, "reason": reason} if separator else {"reason": cause}
-
-
-def is_old_data_warning(text: str) -> bool:
-    """Tell whether an observation of 0.4.0 is about data that stay on its node."""
-    return text.startswith("data that will not move to another node")
 
 
 def split_driver_message(message: str) -> tuple[str, str]:
@@ -119,10 +99,6 @@ def is_slow_status(reason: str) -> bool:
 def is_too_soon(reason: str) -> bool:
     """Tell whether a driver's `held_back` only says that its last sync is recent."""
     return reason.startswith("skip sync: too soon")
-
-
-def offers_force(refusal: str) -> bool:
-    return "--force" in refusal
 
 
 def text_with_sudo(text: str) -> str:

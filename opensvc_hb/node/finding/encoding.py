@@ -1,14 +1,13 @@
 """The JSON forms of a finding: in the status document, and in the report to the peers.
 
-Both carry the values and the words. The reader may be of another release, so it shows the sender's words, and
-it needs no key that 0.4.0 did not send. Pure.
+Both carry the values and the words. The reader may be of another release, so it shows the sender's words.
 """
 
 from __future__ import annotations
 
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.node.finding.edge import cause_in_old_status, finding_of_error_line, fix_of_line
+from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, Severity
 from opensvc_hb.node.status_types import AlarmStatus, FindingStatus, FixStatus
 
@@ -24,6 +23,12 @@ def encode_alarm(finding: Finding) -> AlarmStatus:
     }
 
 
+def decode_alarm(alarm: AlarmStatus, node: str) -> Finding:
+    cause = alarm["text"].removesuffix(alarm["command"]).rstrip()
+    finding = Finding(alarm["id"], Severity(alarm["severity"]), alarm["service"], alarm["subject"])
+    return finding._replace(fix=fix_of_line(alarm["command"]), node=node, quoted=cause)
+
+
 def encode_status(finding: Finding) -> FindingStatus:
     return {
         **encode_alarm(finding),
@@ -36,19 +41,18 @@ def encode_status(finding: Finding) -> FindingStatus:
     }
 
 
-def decode_status(fields: Mapping[str, Any], node: str = "") -> Finding:
-    """Return a finding or an alarm of a status document. An alarm names no node, so `node` does."""
+def decode_status(fields: Mapping[str, Any]) -> Finding:
     return Finding(
-        id=fields.get("id", ""),
-        severity=Severity(fields.get("severity", "error")),
+        id=fields["id"],
+        severity=Severity(fields["severity"]),
         service=fields["service"],
-        subject=fields.get("subject", ""),
-        facts=fields.get("facts", {}),
-        fix=_decode_fix(fields.get("command", ""), fields.get("fix")),
-        variant=fields.get("variant", ""),
-        node=fields.get("node", node),
-        is_advisory=fields.get("advisory", False),
-        quoted=fields.get("cause") or cause_in_old_status(fields) or fields.get("id") or "alarm",
+        subject=fields["subject"],
+        facts=fields["facts"],
+        fix=_decode_fix(fields["command"], fields["fix"]),
+        variant=fields["variant"],
+        node=fields["node"],
+        is_advisory=fields["advisory"],
+        quoted=fields["cause"],
     )
 
 
@@ -83,13 +87,6 @@ def decode_reported(fields: Mapping[str, Any], node: str) -> Finding:
         is_advisory=bool(fields.get("is_advisory")),
         quoted=str(fields["cause"] or fields["id"]),
     )
-
-
-def decode_declared(document: Mapping[str, Any]) -> list[Finding]:
-    """Return the findings of a runner's list of services. After a downgrade, the runner sends only lines."""
-    if "findings" not in document:
-        return [finding_of_error_line(line) for line in document["errors"]]
-    return [decode_reported(fields, "") for fields in document["findings"]]
 
 
 def _encode_fix(fix: Optional[Fix]) -> Optional[FixStatus]:

@@ -132,7 +132,7 @@ def _has_service_as_subject(finding: Finding) -> bool:
 def _likeness(finding: Finding, in_detail: bool) -> Hashable:
     """Return a value that is equal for findings that differ only in their service or their node."""
     facts = {name: value for name, value in finding.facts.items() if name not in _INCIDENTAL_FACTS}
-    quoted = "" if facts else finding.cause  # an older release sends no facts
+    quoted = "" if facts else finding.cause
     if finding.id == "peer-lacks-service":
         facts.pop("file", None)
     if finding.id == "data-not-copied" and finding.variant in ("", "away", "back", "kept", "unheard"):
@@ -186,7 +186,7 @@ def _node_of_fix(finding: Finding) -> str:
         return ""
     if finding.facts.get("kind") == WAS_FULL_KIND:
         return ""
-    # A finished line may be from an older release, whose text says "there".
+    # The text before a finished line says where it is typed.
     is_for_finder = bool(fix.words) or finding.variant in CHECK_VARIANTS
     return fix.node or (finding.node if is_for_finder else "")
 

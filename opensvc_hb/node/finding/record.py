@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import re
 import shlex
 from types import MappingProxyType
@@ -10,11 +11,24 @@ from typing import Mapping, NamedTuple, Optional
 from opensvc_hb.node.finding.catalog import TEXTS, kind_of
 from opensvc_hb.node.finding.severity import ERROR, WARNING, Severity
 
-__all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "Severity", "command", "filled"]
+__all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "FixKind", "Severity", "command", "filled"]
 
 ADVICE = Severity.ADVICE
 _SHELL_OPERATORS = ("&&", "|")
 _OPTIONAL_PART = r"<(?P<text>[^<>{]*\{(?P<name>\w+)\}[^<>]*)>"
+
+
+class FixKind(enum.Enum):
+    """The orders that an output offers or treats specially; the value is the verb of `hbmgr`."""
+
+    DISMISS = "dismiss"
+    ON = "on"
+    ONLINE = "online"
+    RETRY = "retry"
+    UNFREEZE = "unfreeze"
+
+
+_KINDS: Mapping[tuple[str, ...], FixKind] = {("hbmgr", kind.value): kind for kind in FixKind}
 
 
 class Fix(NamedTuple):
@@ -23,6 +37,16 @@ class Fix(NamedTuple):
     words: tuple[str, ...] = ()  # the unquoted words, as they are typed beside the embedded agent
     node: str = ""  # the node on which it is typed; "" for the node of the finding
     quoted: str = ""  # a finished line for the shell, such as a peer's; it is shown instead of the words
+
+    @property
+    def kind(self) -> Optional[FixKind]:
+        """The order, if the fix is one without options. It follows from the words, which each peer sends."""
+        return None if self.words[3:] else _KINDS.get(self.words[:2])
+
+    @property
+    def target(self) -> str:
+        """The service or the node that an order names; "" if it names none."""
+        return self.words[2] if self.kind and self.words[2:] else ""
 
     @property
     def line(self) -> str:
@@ -124,6 +148,10 @@ class Finding(NamedTuple):
 
     def _filled(self, template: str) -> str:
         return filled(template, {"service": self.service, "subject": self.subject, **self.facts})
+
+    @property
+    def fix_kind(self) -> Optional[FixKind]:
+        return None if self.fix is None else self.fix.kind
 
     @property
     def command(self) -> str:

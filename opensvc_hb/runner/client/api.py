@@ -24,7 +24,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
-from opensvc_hb.node.finding.encoding import decode_declared
+from opensvc_hb.node.finding.encoding import decode_reported
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import Holding, without_tags
 from opensvc_hb.runner.client.supervisor import CloseCommand, Commands, Submit, Supervisor
@@ -220,7 +220,7 @@ def _parse_service_list(run_result: Finished) -> ListingAnswer:
         by_service[service["svcname"]] = tuple(read_record(Holding, raw) for raw in service["holds"])
     return DeclaredServices(
         tuple(read_record(Service, service) for service in services),
-        tuple(decode_declared(run_result.document)),
+        tuple(decode_reported(fields, "") for fields in run_result.document["findings"]),
         {svcname: holdings for svcname, holdings in by_service.items() if holdings},
         frozenset(run_result.document["disabled"]),
     )

@@ -118,7 +118,6 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
         document = {
             "services": declarations.services,
             "findings": [encode_reported(finding) for finding in findings],
-            "errors": [finding.line for finding in findings],  # for a daemon from before an upgrade
             "disabled": declarations.disabled,
         }
         return RunResult(WorkerReport(document=document))

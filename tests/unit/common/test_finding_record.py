@@ -5,16 +5,15 @@ import json
 import pytest
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.node.finding.edge import was_reload_applied
+from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.encoding import (
-    decode_declared,
     decode_reported,
     decode_status,
     encode_reported,
     encode_status,
 )
-from opensvc_hb.node.finding.file_errors import concerned_services, first_of_each_file, located_errors
-from opensvc_hb.node.finding.record import ERROR, Finding, command
+from opensvc_hb.node.finding.file_errors import first_of_each_file, located_errors
+from opensvc_hb.node.finding.record import ERROR, Finding, FixKind, command
 
 FIX = command("hbmgr", "confirm-dead", "n2", "--reason", "powered off", node="n3")
 FINDING = Finding.of("cannot-listen", ERROR, FIX, subject="n2", reason="<{odd}>")._replace(node="n1")
@@ -32,10 +31,11 @@ def test_fact_is_shown_as_it_is_and_an_empty_one_drops_its_part():
 
 
 @pytest.mark.parametrize(
-    ("encode", "decode"), [(encode_status, decode_status), (encode_reported, decode_reported)]
+    ("encode", "decode"),
+    [(encode_status, decode_status), (encode_reported, lambda fields: decode_reported(fields, "n1"))],
 )
 def test_finding_arrives_with_its_values_and_its_words(encode, decode):
-    arrived = decode(json.loads(json.dumps(encode(FINDING))), "n1")
+    arrived = decode(json.loads(json.dumps(encode(FINDING))))
     assert arrived == FINDING._replace(quoted=FINDING.cause)
 
 
@@ -44,12 +44,22 @@ def test_finding_of_another_release_is_shown_in_its_own_words():
     common = {"id": "not-ours", "severity": "error", "service": "web", "subject": ""}
     reported = decode_reported({**common, "cause": "it is odd:", "fix": "ls * | wc"}, "n2")
     assert reported.line == "it is odd: ls * | wc"
-    assert decode_status({**common, "text": reported.line, "command": "ls * | wc"}, "n2") == reported
+    assert decode_status(encode_status(reported)) == reported
 
 
-def test_error_line_of_an_older_runner_concerns_the_service_of_its_file():
-    (finding,) = decode_declared({"errors": ["/etc/opensvc/web2.env:3: web is odd"]})
-    assert concerned_services(finding) == ["web2"]
+@pytest.mark.parametrize(
+    ("line", "kind", "target"),
+    [
+        ("hbmgr retry web", FixKind.RETRY, "web"),
+        ("hbmgr dismiss", FixKind.DISMISS, ""),
+        ("hbmgr retry web && ls", None, ""),
+        ("hbmgr on $SVC", None, ""),
+        ("hbmgr events web", None, ""),
+    ],
+)
+def test_only_a_plain_order_has_a_kind(line, kind, target):
+    fix = fix_of_line(line)
+    assert (fix.kind, fix.target, fix.line) == (kind, target, line)
 
 
 def test_further_errors_of_a_file_are_only_counted():
@@ -57,10 +67,3 @@ def test_further_errors_of_a_file_are_only_counted():
     errors = [ConfigurationError(path, 1, "", "odd") for path in ("/a.env", "/b.env", "/a.env")]
     lines = [finding.line for finding in first_of_each_file(located_errors(errors))]
     assert lines == ["/a.env:1: odd (and 1 more in this file)", "/b.env:1: odd"]
-
-
-def test_words_of_a_reload_count_only_if_its_answer_has_no_value():
-    """A daemon of 0.4.0 sends only words."""
-    answer = {"ok": False, "error": "the rest was read again: 2 links"}
-    assert was_reload_applied(answer)
-    assert not was_reload_applied({**answer, "applied": False})

@@ -1,14 +1,11 @@
-"""The daemon's status has the keys that its types declare, and commands read that of an older daemon."""
+"""The daemon's status has the keys that its types declare."""
 
 import json
 
 from opensvc_hb.cli.hbmgr.status.command import _filter_services
-from opensvc_hb.cli.hbmgr.status.overview import status_text
-from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
-from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationStats
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.finding.edge import finding_of_error_line
@@ -42,15 +39,3 @@ def test_daemon_status_contains_every_key_of_its_declared_type():
 def test_service_status_shows_only_config_errors_of_its_own_file():
     texts = [alarm["text"] for alarm in _filter_services(document(), ["svc1"])["alarms"]]
     assert [text for text in texts if ".env:" in text] == [ERRORS.services[0].line]
-
-
-def test_commands_accept_alarms_in_format_of_older_daemon():
-    """After an upgrade, the commands are newer than the running daemon."""
-    status = document()
-    del status["findings"], status["verdict"]
-    status["alarms"] = [{key: it[key] for key in ("service", "text", "command")} for it in status["alarms"]]
-    for page in (status_text(status), status_page(status, {}, {}, 0.0)):
-        assert "svc1.env:3: wrong" in page
-        assert "df -h /var/lib/opensvc" in page
-    assert _filter_services(status, ["svc1"])["other_alarms"] >= 3
-    assert f"opensvc_hb_alarms {len(status['alarms'])}\n" in metrics_text(status, 0.0)

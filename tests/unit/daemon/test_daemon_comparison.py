@@ -59,6 +59,7 @@ class Node:
             {
                 "checked": checked,
                 "local": self.observed,
+                "is_data": [text.startswith("data ") for _service, text in self.observed],
                 "running": dict.fromkeys(tasks["running"], rows),
                 "described": found,
                 "cpu_s": self.cpu_s,
@@ -181,7 +182,7 @@ def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path)
 
 def test_check_of_one_node_becomes_evidence_on_both(pair):
     n1, n2 = pair
-    n2.problems = [{"severity": "error", "subject": "fs#1.dev", "cause": "no disk", "fix": ""}]
+    n2.problems = [{"severity": "error", "subject": "fs#1.dev", "facts": {"reason": "no disk"}, "fix": ""}]
     n1.comparisons.refresh(lambda _reply: None)
     exchange(n1, n2)
     evidence = n1.comparisons.evidence(n1.state)
@@ -212,22 +213,21 @@ def test_document_keeps_the_form_that_other_releases_read():
         ["", "user", "db", "present", "", True, False],
         ["drill", "80", "192.0.2.5", "", "", False, False],
     ]
+    problem = {"severity": "error", "subject": "fs#1", "cause": "no disk", "fix": ""}
     document = {
         "request": "a",
         "served": {"n2": "b"},
         "key": 7,
         "descriptions": {"db": rows, "scripts": {}, "broken": {"unknown": "why"}, "empty": []},
         "observed": [["db", "text"]],
-        "checked": {"db": [{"severity": "error", "subject": "fs#1", "cause": "no disk", "fix": ""}]},
+        "is_data": [False],
+        "checked": {"db": [{**problem, "facts": {"reason": "no disk"}}]},
         "results": {"web": {"errors": "uid", "warnings": "file"}},
         "kept": {"mail": {}},
     }
     assert encode_document(decode_document({"request": "a", "later": 1})) == {"request": "a"}
     encoded = json.loads(json.dumps(encode_document(decode_document({**document, "later": 1}))))
     assert decode_document(encoded) == decode_document(document)
-    # 0.4.0 ignores these two keys.
-    assert encoded.pop("is_data") == [False]
-    assert encoded["checked"]["db"][0].pop("facts") == {"reason": "no disk"}
     assert encoded == document
     assert decode_document({**document, "results": []}) is None
 
@@ -236,7 +236,8 @@ def test_start_errors_follow_the_own_check(pair):
     n1, n2 = pair
     changes = []
     n2.comparisons._on_start_errors = changes.append
-    problem = {"subject": "fs#1.user", "cause": "/db.env:7: fs#1.user: no user", "fix": "useradd db"}
+    facts = {"place": "/db.env:7", "reason": "no user"}
+    problem = {"subject": "fs#1.user", "facts": facts, "fix": "useradd db"}
     missing = {"db": "fs#1.user: no user: useradd db"}
     for severity, expected in (("error", missing), ("error", missing), ("unknown", {})):
         n2.problems = [{**problem, "severity": severity}]
@@ -249,7 +250,9 @@ def test_start_errors_follow_the_own_check(pair):
 
 def test_error_of_a_service_that_has_lost_its_lease_does_not_send_it_to_another_node(pair):
     n1, n2 = pair
-    n1.problems = [{"subject": "fs#1.scsireserv", "cause": "no answer", "fix": "", "severity": "error"}]
+    n1.problems = [
+        {"subject": "fs#1.scsireserv", "facts": {"reason": "no answer"}, "fix": "", "severity": "error"}
+    ]
     for is_expired in (False, True):
         n1.state.lease.is_expired = is_expired
         n1.comparisons.refresh(lambda _reply: None)

@@ -15,7 +15,8 @@ from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.daemon_queries import query, query_status
-from opensvc_hb.node.findings import findings_of, is_alarm
+from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.record import FixKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 
@@ -25,9 +26,9 @@ REPORT_LIMIT_S = 20.0  # in this time a peer's new findings arrive
 def _past_alarms(status: NodeStatus, node: Optional[str]) -> dict[str, list[str]]:
     """Return by node the IDs of the alarms that name this command. No present fault does that."""
     ids: dict[str, list[str]] = {}
-    for finding in findings_of(status):
-        if finding["command"] == "hbmgr dismiss" and node in (None, finding["node"]):
-            ids.setdefault(finding["node"], []).append(finding["id"])
+    for finding in map(decode_status, status["findings"]):
+        if finding.fix_kind is FixKind.DISMISS and node in (None, finding.node):
+            ids.setdefault(finding.node, []).append(finding.id)
     return ids
 
 
@@ -60,7 +61,8 @@ def _run(options: argparse.Namespace, root: Root) -> ExitCode:
     lines = [f"dismissed on {node}: {', '.join(ids)}" for node, ids in dismissed.items()]
     if not (lines or errors):
         lines.append("nothing to dismiss")
-    if any(is_alarm(each) and each["command"] != "hbmgr dismiss" for each in findings_of(status)):
+    findings = map(decode_status, status["findings"])
+    if any(finding.is_alarm and finding.fix_kind is not FixKind.DISMISS for finding in findings):
         lines.append("The other alarms cannot be dismissed. To see what ends them: hbmgr status")
     exit_code = ExitCode.DONE if not errors else ExitCode.PARTLY if dismissed else ExitCode.FAILED
     if options.format == "json":

@@ -13,7 +13,8 @@ from opensvc_hb.daemon.access.page_orders import Button, PageOrder
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.entries import Entry
-from opensvc_hb.node.findings import entries_of
+from opensvc_hb.node.finding.record import FixKind
+from opensvc_hb.node.findings import awaits_retry, entries_of
 from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 
 _FAILED_STATES = ("START_FAILED", "STOP_FAILED")
@@ -32,8 +33,7 @@ def cell_button(status: NodeStatus, name: str, node: str) -> str:
     """Return the HTML of the button for a service on a node; "" if there is nothing to order."""
     service = status["services"][name]
     states = states_of(service)
-    has_died_here = service.get("readiness", {}).get(node, {"fix": ""})["fix"] == f"hbmgr retry {name}"
-    if states.get(node) in _FAILED_STATES or has_died_here:
+    if states.get(node) in _FAILED_STATES or awaits_retry(service, node):
         return _button("Retry", Button.RETRY, name)
     is_spare = states.get(node) == "STOPPED" and node not in status.get("standby", ())
     if is_spare and "STARTED" in states.values():
@@ -51,7 +51,7 @@ def alarm_buttons(status: NodeStatus, entry: Entry) -> str:
     """Return the buttons that do what an alarm advises. Only its own daemon can dismiss a node's alarm."""
     buttons = []
     for finding in entry.findings:
-        if finding.fix and finding.fix.line == f"hbmgr retry {finding.service}":
+        if finding.fix_kind is FixKind.RETRY:
             buttons.append(_button(f"Retry {finding.service}", Button.RETRY, finding.service))
     for node in _nodes_to_dismiss(entry):
         if node == status["node"]:
@@ -62,7 +62,7 @@ def alarm_buttons(status: NodeStatus, entry: Entry) -> str:
 
 
 def _nodes_to_dismiss(entry: Entry) -> list[str]:
-    return [each.node for each in entry.findings if each.fix and each.fix.line == "hbmgr dismiss"]
+    return [each.node for each in entry.findings if each.fix_kind is FixKind.DISMISS]
 
 
 def _button(label: str, button: Button, service: str = "", node: str = "") -> str:

@@ -12,7 +12,7 @@ from opensvc_hb.node.finding.causes import GUARD, PATHS, is_of_guard, waits_for_
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, JOB_KIND
 from opensvc_hb.node.finding.edge import split_purpose
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
-from opensvc_hb.node.finding.record import Finding, command, filled
+from opensvc_hb.node.finding.record import Finding, FixKind, filled
 from opensvc_hb.node.finding.traits import Topic
 
 NAMES_MAX = 3
@@ -49,8 +49,7 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
 
 def _usual_step(finding: Finding) -> str:
     """A retry repairs nothing. Typed too early, it only hides the fault."""
-    retry = command("hbmgr", "retry", finding.service)
-    return "After the repair:" if finding.fix and finding.fix.line == retry.line else NEXT_STEP
+    return "After the repair:" if finding.fix_kind is FixKind.RETRY else NEXT_STEP
 
 
 def has_own_step(entry: Entry) -> bool:
@@ -115,7 +114,7 @@ def _words(template: str, findings: Sequence[Finding]) -> str:
 def _values(findings: Sequence[Finding]) -> Mapping[str, str]:
     first = findings[0]
     return {
-        GUARD: "the witness or heartbeat disk",  # a daemon of 0.6.0 does not say which
+        GUARD: "the witness or heartbeat disk",
         PATHS: first.subject,
         **{name: value.rstrip(".") for name, value in first.facts.items()},
         "name": first.service,

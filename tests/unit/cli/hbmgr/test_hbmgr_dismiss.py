@@ -6,10 +6,11 @@ import pytest
 
 from opensvc_hb.cli.hbmgr.commands import dismiss
 from opensvc_hb.errors import ExitCode
+from tests.unit.alarm_builders import findings_of_alarms
 
 
 def alarm(alarm_id, node, command):
-    return {"id": alarm_id, "node": node, "command": command, "severity": "warning"}
+    return findings_of_alarms(node, [{"id": alarm_id, "text": f"odd: {command}", "command": command}])[0]
 
 
 @pytest.mark.parametrize(("failure", "exit_code"), [("", ExitCode.DONE), ("no route", ExitCode.PARTLY)])

@@ -9,6 +9,7 @@ from opensvc_hb.cli.hbmgr import monitoring
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.client import DaemonBusy, DaemonForbidden
 from opensvc_hb.errors import HbError
+from tests.unit.alarm_builders import findings_of_alarms
 
 MAIL = Path(__file__).resolve().parents[4] / "conf.d/examples/notify-mail"
 
@@ -24,8 +25,7 @@ def hb(tmp_path, monkeypatch):
 
 
 def status(level, *severities):
-    fields = {"id": "", "service": "", "subject": "", "command": "", "node": "n1"}
-    findings = [{**fields, "severity": severity, "text": f"{severity} | b\nc"} for severity in severities]
+    findings = findings_of_alarms("n1", [{"severity": each, "text": f"{each} | b\nc"} for each in severities])
     return {"node": "n1", "services": {}, "findings": findings, "verdict": {"level": level, "text": "words"}}
 
 
@@ -37,17 +37,11 @@ def status(level, *severities):
         (status("unknown", "unknown"), 1, "WARNING: words: unknown / b c"),
         (status("warning", "warning"), 1, "WARNING: words: warning / b c"),
         (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
-        (
-            {"node": "n1", "services": {}, "alarms": []},
-            1,
-            "WARNING: no alarm, but the upgrade is not finished",
-        ),
     ],
 )
 def test_health_command_shows_the_verdict_and_the_worst_finding_first(
     document, code, line, monkeypatch, capsys
 ):
-    """An older daemon has no verdict, so it is never OK."""
     monkeypatch.setattr(monitoring, "query_status", lambda *_: document)
     assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
 

@@ -30,6 +30,7 @@ from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.file_errors import file_error, service_error
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.node.paths import Root
+from tests.unit.alarm_builders import findings_of_alarms
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
 ZONE = timezone(timedelta(hours=2))
@@ -312,7 +313,7 @@ def test_alarms_with_different_reasons_are_not_merged():
         {"service": "", "text": "n1 is silent: web-old"},
         {"service": "old", "text": "n1 is silent: web-old"},
     ]
-    assert findings_lines({"node": "n1", "services": {}, "alarms": alarms}, in_detail=True) == [
+    assert findings_lines({"node": "n1", "findings": findings_of_alarms("n1", alarms)}, in_detail=True) == [
         "ALARM web: /srv/web is full; look:",
         "          df -h /srv/web",
         "ALARM db: /srv/data is full; look:",

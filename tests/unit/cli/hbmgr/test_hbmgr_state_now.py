@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
+from tests.unit.alarm_builders import findings_of_alarms
 
 WHY = "STOPPED: the peer is silent and not known to be off; only if you know: hbmgr confirm-dead n1"
 
@@ -12,7 +13,7 @@ def status(n1, n2, alarms=()):
     rule = {"id": "U17", "sentence": "waiting until it is off"}
     instances = {"n1": {"state": n1}, "n2": {"state": n2}}
     web = {"service": "web.example.com", "nodes": ["n1", "n2"], "rule": rule, "instances": instances}
-    return {"node": "n2", "services": {"web": web}, "alarms": list(alarms)}
+    return {"node": "n2", "services": {"web": web}, "findings": findings_of_alarms("n2", alarms)}
 
 
 def lines(document, target="n2"):

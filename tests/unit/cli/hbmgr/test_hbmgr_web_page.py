@@ -8,6 +8,7 @@ from opensvc_hb.cli.hbmgr.web.page import failure_page, status_page
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, UpPeriod
 from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.finding.record import WARNING, Finding
+from tests.unit.alarm_builders import findings_of_alarms
 
 NOW = 1000.0
 
@@ -31,13 +32,16 @@ def document(*alarms, liveness="alive", is_dead=False, **services):
         "peers": {"n2": {"liveness": liveness, "confirmed_dead": is_dead}},
         "links": [link, {**link, "node": "n1", "status": "UP"}],
         "services": services,
-        "alarms": list(alarms),
+        "findings": findings_of_alarms("n1", alarms),
+        "verdict": {"level": "unknown", "text": "no alarm, but no node has reported"},
         "notes": [],
+        "remarks": [],
+        "guards": [],
     }
 
 
 def alarm(kind, name="db", text="repair it"):
-    return {"id": kind, "service": name, "subject": "", "text": text, "command": text}
+    return {"id": kind, "service": name, "subject": "", "text": f"{text}: {text}", "command": text}
 
 
 def words(status, evaluations=(), histories=()):

@@ -192,7 +192,7 @@ def test_an_action_on_all_services_goes_on_when_the_daemon_fails_on_one(tmp_path
     daemon.answers["force-start"] = {"ok": False, "code": 5, "error": "two: n2 is alive: use --force"}
     service, stream = command(tmp_path, daemon)
     assert service.run(["-A", "force-start"]) == 255
-    assert "two: n2 is alive: use --force (hbmgr force-start" in stream.getvalue()
+    assert stream.getvalue().count("two: n2 is alive: use --force") == 2
 
 
 def test_force_stop_skips_resource_check_only_for_script_services(tmp_path):
@@ -215,11 +215,11 @@ def test_service_whose_script_links_to_svcmgr_is_treated_as_agent_service(tmp_pa
 
 def test_daemon_refusal_is_printed_even_without_terminal(tmp_path):
     daemon = daemon_with(svc=("STARTED", "STOPPED"))
-    why = "svc: resources are up here: stop them first, or use --force"
+    why = "svc: resources are up here: stop them first, or: hbmgr force-stop svc --force"
     daemon.answers["force-stop"] = {"ok": False, "code": 5, "error": why}
     service, stream = command(tmp_path, daemon, has_terminal=False)
     assert service.run(["-A", "svc", "force-stop"]) == 255
-    assert stream.getvalue() == f"{why} (hbmgr force-stop svc --force)\n"
+    assert stream.getvalue() == f"{why}\n"
 
 
 def test_rolled_back_start_fails_freeze_start_command_but_not_start_command(tmp_path):

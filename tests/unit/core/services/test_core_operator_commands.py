@@ -426,7 +426,7 @@ def test_forced_stop_kills_process_that_blocks_running_stop():
     state, began = command(node(State.STARTED, State.STOPPED), Verb.STOP)
     _, effects = command(state, Verb.STOP)
     assert reply_code(effects) is REFUSED
-    assert only(effects, fx.Reply)[0].text.endswith("wait for its end, or use stop --force")
+    assert only(effects, fx.Reply)[0].text.endswith("wait for its end, or: hbmgr stop svc1 --force")
     state, effects = command(state, Verb.STOP, force=True)
     assert only(effects, fx.KillProgram) == [
         fx.KillProgram("svc1", "svc1", state.instances["svc1"].action.action_id)

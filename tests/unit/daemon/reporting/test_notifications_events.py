@@ -34,6 +34,7 @@ from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.node.finding.encoding import encode_alarm
 from opensvc_hb.node.finding.record import ERROR, Finding
+from tests.unit.alarm_builders import findings_of_alarms
 from tests.waiting import wait_for
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
@@ -186,6 +187,8 @@ def status(*alarms):
         "phase": "running",
         "running_for_s": 5.0,
         "alarms": list(alarms),
+        "findings": findings_of_alarms("n2", alarms),
+        "verdict": {"level": "error", "text": "alarms"},
         "peers": {},
         "lease": lease,
         "links": [],
