@@ -128,7 +128,6 @@ install -m 644 docs/man/*.1 %{buildroot}%{manual}/man1/
 install -m 644 docs/man/*.5 %{buildroot}%{manual}/man5/
 gzip --no-name --best %{buildroot}%{manual}/man?/*
 rm -r docs/man
-python3 packaging/moved_pages.py docs
 # the same links of commands and manual pages as in the Debian package
 grep ^usr/ debian/opensvc-hb-agent.links | while read -r target link; do
     ln -s "$(basename "$target")$(test -e %{buildroot}/$target || echo .gz)" \

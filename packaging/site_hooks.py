@@ -4,25 +4,28 @@ mkdocs.yml names this file, and MkDocs calls the functions whose names begin wit
 """
 
 import re
-import runpy
 import subprocess
 from pathlib import Path
 
 from markdown_it import MarkdownIt
-from mkdocs.structure.files import File, InclusionLevel
+from mkdocs.structure.files import File
 
 TOP = Path(__file__).resolve().parent.parent
-MOVED = runpy.run_path(str(TOP / "packaging/moved_pages.py"))
 LIST_INDENT = 4  # the columns that MkDocs demands for each level of a list
 
 
 def on_config(config):
     """Give the headings the anchors that the links use."""
-    config.mdx_configs.setdefault("toc", {})["slugify"] = lambda heading, _separator: MOVED["anchor"](heading)
+    config.mdx_configs.setdefault("toc", {})["slugify"] = anchor
+
+
+def anchor(heading, _separator):
+    """Return a heading's anchor. Unlike MkDocs, a repository's browser keeps repeated hyphens."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 
 def on_files(files, config):
-    """Add the top folder's pages, the manual pages, the moved pages and the style; index.md is the README."""
+    """Add the top folder's pages, the manual pages and the style; index.md is the README."""
     for path in [*TOP.glob("*.md"), TOP / "LICENSE"]:
         if path.name == "README.md":
             continue
@@ -30,8 +33,6 @@ def on_files(files, config):
         files.append(File.generated(config, path.name, content=text))
     for path in (TOP / "docs/man").iterdir():
         files.append(File.generated(config, f"{path.name}.md", content=manual_page(path)))
-    for name, text in MOVED["MOVED_PAGES"].items():
-        files.append(File.generated(config, name, content=text, inclusion=InclusionLevel.NOT_IN_NAV))
     files.append(File.generated(config, "site.css", abs_src_path=str(TOP / "packaging/site.css")))
 
 

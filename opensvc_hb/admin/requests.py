@@ -77,7 +77,7 @@ from opensvc_hb.admin.services.gateway_check import PingGateway
 from opensvc_hb.admin.services.node_facts import SurveyNode
 from opensvc_hb.admin.services.protect import WriteProtection
 from opensvc_hb.admin.services.protection_choice import DescribeMachine, SetManualTakeover
-from opensvc_hb.admin.services.remove import BlockOldCopy, ForgetPlans, RequireMounts, SwitchAway, TurnOff
+from opensvc_hb.admin.services.remove import BlockOldCopy, ForgetPlans, RequireMounts, TurnOff
 from opensvc_hb.admin.services.surroundings import ListSurroundings
 from opensvc_hb.admin.sync.changes import CompareOffer
 from opensvc_hb.admin.sync.data import SettleData
@@ -122,7 +122,7 @@ _TABLE: Sequence[Sequence[type[Request[Any]]]] = (
     (ListSurroundings, RestoreBystanders, MakeParents),
     (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
     (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
-    (TurnOff, SwitchAway, RequireMounts, BlockOldCopy, ForgetPlans),
+    (TurnOff, RequireMounts, BlockOldCopy, ForgetPlans),
     # its shared disk
     (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, SetManualTakeover),
     # its replicated disk

@@ -275,10 +275,6 @@ def _missing_driver(family: str, type_text: str, known_types: Collection[str]) -
 def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
     """Import a file, and return its driver; None if it defines no resource."""
     try:
-        if name.startswith(SITE_PACKAGE):
-            from opensvc_hb.agent import released_imports
-
-            released_imports.install()
         module = call_site_driver(name, lambda: importlib.import_module(name))
     except DRIVER_ERRORS as error:  # a driver may raise anything
         return NoDriver(f"driver {path} cannot be loaded: {format_fault(error)}", is_broken=True)

@@ -50,8 +50,6 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
     for name in _LAZY_MODULES:
         with contextlib.suppress(Exception):  # a library may raise anything at its import
             importlib.import_module(name)
-    if (root.etc / "drivers").is_dir():  # only a site's driver needs this module
-        importlib.import_module("opensvc_hb.agent.released_imports")
     for name in _CODECS:
         codecs.lookup(name)
     for driver in loader.finder.all(_groups_in_use(root), builtin_only=True):

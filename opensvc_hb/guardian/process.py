@@ -88,9 +88,7 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
     has_scopes = not has_custom_root and is_run_by_systemd()
 
     run_dir = str(root.run)
-    processes = ServiceProcesses(
-        str(root.top), str(root.locks), has_scopes, runtime=run_dir, legacy_lock_dir=str(root.legacy_locks)
-    )
+    processes = ServiceProcesses(str(root.top), str(root.locks), has_scopes, runtime=run_dir)
     return GuardianDependencies(
         processes=processes,
         holdings=NodeHoldings(runtime=run_dir),

@@ -275,13 +275,12 @@ class GuardianSupervisor:
             sock.close()
             return _NoAnswer(pid, f"process {pid} gave no answer within {ANSWER_WITHIN_S:g} s")
         # While an upgrade has replaced the files under this daemon, each new guardian is of another release.
-        is_own_release = answer.release == installation_id()
-        if not is_own_release and not (is_new and answer.order is None):
+        if answer.release != installation_id() and not (is_new and answer.order is None):
             sock.close()
             return _OutdatedGuardian(pid, f"release {answer.release}", answer.order, answer.acted)
         sock.settimeout(None)
         self._connection_count += 1
-        connection = GuardianConnection(sock, answer.pid, self._connection_count, is_own_release)
+        connection = GuardianConnection(sock, answer.pid, self._connection_count)
         return FoundGuardian(connection, answer.order, answer.acted, answer.ending)
 
     def _hand_over_order(

@@ -2,7 +2,7 @@
 
 So our lock files are 0600, including those of an earlier release. A lock that another user took before that
 cannot be revoked: where it matters, `is_held_by_ours` checks whether a program of ours holds it.
-The locks of release 0.1.0 are below /var, and are looked at where they exist. Runs in: any thread.
+Runs in: any thread.
 """
 
 from __future__ import annotations
@@ -51,15 +51,6 @@ def restrict_to_owner(lock_fd: int) -> None:
     if stat.S_IMODE(os.fstat(lock_fd).st_mode) != OWNER_ONLY:
         with contextlib.suppress(OSError):  # fchmod fails on another user's file or a read-only disk
             os.fchmod(lock_fd, OWNER_ONLY)
-
-
-def restrict_folder(folder: Path) -> None:
-    """Make the locks of a folder unreadable for everybody but their owner."""
-    with contextlib.suppress(OSError):
-        for path in folder.iterdir():
-            lock_fd = open_existing(path)
-            if lock_fd is not None:
-                os.close(lock_fd)
 
 
 def try_lock(lock_fd: int, kind: int = fcntl.LOCK_EX) -> bool:

@@ -128,11 +128,6 @@ class Root:
         return self.locks / ".hb.editing"
 
     @property
-    def legacy_locks(self) -> Path:
-        """The locks of release 0.1.0, whose processes may live until the next boot."""
-        return join_cached(self.var, "lock")
-
-    @property
     def guardian_socket(self) -> Path:
         """The socket on which the guardian receives the daemon's orders."""
         return self.run / "guardian.sock"

@@ -137,7 +137,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         permit_fd = int(options["--leave"])
         for inherited_fd in (log_fd, permit_fd):
             os.set_inheritable(inherited_fd, False)
-        settings = settings_of_this_process((root.locks, root.legacy_locks), soft_limit, log_fd, permit_fd)
+        settings = settings_of_this_process(root.locks, soft_limit, log_fd, permit_fd)
         RunnerLoop(channel, adapter, settings, None if max_actions is None else int(max_actions)).run()
     return 0
 

@@ -31,11 +31,10 @@ def test_wheel_contains_every_module_and_driver_and_nothing_else(wheel):
     }
     shipped.add("opensvc_hb/drivers/resource/container/packet-filter")
     shipped.add("opensvc_hb/linux/containers/variables.yaml")
-    shipped.add("opensvc_hb/agent/released_imports.ini")
     names = zipfile.ZipFile(wheel).namelist()
     beside = {name.partition(".data/data/")[2] for name in names if ".data/" in name}
     assert {"lib/systemd/system/opensvc-hb.service", "share/man/man1/hbmgr.1"} < beside
-    assert {"share/doc/opensvc-hb/docs/2-setup/witness.md", "share/doc/opensvc-hb/docs/vote.md"} < beside
+    assert "share/doc/opensvc-hb/docs/2-setup/witness.md" in beside
     assert {f"share/man/man{path.suffix[1:]}/{path.name}" for path in (TOP / "docs/man").iterdir()} < beside
     inside = {name for name in names if ".dist-info/" not in name and ".data/" not in name}
     assert sorted(shipped - inside) == [], "not in the wheel"

@@ -60,7 +60,7 @@ class SetupRequest(Request[Reply]):
 
 @dataclass(frozen=True)
 class SetupFacts:
-    """The reply to `DescribeNode`. An older release lacks the fields that have a default."""
+    """The reply to `DescribeNode`."""
 
     node: str
     folder: str  # its directory of the cluster's files
@@ -74,7 +74,7 @@ class SetupFacts:
     watchdog: Optional[FoundWatchdog] = None
     is_virtual: bool = False
     has_agent: bool = False
-    takes_watchdog: bool = False  # False up to release 0.6.0, whose `JudgeFiles` refuses each watchdog
+    takes_watchdog: bool = True  # only `hbmgr setup` of release 0.8.0 reads this
     excludes_watchdog: bool = False  # True if its `reset` has the guardian open no device
     watchdog_use: Optional[str] = None  # names the other program that has the device
     firewall: Optional[FirewallFacts] = None
@@ -129,7 +129,6 @@ class DescribeNode(SetupRequest[SetupFacts]):
             watchdog=free_watchdog(root, settings),
             is_virtual=is_virtual_machine(root),
             has_agent=choose_agent(root).active is not None,
-            takes_watchdog=True,
             watchdog_use=watchdog_use(root, settings),
             excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
             firewall=firewall,

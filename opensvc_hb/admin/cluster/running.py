@@ -68,9 +68,7 @@ def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOpt
     steps = []
     if options.watchdog:
         has_slots = any(row[1] not in NETWORK_TYPES for row in parse_rows(nodes[0].files["monitor"]))
-        # An older release does not describe a device that its guardian has open.
-        described = [facts for facts in nodes if facts.takes_watchdog or not names_watchdog(facts.files)]
-        require_watchdog(described, has_slots or bool(options.witness))
+        require_watchdog(nodes, has_slots or bool(options.witness))
         steps += softdog_steps(nodes)
     require_fitting_timeout(watched, options.timeout)
     files = {}
@@ -89,8 +87,7 @@ def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOpt
             files[facts.node] = tuple(changes.values())
             text = f"on {facts.node}, {', '.join(changes)}, and reload; no service stops"
             steps.append(Step(text, On(facts.node, AdmitNode(files[facts.node])), is_final=True))
-    if all(facts.takes_watchdog for facts in nodes):  # release 0.6.0 cannot change the times of DRBD either
-        steps += retiming_steps(session, new_s)
+    steps += retiming_steps(session, new_s)
     return SettingsChange(files, steps)
 
 

@@ -96,9 +96,6 @@ def softdog_steps(nodes: Iterable[SetupFacts]) -> list[Step]:
 
 
 def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
-    older = [facts.node for facts in nodes if not facts.takes_watchdog]
-    if older:
-        return f"the release on {' and '.join(older)} cannot set a watchdog up: upgrade it first"
     excluding = [facts.node for facts in nodes if facts.excludes_watchdog]
     if excluding:
         return f"the keyword reset on {' and '.join(excluding)} excludes it: write reset = auto into hb.conf"

@@ -76,10 +76,10 @@ def _private_mount_point(root: Root) -> Path:
 
 
 def unmount_leftover_disk(root: Root) -> None:
-    """Unmount the disk that a killed command has left mounted; release 0.5.0 used the parent directory."""
-    for folder in (_private_mount_point(root), _private_mount_point(root).parent):
-        if mounts_at(read_mounts(), str(folder)):
-            run_ok("umount", str(folder))
+    """Unmount the disk that a killed command has left mounted."""
+    folder = str(_private_mount_point(root))
+    if mounts_at(read_mounts(), folder):
+        run_ok("umount", folder)
 
 
 @dataclass(frozen=True)

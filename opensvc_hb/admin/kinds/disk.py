@@ -85,7 +85,7 @@ def name_warnings(disk: str) -> list[str]:
 def _difference(own: DiskFacts, other: DiskFacts) -> Optional[str]:
     """Return why two nodes' disks are known not to be the same; None if they may be."""
     if (own.group is None) != (other.group is None):
-        return "only one of them is a volume or an array, or that node has an older release"
+        return "only one of them is a volume or an array"
     # Virtual machines often show one disk under different IDs. A volume and a LUN of a SAN have only one.
     has_sure_ids = own.group is not None or (own.is_multipath and other.is_multipath)
     if has_sure_ids and own.lasting_id != other.lasting_id:

@@ -50,7 +50,6 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 PORTS_LIMIT_S = 30.0
-VERSION_LIMIT_S = 60.0
 _RESOURCE_DOWN_RULE = "O9"  # a resource is down, and no monitor restarts it
 Ports = Sequence[Sequence[str]]  # pairs of TCP port and IP address
 
@@ -170,9 +169,6 @@ def run_drill(session: Session, name: str) -> Optional[Drill]:
     if not trip["node"]:
         raise Refused(f"no other node can take {name}, so nothing was moved: {trip['why_not']}")
     members = [member for member in trip["group"] if member in status["services"]]
-    for node in (source, target):
-        if node in status["peers"]:
-            _require_recent_peer(root, status, node)
     ports: list[Sequence[str]] = []
     for member in members:
         svcname = status["services"][member]["service"]
@@ -292,20 +288,6 @@ def _check_target(session: Session, target: str, svcname: str) -> Ports:
     port_numbers = " ".join(number for number, _address in ports)
     session.report(f"TCP ports that must answer after each move: {port_numbers or 'none known'}")
     return ports
-
-
-def _require_recent_peer(root: Root, status: NodeStatus, node: str) -> None:
-    """Refuse the drill if a peer is so old that it would ignore the request to move the service."""
-    deadline = time.monotonic() + VERSION_LIMIT_S
-    peer = status["peers"][node]
-    # An old peer reports no version. The daemon knows that only one timeout after it first hears it.
-    while peer["version"] is None and not peer["runs_openha"]:
-        if time.monotonic() >= deadline:
-            raise Refused(f"{node} has not reported its version, so nothing was moved; try again")
-        time.sleep(0.2)
-        peer = query_status(root)["peers"][node]
-    if peer["version"] == "":
-        raise Refused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
 
 
 def _running_node(status: NodeStatus, name: str) -> str:

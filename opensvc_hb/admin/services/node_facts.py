@@ -45,9 +45,6 @@ class NodeFacts:
     known: Mapping[str, str] = field(default_factory=dict)  # the keywords of an application that exists
     stops_within_s: float = 0.0
     disk: DiskFacts = field(default_factory=DiskFacts)
-    # `hbmgr add` of release 0.2.0 reads these two in place of `disk`.
-    disk_problem: str = ""
-    file_system: tuple[Optional[str], Optional[str]] = (None, None)
     missing_units: tuple[str, ...] = ()  # the requested applications that this node lacks
 
 
@@ -97,8 +94,6 @@ class SurveyNode(Request[NodeFacts]):
             known=known,
             stops_within_s=min(sum(map(kind.stop_limit_s, names)), _STOP_LIMIT_MAX_S),
             disk=disk,
-            disk_problem=disk.problem,
-            file_system=(disk.uuid, disk.type),
             missing_units=() if agent.active else tuple(filter(kind.is_missing, names)),
         )
 

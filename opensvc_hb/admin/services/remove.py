@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import ClassVar, Iterator, Mapping, Sequence
+from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.admin.daemon import give_order, nodes_running
 from opensvc_hb.admin.data.disk import copies_file
@@ -25,7 +25,6 @@ from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.agent.service.jobs import guarded_jobs
-from opensvc_hb.core.model.edge import DRILL_REASON
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
@@ -47,23 +46,12 @@ class TurnOff(Request[Placed]):
     """Have a node's daemon stop a service wherever it runs."""
 
     verb = "service off"
-    order: ClassVar[str] = "off"
-    reason: ClassVar[str] = "hbmgr remove"
 
     service: str
 
     def answer(self, root: Root, node: str) -> Placed:
-        give_order(root, self.order, self.service, self.reason)
+        give_order(root, "off", self.service, "hbmgr remove")
         return Placed("".join(nodes_running(root, self.service)[:1]))
-
-
-@dataclass(frozen=True)
-class SwitchAway(TurnOff):
-    """Have a node's daemon move a service. Only `hbmgr drill` of release 0.2.0 sends this."""
-
-    verb = "service switch"
-    order = "switch"
-    reason = DRILL_REASON
 
 
 @dataclass(frozen=True)

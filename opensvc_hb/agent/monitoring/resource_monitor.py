@@ -204,7 +204,7 @@ def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callabl
 
 def is_svc_busy(root: Root, svcname: str) -> bool:
     """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
-    return _is_locked(f"{root.locks}/{svcname}") or _is_locked(f"{root.legacy_locks}/{svcname}")
+    return _is_locked(f"{root.locks}/{svcname}")
 
 
 def _is_locked(path: str) -> bool:

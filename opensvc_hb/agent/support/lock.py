@@ -2,8 +2,7 @@
 
 The lock's file says for people who holds it. The kernel drops the lock when the holder dies; the file stays.
 
-A copy to other nodes may take hours, and no start or stop waits for it: it is asked to end. Where a process
-of release 0.1.0 has left a lock below /var, that is taken as well.
+A copy to other nodes may take hours, and no start or stop waits for it: it is asked to end.
 
 Runs in: the main thread only (the wait is bounded by SIGALRM).
 """
@@ -14,14 +13,13 @@ import contextlib
 import fcntl
 import os
 import signal
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 from typing import Iterator, Optional
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.locks import has_open, is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.locks import has_open, open_lock_in_new_folder, try_lock
 from opensvc_hb.node.paths import Root
 
 LOCK_WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
@@ -76,19 +74,13 @@ def service_lock(root: Root, svcname: str, wait_s: float = LOCK_WAIT_S, action: 
     `wait_s`.
     """
     path = f"{root.locks}/{svcname}"
-    started_at = time.monotonic()
-    legacy_fd: Optional[int] = None
     lock_fd = open_lock_in_new_folder(path)
     try:
         _take_lock(lock_fd, path, svcname, wait_s, action)
-        remaining_s = max(0.0, wait_s - (time.monotonic() - started_at))
-        legacy_fd = _take_legacy_lock(f"{root.legacy_locks}/{svcname}", svcname, remaining_s, action)
         _write_holder(lock_fd, action)
         yield lock_fd
     finally:
         os.close(lock_fd)
-        if legacy_fd is not None:
-            os.close(legacy_fd)
 
 
 # A snapshot of the lock file, which every action on the service rewrites. None before the first action.
@@ -126,27 +118,11 @@ def lock_if_unused(root: Root, svcname: str, action: str, expected_use: LockSnap
         return None
     with contextlib.ExitStack() as exit_stack:
         exit_stack.callback(os.close, lock_fd)
-        is_unused = try_lock(lock_fd) and _read_snapshot(lock_fd) == expected_use
-        if not is_unused or os.access(f"{root.legacy_locks}/{svcname}", os.F_OK):
+        if not try_lock(lock_fd) or _read_snapshot(lock_fd) != expected_use:
             return None
         _write_holder(lock_fd, action)
         exit_stack.pop_all()
     return lock_fd
-
-
-def _take_legacy_lock(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
-    """Also take the lock of release 0.1.0, if it exists; a sync action only waits until it is free."""
-    lock_fd = open_existing(path)
-    if lock_fd is None:
-        return None
-    with contextlib.ExitStack() as exit_stack:
-        exit_stack.callback(os.close, lock_fd)
-        if try_lock(lock_fd) or is_held_by_ours(lock_fd):
-            _take_lock(lock_fd, path, svcname, wait_s, action)
-            if action not in SYNC_ACTIONS:
-                exit_stack.pop_all()
-                return lock_fd
-    return None
 
 
 def _take_lock(lock_fd: int, path: str, svcname: str, wait_s: float, action: str) -> None:

@@ -96,7 +96,6 @@ def install(root: Root) -> str:
 
 def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
     old_changes = _read_driver_changes(root)
-    drop_in.remove(root, DAEMON_UNIT)  # earlier releases installed a drop-in that delayed our unit at boot
     if agent is None:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"

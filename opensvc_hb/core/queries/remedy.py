@@ -1,6 +1,6 @@
 """Which command gets an instance out of a frozen or failed state, here or on another node?
 
-Another node may run another program: OpenHA, or, during an upgrade, release 0.1.0, which has no `retry`.
+Another node may run OpenHA.
 
 Used to suggest commands, by `services/switchover`, `commands/target_commands` and the daemon's alarms. The
 simulator's operators type these commands.
@@ -20,12 +20,6 @@ _REMEDIES: Mapping[State, str] = {
     State.FROZEN_STOP: "hbmgr unfreeze {0}",
     State.START_FAILED: "hbmgr retry {0}",
     State.STOP_FAILED: "hbmgr retry {0}",
-}
-_REMEDIES_0_1: Mapping[State, str] = {
-    State.UNKNOWN: "hbmgr status",
-    State.FROZEN_STOP: "hbmgr unfreeze {0}",
-    State.START_FAILED: "hbmgr force-stop {0}",
-    State.STOP_FAILED: "hbmgr force-stop {0}",
 }
 _OPENHA_REMEDIES: Mapping[State, str] = {
     State.FROZEN_STOP: "openha service -A {0} unfreeze",
@@ -55,10 +49,10 @@ def direct_stop(state: NodeState, name: str) -> str:
 def command_for_peer(peer: Peer, service: str) -> str:
     """Return the command to type on a peer to clear its instance's state; "" if there is none."""
     peer_entry = peer.table.get(service)
-    remedies = _OPENHA_REMEDIES if peer.is_openha else _REMEDIES if peer.follows_targets else _REMEDIES_0_1
+    remedies = _OPENHA_REMEDIES if peer.is_openha else _REMEDIES
     return "" if peer_entry is None else remedies.get(peer_entry.state, "").format(service)
 
 
 def switch_command_for_peer(peer: Peer, service: str) -> str:
-    """Return the command that moves a service away when typed on a peer; every release has `switch`."""
+    """Return the command that moves a service away when typed on a peer."""
     return f"openha service -A {service} freeze-stop" if peer.is_openha else f"hbmgr switch {service}"

@@ -30,6 +30,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Finding]]] = (
     peers.duplicate_name_alarms,
     peers.restored_node_alarms,
     peers.removed_node_alarms,
+    peers.old_release_alarms,
     node.local_openha_alarms,
     peers.takeovers,
     services.rule_alarms,

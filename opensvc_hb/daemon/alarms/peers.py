@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from typing import Iterator, Optional, Sequence
+import re
+from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.lease import waiver
 from opensvc_hb.core.lease.renewal import uses_lease
@@ -26,7 +27,26 @@ from opensvc_hb.parsing.printable import duration_text
 TAKEOVER_ALARM_S = 3600.0  # how long a takeover stays an alarm, so that the operator on call sees it
 # How long the alarm about a duplicate node name stays after the duplicate was last heard.
 DUPLICATE_ALARM_S = 60.0
+FIRST_VERSIONS = "0.2.0 or older"  # the releases that report no version
+_OLD_VERSION = r"|0\.[0-7]\..*"  # those that form no cluster with this release
 _STOP = command("systemctl", "stop", "opensvc-hb")
+
+
+def peer_version(state: NodeState, peer: Peer, versions: Mapping[str, str], now: float) -> Optional[str]:
+    """Return a live peer's version; "" for a release before 0.3.0, and None if it is not known."""
+    if peer.liveness is not Liveness.ALIVE or peer.is_openha:
+        return None
+    # A peer reports its version a few heartbeats after its start or ours, unless its release is too old.
+    is_overdue = peer.sequence > 10 and now - peer.heard_since > state.config.longest_timeout_s
+    return versions.get(peer.node) if is_overdue else versions.get(peer.node) or None
+
+
+def old_release_alarms(inputs: AlarmInput) -> Iterator[Finding]:
+    """Report each node whose release is older than the last one. Its heartbeats still count."""
+    for node, peer in inputs.state.peers.items():
+        version = peer_version(inputs.state, peer, inputs.problems.peer_versions, inputs.now)
+        if version is not None and re.fullmatch(_OLD_VERSION, version):
+            yield Finding.of("peer-too-old", ERROR, subject=node, version=version or FIRST_VERSIONS)
 
 
 def speaks_openha(link: Link, link_counters: Optional[LinkCounters], now: float) -> bool:

@@ -21,7 +21,6 @@ import shutil
 from pathlib import Path
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.locks import restrict_folder
 from opensvc_hb.node.atomic_file import sync_directory
 from opensvc_hb.node.finding.file_errors import (
     file_error,
@@ -113,7 +112,6 @@ def make_folders(root: Root) -> None:
                 log.warning("%s", moved_note)
         except OSError as error:
             log.error("%s: cannot be made: %s", folder, error.strerror)
-    restrict_folder(root.legacy_locks)
 
 
 def _move_files(old_path: Path, new_path: Path, patterns: tuple[str, ...]) -> None:

@@ -36,7 +36,7 @@ from opensvc_hb.daemon.advice.heartbeat_lines import heartbeat_warnings
 from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection, permanent_warnings, safety_notes
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
-from opensvc_hb.daemon.alarms.peers import speaks_openha
+from opensvc_hb.daemon.alarms.peers import FIRST_VERSIONS, peer_version, speaks_openha
 from opensvc_hb.daemon.alarms.service_files import compare_peer_files, newer_copies
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Protection, ServiceVerdict
@@ -165,23 +165,14 @@ def _peer_document(state: NodeState, peer: Peer, problems: DaemonProblems, now: 
         "confirmed_dead": peer.confirmed_dead,
         "ails": peer.node_degraded,
         "opens_key_ids": accepted_key_ids(peer.key_prints, problems.keys),
-        "version": _peer_version(state, peer, problems.peer_versions, now),
+        "version": peer_version(state, peer, problems.peer_versions, now),
     }
-
-
-def _peer_version(state: NodeState, peer: Peer, versions: Mapping[str, str], now: float) -> Optional[str]:
-    """Return a live peer's version; "" for a release before 0.3.0, and None if it is not known."""
-    if peer.liveness is not Liveness.ALIVE or peer.is_openha:
-        return None
-    # A peer reports its version a few heartbeats after its start or ours, unless its release is too old.
-    is_overdue = peer.sequence > 10 and now - peer.heard_since > state.config.longest_timeout_s
-    return versions.get(peer.node) if is_overdue else versions.get(peer.node) or None
 
 
 def _version_notes(own_node: str, peers: Mapping[str, st.PeerStatus]) -> list[str]:
     """Return a note if a live peer runs another version of this program."""
     versions = {node: peer["version"] for node, peer in peers.items() if peer["version"] is not None}
-    listing = (f", {node} runs {version or '0.2.0 or older'}" for node, version in versions.items())
+    listing = (f", {node} runs {version or FIRST_VERSIONS}" for node, version in versions.items())
     note = f"the versions differ: {own_node} runs {__version__}{''.join(listing)}; upgrade the older nodes"
     return [note] if set(versions.values()) - {__version__} else []
 

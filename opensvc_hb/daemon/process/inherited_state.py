@@ -150,5 +150,4 @@ def _enter_guardian_scope(pid: int) -> str:
 def _new_boot_id(root: Root) -> str:
     """Return the boot's identity if the node was booted, "" if only the daemon was restarted."""
     boot_id = boot_detection.boot_identity()
-    dirs = (root.run, root.var)  # release 0.1.0 kept the boot ID in root.var
-    return boot_id if all(boot_detection.is_new_boot(path / BOOT_ID_FILE, boot_id) for path in dirs) else ""
+    return boot_id if boot_detection.is_new_boot(root.run / BOOT_ID_FILE, boot_id) else ""

@@ -31,7 +31,7 @@ _HEADER = "# Made by opensvc-hb for the service "
 _ROLE_TEXTS = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
 _DROP_IN_TEMPLATE = """\
 {head}{svcname}, which {role}: the cluster alone starts it.
-# By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/agents.md
+# By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/2-setup/agents.md
 # These lines go when the service's file names the unit no more{unless}.
 [Unit]
 Before={behind}

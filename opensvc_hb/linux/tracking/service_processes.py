@@ -80,10 +80,8 @@ class ServiceProcesses:
     get_processes: Callable[[], Processes] = list_user_processes
     send: Callable[[Process, int], None] = send_urgently
     runtime: str = ""  # where the agent records the containers that it started; "" for nowhere
-    legacy_lock_dir: str = ""  # where an agent of release 0.1.0 has its locks, "" for nowhere
 
     def __post_init__(self) -> None:
-        self._locks = [folder.rstrip("/") for folder in (self.lock_directory, self.legacy_lock_dir) if folder]
         self._spared_daemon: Optional[Process] = None
         self._killed: set[tuple[int, int]] = set()  # the pids and start times of the last kill
         self._tag_reader = TagReader(self.runtime)
@@ -229,7 +227,7 @@ class ServiceProcesses:
     def _service_locked_by(self, pid: int) -> str:
         for _link, link_target in open_files(pid):
             folder, _, file = link_target.rpartition("/")
-            if folder in self._locks:
+            if folder and folder == self.lock_directory.rstrip("/"):
                 return file[1 : -len(".begun")] if file.startswith(".") and file.endswith(".begun") else file
         return ""
 

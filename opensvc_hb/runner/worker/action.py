@@ -106,7 +106,6 @@ class RunResult(NamedTuple):
 def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: WorkerSettings) -> RunResult:
     verb = request.verb
     svcname = request.svcname
-    lock_directories = settings.lock_directories
     if verb is ActionVerb.STATUS:
         svcnames = (svcname, *request.others)
         adapter.gather(svcnames)
@@ -126,7 +125,7 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
     if verb is ActionVerb.NOTIFY:
         return RunResult(WorkerReport(failure=run_notify_command(request) or None))
     if verb is ActionVerb.VERIFY:
-        wait_for_action(lock_directories, svcname)
+        wait_for_action(settings.locks, svcname)
         return _result_from_probe(WorkerReport(), adapter.verify(svcname))
     if verb is ActionVerb.AHEAD:
         for name in (svcname, *request.others):
@@ -154,8 +153,7 @@ def _change_and_probe(
     """Run an action that changes a service; unless it is a start, then probe what the service still holds."""
     verb = request.verb
     svcname = request.svcname
-    lock_directories = settings.lock_directories
-    lock_fd = lock_action_file(f"{lock_directories[0]}/.{svcname}.begun")
+    lock_fd = lock_action_file(f"{settings.locks}/.{svcname}.begun")
     try:
         cgroup_warning = settings.groups.enter(svcname) if settings.groups is not None else ""
         if cgroup_warning:
@@ -169,7 +167,7 @@ def _change_and_probe(
         return run_result
     send(run_result.report)
     if not run_result.is_clean:
-        wait_for_action(lock_directories, svcname)  # the holder of the lock may be starting the service
+        wait_for_action(settings.locks, svcname)  # the holder of the lock may be starting the service
     probe_result = _result_from_probe(run_result.report, adapter.held(svcname))
     return RunResult(probe_result.report, run_result.is_clean and probe_result.is_clean)
 
@@ -262,15 +260,14 @@ def lock_action_file(path: str) -> int:
     return -1
 
 
-def wait_for_action(lock_directories: Sequence[Path], svcname: str) -> None:
+def wait_for_action(locks: Path, svcname: str) -> None:
     """Wait until no action runs on the service; only the runner's time limit bounds this wait."""
-    for directory in lock_directories:
-        for name in (f".{svcname}.begun", svcname):
-            lock_fd = open_existing(directory / name)
-            if lock_fd is None:
-                continue
-            try:
-                if not try_lock(lock_fd) and is_held_by_ours(lock_fd):
-                    fcntl.flock(lock_fd, fcntl.LOCK_EX)
-            finally:
-                os.close(lock_fd)
+    for name in (f".{svcname}.begun", svcname):
+        lock_fd = open_existing(locks / name)
+        if lock_fd is None:
+            continue
+        try:
+            if not try_lock(lock_fd) and is_held_by_ours(lock_fd):
+                fcntl.flock(lock_fd, fcntl.LOCK_EX)
+        finally:
+            os.close(lock_fd)

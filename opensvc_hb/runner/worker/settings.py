@@ -21,8 +21,7 @@ OOM_SCORE_ADJ_FILE = Path("/proc/self/oom_score_adj")
 class WorkerSettings:
     """The settings that every worker gets when it is forked."""
 
-    # the directories with one lock per service: the current one, and that of an earlier release
-    lock_directories: tuple[Path, ...]
+    locks: Path  # the directory with one lock per service
     files_max: int  # the soft limit of open files for actions; the runner raises its own
     groups: Optional[Groups]  # moves workers into the services' control groups, if there are any
     ancestor_pids: frozenset[int]
@@ -33,12 +32,10 @@ class WorkerSettings:
 
     @property
     def runtime_dir(self) -> str:
-        return str(self.lock_directories[0].parent)
+        return str(self.locks.parent)
 
 
-def settings_of_this_process(
-    lock_directories: tuple[Path, ...], files_max: int, log_fd: int, permit_fd: int
-) -> WorkerSettings:
+def settings_of_this_process(locks: Path, files_max: int, log_fd: int, permit_fd: int) -> WorkerSettings:
     valid_signals = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
     changed = [int(number) for number in valid_signals if signal.getsignal(number) is not signal.SIG_DFL]
     custom_signals = tuple(sorted(changed))
@@ -49,7 +46,7 @@ def settings_of_this_process(
     cgroups = setup_service_groups()
     ancestor_pids = with_ancestors(os.getppid()) - {0}
     return WorkerSettings(
-        lock_directories,
+        locks,
         files_max,
         cgroups,
         ancestor_pids,

@@ -9,7 +9,7 @@ from tests.lab.lab_config import ProbeService
 pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 10.0
-OLD_LOCKS = ("run/opensvc/hb.lock", "run/opensvc/guardian.lock", "var/lib/opensvc/lock/web")
+OLD_LOCKS = ("run/opensvc/hb.lock", "run/opensvc/guardian.lock")
 """Those of release 0.1.0, which everybody could open."""
 
 
@@ -29,6 +29,6 @@ def test_lock_files_held_by_ordinary_user_do_not_block_daemon_or_service_start(l
         lab.wait(lambda argv=is_held: n1.run(argv).status == 7, f"{place} is held")
     lab.start_daemons()
     lab.hand_over("web")
-    locks = [*n1.root.glob("run/opensvc/*.lock"), *n1.root.glob("run/opensvc/lock/*"), n1.root / OLD_LOCKS[2]]
+    locks = [*n1.root.glob("run/opensvc/*.lock"), *n1.root.glob("run/opensvc/lock/*")]
     assert len(locks) > len(OLD_LOCKS)
     assert [path for path in locks if path.stat().st_mode & 0o077] == []

@@ -1,7 +1,6 @@
 """A daemon for `hbmgr drill`."""
 
 import argparse
-import itertools
 
 from opensvc_hb import __version__
 from opensvc_hb.admin.nodes.transport import Nodes
@@ -21,7 +20,6 @@ class Daemon:
         monkeypatch.setattr(drill, "TRIAL_S", 0.0)
         self.findings = []
         self.readiness = {}
-        self.versions = itertools.repeat(__version__)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
         self.nodes = Nodes(dict.fromkeys(self.states, lambda _request: {"errors": self.lacks}))
@@ -49,7 +47,7 @@ class Daemon:
             "status": {
                 "node": "n1",
                 "version": __version__,
-                "peers": {"n2": {"version": next(self.versions), "runs_openha": False}},
+                "peers": {"n2": {"version": __version__, "runs_openha": False}},
                 "findings": self.findings,
                 "services": {"off": off, "web": web},
             }

@@ -1,7 +1,6 @@
 """`hbmgr drill` and what `hbmgr check` says of it: from the event journal of one node."""
 
 import argparse
-import itertools
 import json
 import socket
 
@@ -14,6 +13,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from tests.unit.admin.drill_daemon import Daemon
+from tests.unit.alarm_builders import findings_of_alarms
 
 SERVICES = {
     "web": Service("web", "web", ("n1", "n2")),
@@ -89,24 +89,6 @@ def test_drill_switches_service_away_and_back_through_local_daemon(place, monkey
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
 
 
-def test_drill_waits_for_version_of_other_node_and_refuses_an_old_one(place, monkeypatch):
-    """Just after the upgrade of this node, the version of the other one is not known yet."""
-    daemon = Daemon(monkeypatch)
-    daemon.versions = iter([None, None, ""])
-    with pytest.raises(HbError, match=r"n2 runs 0\.2\.0 or older"):
-        daemon.drill(place)
-    assert daemon.switched == []
-
-
-def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monkeypatch):
-    daemon = Daemon(monkeypatch)
-    daemon.versions = itertools.repeat(None)
-    monkeypatch.setattr(drill, "VERSION_LIMIT_S", 0.0)
-    with pytest.raises(HbError, match="n2 has not reported its version"):
-        daemon.drill(place)
-    assert daemon.switched == []
-
-
 def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: n2 is not heard"):
@@ -130,7 +112,9 @@ def test_drill_that_cannot_move_service_back_reports_where_it_runs(place, monkey
 
 
 def finding_on_n2(finding_id, subject, text):
-    return {"id": finding_id, "service": "web", "node": "n2", "subject": subject, "text": text, "command": ""}
+    return findings_of_alarms("n2", [{"id": finding_id, "service": "web", "subject": subject, "text": text}])[
+        0
+    ]
 
 
 def test_drill_warns_before_its_question_if_compose_refuses_the_files(place, monkeypatch):

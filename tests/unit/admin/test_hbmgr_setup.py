@@ -643,7 +643,7 @@ def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp
 
 
 def nodes_with(watchdog, **facts):
-    facts = {"runs": False, "watchdog": watchdog, "takes_watchdog": True, **facts}
+    facts = {"runs": False, "watchdog": watchdog, **facts}
     return [SetupFacts(node, "/etc/opensvc/hb", (), (), {}, {}, **facts) for node in LOOPBACK]
 
 
@@ -664,11 +664,6 @@ def test_missing_watchdog_is_named_with_its_remedy():
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
     assert offer_watchdog(cluster, nodes_with(None), lines.append, pytest.fail) == cluster
     assert "hbmgr setup --watchdog" in lines[0]
-
-
-def test_watchdog_is_not_offered_to_a_release_that_would_refuse_it():
-    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
-    assert offer_watchdog(cluster, nodes_with(INTEL, takes_watchdog=False), print, pytest.fail) == cluster
 
 
 def test_node_that_shares_its_machine_refuses_a_watchdog(pair, disk):

@@ -53,8 +53,8 @@ def fixture_holding():
 
 
 def earlier_lock(root, svcname):
-    root.legacy_locks.mkdir(parents=True)
-    path = root.legacy_locks / svcname
+    root.locks.mkdir(parents=True)
+    path = root.locks / svcname
     path.write_text("4711 start\n")
     path.chmod(0o644)
     return path
@@ -78,8 +78,8 @@ def test_service_lock_works_with_read_only_var_directory(tmp_path):
     assert not root.var.exists()
 
 
-def test_action_waits_for_lock_held_by_earlier_release(tmp_path, holding):
-    """Its lock is below /var; whoever holds it is named, and the file is the owner's from then on."""
+def test_action_waits_for_lock_held_by_another_process(tmp_path, holding):
+    """The holder is named, and the file is the owner's from then on."""
     root = Root(tmp_path)
     path = earlier_lock(root, "web")
     holder = holding(path)
@@ -92,20 +92,20 @@ def test_action_waits_for_lock_held_by_earlier_release(tmp_path, holding):
 
 
 @pytest.mark.slow
-def test_status_probe_waits_for_lock_held_by_earlier_release(tmp_path, holding):
+def test_status_probe_waits_for_lock_held_by_another_process(tmp_path, holding):
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))
     code = (
         "import sys; from pathlib import Path; from opensvc_hb.runner.worker.action import wait_for_action; "
-        "wait_for_action([Path(p) for p in sys.argv[1:]], 'web')"
+        "wait_for_action(Path(sys.argv[1]), 'web')"
     )
-    argv = [sys.executable, "-c", code, str(root.locks), str(root.legacy_locks)]
+    argv = [sys.executable, "-c", code, str(root.locks)]
     with subprocess.Popen(argv) as waiting:
         with pytest.raises(subprocess.TimeoutExpired):
             waiting.wait(2)
         holder.communicate()
         assert waiting.wait(LIMIT_S) == 0
-    wait_for_action((root.locks, root.legacy_locks), "web")
+    wait_for_action(root.locks, "web")
 
 
 def test_user_who_cannot_open_daemon_lock_file_still_sees_that_it_is_held(tmp_path, holding):
@@ -167,10 +167,3 @@ def test_service_lock_is_retaken_at_once_only_if_nobody_held_it_in_between(tmp_p
     held = lock_if_unused(root, "web", "start", lock_snapshot(root, "web"))
     assert held is not None
     os.close(held)
-
-
-def test_lock_held_by_release_0_1_0_is_respected(tmp_path):
-    root = Root(tmp_path)
-    root.legacy_locks.mkdir(parents=True)
-    (root.legacy_locks / "web").touch()
-    assert lock_if_unused(root, "web", "start", None) is None

@@ -11,7 +11,6 @@ import pytest
 from opensvc_hb.linux.process import programs
 from opensvc_hb.linux.process.bounded_io import TooLongError
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program, start_detached
-from opensvc_hb.linux.process.released import run_bounded
 
 
 @pytest.mark.parametrize("name", ["PIPE", "STDOUT", "DEVNULL"])
@@ -58,9 +57,3 @@ def test_detached_program_has_its_own_session_and_holds_no_folder():
             assert os.readlink(f"/proc/{process.pid}/cwd") == "/"
         finally:
             process.kill()
-
-
-def test_released_function_takes_the_options_of_popen():
-    """A site's driver may call it."""
-    result = run_bounded(["pwd"], 300, cwd="/")
-    assert (result.returncode, result.stdout) == (0, "/\n")

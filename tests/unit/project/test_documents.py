@@ -7,8 +7,6 @@ import re
 import runpy
 from pathlib import Path
 
-import pytest
-
 from opensvc_hb.admin.cluster.files import TIMEOUT_S
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.history.events import SHOWN_COUNT
@@ -17,10 +15,6 @@ from tests import released
 from tests.documented import PAGES, TOP, sections
 
 ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/**/*.md")]
-MOVED = runpy.run_path(str(TOP / "packaging/moved_pages.py"))
-MOVED_PAGES = MOVED["MOVED_PAGES"]
-# After a change of these, an upgrade would ask about each edited hb.conf, and rewrite each unit's drop-in.
-FILES_WITH_OLD_ADDRESSES = ("conf.d/hb.conf", "opensvc_hb/linux/managers/unit_drop_ins.py")
 
 
 def test_every_link_to_a_heading_points_to_existing_heading():
@@ -47,29 +41,13 @@ def guides_named_in(source):
 
 def test_every_guide_mentioned_in_message_or_manual_page_exists():
     """These references are plain text, so no check of links sees them."""
-    gone = {guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()}
-    assert gone <= {f"docs/{name}" for name in MOVED_PAGES}
-    kept_text = "".join((TOP / path).read_text(encoding="utf-8") for path in FILES_WITH_OLD_ADDRESSES)
-    assert [guide for guide in gone if guide not in kept_text] == []
+    assert [guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()] == []
 
 
-@pytest.mark.parametrize("commit", released.RELEASES)
-def test_every_guide_that_a_release_names_still_exists(source_of, commit):
-    """Its name stays in logs, in an administrator's hb.conf, and on nodes that are not upgraded yet."""
-    gone = {Path(guide).name for guide in guides_named_in(source_of(commit)) if not (TOP / guide).exists()}
-    assert gone <= MOVED_PAGES.keys()
-
-
-def test_every_page_and_heading_of_the_last_release_keeps_its_address(source_of, tmp_path):
-    """People keep links to the site."""
-    MOVED["write_pages"](tmp_path)
-    manual = source_of(released.LAST) / "docs"
-    names = {page.relative_to(manual) for page in manual.rglob("*.md")} - {Path("index.md")}
-    assert names
-    for name in names:
-        _title, *headings = sections(manual / name)
-        folder = tmp_path if str(name) in MOVED_PAGES else TOP / "docs"
-        assert set(headings) <= sections(folder / name).keys(), name
+def test_every_guide_that_the_last_release_names_still_exists(source_of):
+    """Its name stays in logs, and on nodes that are not upgraded yet. Only top pages were mere signposts."""
+    guides = [guide for guide in guides_named_in(source_of(released.LAST)) if guide.count("/") > 1]
+    assert [guide for guide in guides if not (TOP / guide).exists()] == []
 
 
 def test_no_two_headings_of_a_chapter_have_one_address():
@@ -109,14 +87,6 @@ def test_first_page_links_to_each_page():
     """A reader on a node has no navigation bar."""
     pages = {page.name for page in TOP.glob("docs/**/*.md")}
     assert pages - linked_names(TOP / "docs/index.md") == {"index.md"}
-
-
-def test_moved_pages_replace_no_page_and_their_links_work():
-    anchors = {page: {"", *sections(page)} for page in PAGES}
-    for name, text in MOVED_PAGES.items():
-        assert not (TOP / "docs" / name).exists()
-        for target, anchor in re.findall(r"\]\(([^)#]+)#?([^)]*)\)", text):
-            assert anchor in anchors[TOP / "docs" / target], f"correct {name} in moved-pages.txt"
 
 
 def test_page_of_limits_follows_the_code():

@@ -124,7 +124,7 @@ def project_files():
     texts = {}
     for path in paths:
         name = str(path.relative_to(TOP))
-        is_past = name.startswith(("tests/data/", "CHANGELOG")) or name.endswith("released_imports.ini")
+        is_past = name.startswith(("tests/data/", "CHANGELOG"))
         is_read = not is_past and path.is_file() and path.suffix != ".png" and path != Path(__file__)
         texts[name] = path.read_text(encoding="utf-8", errors="replace") if is_read else ""
     return texts

@@ -237,12 +237,10 @@ def test_no_command_is_run_through_a_shell():
 
 STARTS_A_PROGRAM = re.compile(
     r"subprocess\.(Popen|run|call|check_call|check_output)|os\.(exec[lv]|spawn|posix_spawn)\w*|pty\.spawn"
-    r"|opensvc_hb\.linux\.process\.released\b.*"
 )
 
 WHO_STARTS_PROGRAMS = {
     "opensvc_hb/linux/process/programs.py": "the one way",
-    "opensvc_hb/linux/process/released.py": "released to sites' drivers, with all options of Popen",
     "opensvc_hb/linux/tracking/launching.py": "posix_spawn halves the time, if a thousand applications start",
     "opensvc_hb/guardian/stops.py": "the guardian must not wait for an exec, which hangs if the disk does",
     "opensvc_hb/cli/edit_config.py": "an editor on the operator's terminal",

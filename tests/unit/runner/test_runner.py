@@ -500,7 +500,7 @@ def test_action_inherits_no_priority_signals_or_environment_from_daemon(world, c
 
 
 def test_status_probe_waits_for_action_left_by_previous_runner(world):
-    locks = world.top / "var/lib/opensvc/lock"
+    locks = world.top / "run/opensvc/lock"
     locks.mkdir(parents=True)
     with (locks / "svc1").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

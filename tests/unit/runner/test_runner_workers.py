@@ -1034,7 +1034,7 @@ worker._next_order = lambda _orders, _groups: stop
 adapter = SimpleNamespace(stop=lambda _svcname: Path(sys.argv[2]).touch() or 1)
 result = os.open(os.devnull, os.O_WRONLY)
 book = int(sys.argv[1])
-settings = worker_settings.settings_of_this_process((Path(sys.argv[2]).parent,), 100, book, book)
+settings = worker_settings.settings_of_this_process(Path(sys.argv[2]).parent, 100, book, book)
 if os.fork() == 0:
     ends = worker.Descriptors(1, result, its.fileno(), max(result, its.fileno(), book))
     worker.run_worker(adapter, ends, settings)

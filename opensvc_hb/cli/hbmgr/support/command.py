@@ -51,15 +51,13 @@ class _NodeTexts(NamedTuple):
     """What one node contributes to the archive."""
 
     texts: dict[str, str]  # by file name; not yet masked
-    secrets: Optional[list[str]]  # None if the node is missing, or has a release that does not send them
+    secrets: Optional[list[str]]  # None if the node is missing
 
 
 def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     """Write the archive; a node that does not answer is named, and makes the exit code 9."""
-    if options.told:
-        own = _collect_local(root)
-        answer = own._asdict() if options.unmasked else _masked(root, {node_name(): own})[node_name()]
-        print(f"\n{json.dumps(answer)}")  # the newline ends any output of a login script
+    if options.told and options.unmasked:  # the node that asks does the masking
+        print(f"\n{json.dumps(_collect_local(root)._asdict())}")  # the newline ends a login script's output
         return ExitCode.DONE
     stem = time.strftime(f"hbmgr-support-{node_name()}-%Y%m%d-%H%M%S")
     path = (options.output or Path(f"{stem}.tar.gz")).absolute()
@@ -76,7 +74,7 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     for node in sorted(nodes):
         try:
             by_node[node] = _collect_local(root) if node == node_name() else _collect_remote(node)
-        except (OSError, ValueError, subprocess.TimeoutExpired) as error:
+        except (OSError, ValueError, KeyError, subprocess.TimeoutExpired) as error:
             missing.append(f"{node} is missing ({error}): run hbmgr support there as root")
             by_node[node] = _NodeTexts({"missing.txt": missing[-1]}, None)
     with tarfile.open(fileobj=tar_buffer, mode="w:gz") as archive:
@@ -127,17 +125,12 @@ def _messages_of_other_nodes(texts: Mapping[str, str], known_nodes: Collection[s
 
 
 def _collect_remote(peer: str) -> _NodeTexts:
-    command = ("hbmgr", "support", "--told")
-    for words in ((*command, "--unmasked"), command):
-        ssh_result = Program(ssh_argv(peer, words), output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
-        if ssh_result.status != ExitCode.USAGE:  # an older release does not know the option
-            break
+    argv = ssh_argv(peer, ("hbmgr", "support", "--told", "--unmasked"))
+    ssh_result = Program(argv, output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
     if ssh_result.status:
         raise OSError(reason_of(ssh_result.stderr, status=ssh_result.status))
     answer = dict(json.loads(ssh_result.stdout.rstrip().rpartition("\n")[2]))
-    if "secrets" in answer:
-        return _NodeTexts(answer["texts"], answer["secrets"])
-    return _NodeTexts(answer, None)
+    return _NodeTexts(answer["texts"], answer["secrets"])
 
 
 def _collect_local(root: Root) -> _NodeTexts:
@@ -214,7 +207,7 @@ def _run_commands() -> dict[str, str]:
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_file(parser, "--output", "(hbmgr-support-NODE-TIME.tar.gz)")
     add_flag(parser, "--told", argparse.SUPPRESS)
-    add_flag(parser, "--unmasked", argparse.SUPPRESS)  # with --told: the node that asks does the masking
+    add_flag(parser, "--unmasked", argparse.SUPPRESS)
 
 
 COMMANDS = {"support": Command(write_archive, _add_options)}

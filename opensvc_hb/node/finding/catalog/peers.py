@@ -178,6 +178,19 @@ ALARMS = {
             "Write protocol = both into hb.conf, then:",
         ),
     ),
+    "peer-too-old": Alarm(
+        Level([ERROR], remark="`subject` is the node"),
+        Traits(Urgency.RISK, Basis.PEER, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject} runs {version}, and this release works only with 0.8.0 or newer, so a move or a "
+            "failover may fail; upgrade {subject} to 0.8.0, and then to this release",
+            "{subject} runs {version}, which is too old for {node}.",
+            "A move or a failover may fail.",
+            "Upgrade {subject} to 0.8.0, and then to this release.",
+        ),
+    ),
     "peer-degraded": Alarm(
         Level([ERROR], remark=""),
         Traits(Urgency.RISK, Basis.PEER, Topic.OTHER, Obstacle.PEER, lasts_s=0),

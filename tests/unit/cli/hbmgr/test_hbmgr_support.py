@@ -222,7 +222,7 @@ def test_each_nodes_secrets_are_masked_in_the_texts_of_the_other(node):
     ("ssh", "code"),
     [
         ("exit 255", ExitCode.PARTLY),
-        ("""case "$*" in *--unmasked) exit 2;; esac; echo '{"a": "b"}'""", ExitCode.DONE),
+        ("""case "$*" in *--unmasked) exit 2;; esac; echo '{"a": "b"}'""", ExitCode.PARTLY),
     ],
 )
 def test_possible_secrets_of_a_dead_or_older_node_are_masked(node, monkeypatch, ssh, code):
@@ -238,11 +238,3 @@ def test_possible_secrets_of_a_dead_or_older_node_are_masked(node, monkeypatch, 
     assert exit_code is code
     assert json.loads(texts["n1/var/log/opensvc/hb.n2.journal"])["reason"] == reason.format("***", "***")
     assert "'***' is no keyword" in texts["n1/commands/hbmgr-status-format-json.txt"]
-
-
-@pytest.mark.usefixtures("no_commands")
-def test_answer_to_an_older_node_is_masked(node, capsys):
-    """An older node packs the answer as it is."""
-    (node / "var/log/opensvc/web.log").write_text("said planted-check\n")
-    run(["support", "--told"])
-    assert json.loads(capsys.readouterr().out)["var/log/opensvc/web.log"] == "said ***\n"

@@ -213,25 +213,6 @@ def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support
     assert message in text_of(effects)
 
 
-@pytest.mark.parametrize(
-    ("own", "there", "verb"),
-    [
-        (State.STARTED, State.START_FAILED, Verb.SWITCH),
-        (State.STOPPED, State.STOP_FAILED, Verb.RETRY),
-        (State.STARTED, State.START_FAILED, Verb.ON),
-    ],
-)
-def test_alarm_about_failure_on_node_of_release_0_1_suggests_command_that_release_supports(own, there, verb):
-    state, effects = command(node(own, peer_state=there, knows_targets=False), verb)
-    look = state.instances["svc1"].action
-    if look is not None:
-        is_up = ActionFinished("svc1", look.action_id, look.verb, ActionResult.DONE, Avail.UP, 0)
-        state, effects = step(state, is_up, NOW)
-    assert "there: hbmgr force-stop svc1" in text_of(effects)
-    [alarm] = [alarm.line for alarm in alarms(AlarmInput(state, NOW)) if alarm.service]
-    assert alarm.endswith(": hbmgr force-stop svc1")
-
-
 def test_turning_service_on_times_out_if_start_keeps_failing_on_alternating_nodes():
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTING)]))
