@@ -68,7 +68,7 @@ def _groups_in_use(root: Root) -> set[str]:
     groups = {"sync"}  # every service has an implicit sync resource
     for svcname in list_services(root):
         with contextlib.suppress(HbError, OSError):  # loading the service reports this error
-            file_text = text_file.read(service_file(root, svcname)).text
+            file_text = text_file.read(service_file(root, svcname))
             groups.update(group_of(family) for family in _SECTION_HEADER.findall(file_text))
             groups.update({"disk"} if "scsireserv" in file_text else ())
     return groups

@@ -212,7 +212,7 @@ class _ConfigActions:
                 raise UsageError("--config: is empty")
             path = Path(config_source)
             with path.open("rb") as file:  # the path may be a pipe, or /dev/stdin
-                config_text = decode(check_size(file.read(MAX_BYTES + 1), config_source), config_source).text
+                config_text = decode(check_size(file.read(MAX_BYTES + 1), config_source), config_source)
             return config_text, path.suffix if path.suffix in SUFFIXES else SUFFIXES[0]
         nodes = self.loader.cluster_nodes or (self.loader.node,)
         environment = self.loader.node_configuration.environment

@@ -21,7 +21,7 @@ from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.node.log_permissions import own_folder
-from opensvc_hb.parsing.text_file import TextFile, read
+from opensvc_hb.parsing.text_file import encode, read
 
 RETRY_PROMPT = "(e)dit again or (d)iscard? "
 DEFAULT_EDITOR = "vi"
@@ -77,7 +77,7 @@ def _edit_until_valid(loader: Loader, svcname: str, old_file: FileText, copy: Pa
             print_error(f"{old_file.path}: left as it is: the editor failed (exit status {exit_status})")
             return _abort_edit(copy, old_file.text)
         try:
-            edited_text = read(copy).text
+            edited_text = read(copy)
         except FileNotFoundError:
             print_error(f"{old_file.path}: left as it is: the editor has removed the text")
         except ConfigurationError as error:
@@ -107,13 +107,13 @@ def _make_copy(loader: Loader, svcname: str, old_file: FileText) -> Path:
 
     copy_fd, copy_name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=old_file.path.suffix, dir=output_dir)
     with os.fdopen(copy_fd, "wb") as file:
-        file.write(TextFile(old_file.text).to_bytes(old_file.text))
+        file.write(encode(old_file.text))
     return Path(copy_name)
 
 
 def _abort_edit(copy_path: Path, original: str, keep_copy: bool = True) -> int:
     """Keep the edited copy and print its path; return the exit code of a failure."""
-    if keep_copy and copy_path.exists() and copy_path.read_bytes() != TextFile(original).to_bytes(original):
+    if keep_copy and copy_path.exists() and copy_path.read_bytes() != encode(original):
         print_error(f"your text is kept in {copy_path}")
     else:
         copy_path.unlink(missing_ok=True)

@@ -26,7 +26,7 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode,
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, stop_grace_s
 from opensvc_hb.parsing.printable import sanitize
-from opensvc_hb.parsing.text_file import read
+from opensvc_hb.parsing.text_file import encode, read
 
 if TYPE_CHECKING:
     from opensvc_hb.agent.actions.sequences import Options
@@ -305,7 +305,7 @@ class _SvcmgrCommand:
 
     def _print_config(self, svcname: str) -> int:
         path = service_file(self.loader.root, svcname)
-        text = sanitize(read(path).text.encode("utf-8", "surrogateescape").decode("utf-8", "replace"))
+        text = sanitize(encode(read(path)).decode("utf-8", "replace"))
         sys.stdout.write(text if text.endswith("\n") or not text else f"{text}\n")
         return int(ExitCode.DONE)
 

@@ -36,7 +36,7 @@ from opensvc_hb.core.model.config import Link, LinkType, Service
 from opensvc_hb.core.model.messages import DIGEST_BYTES, Ack, Beat, LinkAck
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BLOCKS, SLOT_DATA_BYTES
-from opensvc_hb.parsing.text_file import character_error, non_ascii_hint, read, split_columns
+from opensvc_hb.parsing.text_file import character_error, decode, non_ascii_hint, read, split_columns
 from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
 
 TIMEOUT_MIN_S = 0.2
@@ -112,6 +112,16 @@ def read_monitor(path: Path, nodes: Sequence[str]) -> tuple[Link, ...]:
     return tuple(links)
 
 
+def valid_links(monitor: bytes) -> list[Link]:
+    """Return the link of each valid line of a `monitor`, for a caller that does not judge the file."""
+    links = []
+    for number, columns in split_columns(decode(monitor, "monitor")):
+        link = _parse_link(_ParsedLine("monitor", number, columns, []), [columns[0].lower()])
+        if link is not None:
+            links.append(link)
+    return links
+
+
 def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping[str, Service]) -> bytes:
     """Return a digest (`DIGEST_BYTES` long) of the configuration that must be equal on all nodes."""
     # The digest ignores the order of lines, comments, action timeouts, and single-node services. It covers
@@ -144,7 +154,7 @@ def slots_overlap(link_a: Link, link_b: Link) -> bool:
 def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_ParsedLine]:
     """Yield the non-empty lines, split into columns; unreadable lines are added to `errors`."""
     try:
-        file_text = read(path).text
+        file_text = read(path)
     except FileNotFoundError:
         format_hint = "a node name per line" if path.name == "nodes" else "a link per line"
         problem_text = f"does not exist: it holds {format_hint}, the same on every node"

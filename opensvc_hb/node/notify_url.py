@@ -38,7 +38,7 @@ def read_url(root: Root) -> Optional[str]:
     path = url_path(root)
     if not os.path.lexists(path):
         return None
-    lines = [line.strip() for line in text_file.read(path).text.split("\n")]
+    lines = [line.strip() for line in text_file.read(path).split("\n")]
     urls = [line for line in lines if line and not line.startswith("#")]
     if len(urls) != 1 or not is_url(urls[0]):
         raise ConfigurationError(str(path), 0, "", f"must have one line with a URL, such as {EXAMPLE}")

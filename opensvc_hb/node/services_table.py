@@ -96,7 +96,7 @@ def read_checked(path: Path) -> ServicesFile:
     by_name: dict[str, ServiceLine] = {}
     invalid_names: set[str] = set()
     try:
-        file_text = read(path).text
+        file_text = read(path)
     except FileNotFoundError:
         return NO_SERVICES
     except ConfigurationError as error:
@@ -171,7 +171,7 @@ def _read_index(path: Path) -> _LineIndex:
     line_by_name: dict[str, ServiceLine] = {}
     line_by_link: dict[str, ServiceLine] = {}
     try:
-        file_text = read(path).text
+        file_text = read(path)
     except (FileNotFoundError, ConfigurationError):
         file_text = ""
     for line_number, columns in split_columns(file_text):

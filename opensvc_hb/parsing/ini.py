@@ -197,7 +197,7 @@ def parse(text: str, path: str, known_keys: Keywords = NO_KEYWORDS) -> Configura
 def read_tolerant(path: Path) -> tuple[Configuration, tuple[ConfigurationError, ...]]:
     """Return the valid part of a file and its errors; for files that other programs also write."""
     try:
-        file_text = text_file.read(path).text
+        file_text = text_file.read(path)
     except FileNotFoundError:
         file_text = ""
     except ConfigurationError as error:
@@ -210,7 +210,7 @@ def read(path: Path, display_name: str = "", known: Keywords = NO_KEYWORDS) -> C
     # Raises ConfigurationErrors if the file cannot be read, or is invalid.
     name = display_name or str(path)
     try:
-        file_text = text_file.read(path, name).text
+        file_text = text_file.read(path, name)
     except FileNotFoundError as error:
         problem_text = f"cannot be read: {error.strerror}"
         raise ConfigurationErrors([ConfigurationError(name, 0, "", problem_text)]) from None

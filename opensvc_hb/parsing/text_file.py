@@ -1,22 +1,18 @@
-"""What does a text file say, however it was saved?
+"""Reads the files that an operator writes: those of the cluster, of the node and of the services.
 
-The one reader of bytes for every file that an operator writes: the cluster's files, its key, hb.conf,
-node.conf and services' files. Byte-order marks, UTF-16 and the line ends of every system are read. What
-cannot be read as it stands is refused with its line, and with what to do: `character_error` finds the bytes
-of another code page and the characters that nobody sees, in whatever counts. Comments may hold both, so that
-the readers of columns and of sections ask it about the rest of a line only.
+They are UTF-8, with or without a byte order mark, and with any line ends. A comment may have other bytes or
+invisible characters, so each parser asks `character_error` only about the rest of a line.
 
 Pure but for `read` and `read_bytes`. A file that is long is refused: none of these is.
 """
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 import stat
 from pathlib import Path
-from typing import Match, NamedTuple, Optional, Union
+from typing import Optional, Union
 
 from opensvc_hb.errors import ConfigurationError
 
@@ -24,14 +20,6 @@ MAX_BYTES = 1 << 20
 LINES_MAX = 20_000  # a longer file is surely no configuration, and would take a minute to parse
 _CHUNK_BYTES = 1 << 16
 
-_BOMS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # must precede UTF-16, whose BOM is a prefix of this one
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_BOM = "\ufeff"
 _DOS_EOF = "\x1a"  # the end-of-file character of old DOS editors
 _INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Zl", "Zp", "Zs"})
 # Characters that Unicode classes as letters or symbols, but that are displayed as blanks.
@@ -39,56 +27,23 @@ _BLANK_LETTERS = frozenset("\u115f\u1160\u2800\u3164\uffa0")
 _ASCII_NAMES = {0: "NUL", 8: "backspace", 27: "escape", 127: "delete"}
 _PLAIN_ASCII = re.compile(r"[\t\n -~]*\Z")
 _LONE_CR = re.compile("\r(?!\n)")
-_NOT_UTF_8 = re.compile("[\udc80-\udcff]+")
 
 
-class TextFile(NamedTuple):
-    """A file's text, with the encoding and line ends needed to save it in the same format."""
-
-    # the decoded content: lines end with LF or CR LF, and undecodable bytes are kept as lone surrogates
-    text: str
-    encoding: str = "utf-8"  # the file's encoding
-    bom: bytes = b""  # the file's byte-order mark
-    has_cr_line_ends: bool = False  # the file's lines end with a carriage return alone
-
-    def to_bytes(self, text: str) -> bytes:
-        """Encode `text` with this file's encoding, byte-order mark and line ends."""
-        if self.has_cr_line_ends:
-            text = text.replace("\n", "\r")
-        error_handler = "surrogateescape" if self.encoding == "utf-8" else "strict"
-        return self.bom + text.encode(self.encoding, error_handler)
+def decode(file_bytes: bytes, path: str) -> str:
+    """Return a text whose lines end with LF or CR LF; a byte that is not UTF-8 becomes a lone surrogate."""
+    text = file_bytes.decode("utf-8", "surrogateescape")
+    if "\0" in text:
+        problem = (
+            "holds zero bytes: if it is UTF-16, convert it: iconv -f UTF-16 -t UTF-8 FILE > NEW; "
+            "if a power cut has damaged it, copy it again"
+        )
+        raise ConfigurationError(path, text.count("\n", 0, text.index("\0")) + 1, "", problem)
+    return _LONE_CR.sub("\n", text).lstrip("\N{BYTE ORDER MARK}").rstrip(_DOS_EOF)
 
 
-def decode(file_bytes: bytes, path: str) -> TextFile:
-    # Raises ConfigurationError if the content is not text.
-    encoding, bom = _encoding_of(file_bytes)
-    after_bom = file_bytes[len(bom) :]
-    try:
-        decoded_text = after_bom.decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
-    except UnicodeDecodeError:
-        problem = f"looks like {encoding[:6].upper()} and is damaged: save it as UTF-8"
-        raise ConfigurationError(path, 0, "", problem) from None
-    while decoded_text.startswith(_BOM):  # joined or twice-saved files can have several BOMs
-        decoded_text = decoded_text[1:]
-        bom = bom + _BOM.encode(encoding)
-    if "\0" in decoded_text:
-        problem = "holds zero bytes: it is no text, or was damaged when the node lost power; copy it again"
-        raise ConfigurationError(path, decoded_text.count("\n", 0, decoded_text.index("\0")) + 1, "", problem)
-    has_cr_line_ends = "\r" in decoded_text and "\n" not in decoded_text
-    return TextFile(_LONE_CR.sub("\n", decoded_text).rstrip(_DOS_EOF), encoding, bom, has_cr_line_ends)
-
-
-def _encoding_of(file_bytes: bytes) -> tuple[str, bytes]:
-    for bom, encoding in _BOMS:
-        if file_bytes.startswith(bom):
-            return encoding, bom
-    # Detect UTF-16 without a BOM: in ASCII text, every other byte is then zero.
-    first_bytes = file_bytes[:200]
-    if len(first_bytes) >= 4 and not any(first_bytes[1::2]) and all(first_bytes[0::2]):
-        return "utf-16-le", b""
-    if len(first_bytes) >= 4 and not any(first_bytes[0::2]) and all(first_bytes[1::2]):
-        return "utf-16-be", b""
-    return "utf-8", b""
+def encode(text: str) -> bytes:
+    """Return the bytes of a text that `decode` has read, also those that are not UTF-8."""
+    return text.encode("utf-8", "surrogateescape")
 
 
 def read_bytes(path: Union[str, Path], display_name: str = "") -> bytes:
@@ -133,7 +88,7 @@ def line_count_error(text: str, path: str) -> Optional[ConfigurationError]:
     return ConfigurationError(path, LINES_MAX, "", f"has more than {LINES_MAX} lines: this is another file")
 
 
-def read(path: Path, display_name: str = "") -> TextFile:
+def read(path: Path, display_name: str = "") -> str:
     """Read and decode a file; raises FileNotFoundError or ConfigurationError."""
     return decode(read_bytes(path, display_name), display_name or str(path))
 
@@ -163,15 +118,8 @@ def character_error(text: str, allowed_categories: tuple[str, ...] = ()) -> str:
 
 
 def decode_legacy_text(text: str) -> str:
-    """Return free text with any bytes that are not UTF-8 decoded as Windows-1252.
-
-    Nothing depends on it, so no service is refused for the accent in its description.
-    """
-    return text if text.isascii() else _NOT_UTF_8.sub(_decode_cp1252, text)
-
-
-def _decode_cp1252(match: Match[str]) -> str:
-    return match[0].encode("utf-8", "surrogateescape").decode("cp1252", "replace")
+    """Return a description whose bytes may be Windows-1252. The nodes' digests of a file depend on it."""
+    return re.sub("[\udc80-\udcff]+", lambda match: encode(match[0]).decode("cp1252", "replace"), text)
 
 
 def find_lookalike_char(text: str) -> str:

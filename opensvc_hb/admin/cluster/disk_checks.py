@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 
-from opensvc_hb.admin.cluster.joining import DISK_TYPES, parse_rows
+from opensvc_hb.admin.cluster.files import links_in
 from opensvc_hb.admin.cluster.requests import (
     ProbeDisk,
     ReadDisk,
@@ -38,11 +38,11 @@ def verify_shared_disk(session: Session, disk: str, own_node: str, peer_node: st
 
 def verify_slots_visible(session: Session, model: SetupFacts, node: str) -> None:
     """Verify that a node sees the slots of `model`; its disk may only have the same name."""
-    for row in parse_rows(model.files["monitor"]):
-        if row[0] == model.node and row[1] in DISK_TYPES and row[3].isdigit():
-            find_blank = ProbeDisk(row[2], "", writes=False, at=int(row[3]))
+    for link in links_in(model.files["monitor"]):
+        if link.node == model.node and link.type.is_disk:
+            find_blank = ProbeDisk(link.device, "", writes=False, at=int(link.address))
             if (
                 session.nodes.send(node, find_blank).is_there
                 and not session.nodes.send(model.node, find_blank).is_there
             ):
-                raise Refused(f"{row[2]}: {model.node} and {node} {_NOT_SHARED_TEXT}")
+                raise Refused(f"{link.device}: {model.node} and {node} {_NOT_SHARED_TEXT}")

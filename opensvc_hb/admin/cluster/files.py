@@ -13,6 +13,8 @@ import ipaddress
 from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.host.network import Address
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.links.cluster_files import valid_links
 from opensvc_hb.parsing.text_file import split_columns
 
 PORT = 5010
@@ -143,6 +145,11 @@ def cluster_files(cluster: WantedCluster) -> list[File]:
     if cluster.uses_watchdog:
         files.append(WATCHDOG_FILE)
     return [*files, File("monitor", _monitor_text(cluster))]
+
+
+def links_in(monitor: str) -> list[Link]:
+    """Return the links in the `File.text` of a `monitor`."""
+    return valid_links(monitor.encode("latin-1"))
 
 
 def significant_lines(text: str) -> set[str]:

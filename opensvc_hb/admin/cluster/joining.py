@@ -1,4 +1,4 @@
-"""Which lines does a cluster need for one more node? Pure.
+"""Makes the lines that a cluster needs for one more node. Pure.
 
 The new node gets a line like each line of an existing node: the same disks, etcd, groups and timeouts.
 Existing lines stay as they are, so no running link or lease changes.
@@ -7,17 +7,14 @@ Existing lines stay as they are, so no running link or lease changes.
 from __future__ import annotations
 
 import itertools
-from codecs import BOM_UTF8
+from dataclasses import replace
 from typing import Callable, Iterator, Mapping, Sequence
 
-from opensvc_hb.admin.cluster.files import OFFSETS, PORT, File, SharedNet, align, shared_nets
+from opensvc_hb.admin.cluster.files import OFFSETS, File, SharedNet, align, links_in, shared_nets
 from opensvc_hb.admin.host.network import Address
+from opensvc_hb.core.model.config import Link, LinkType
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.parsing.text_file import split_columns
 
-MonitorRow = tuple[str, ...]  # the columns of a line of `monitor`
-DISK_TYPES = ("dio", "disk")
-NETWORK_TYPES = ("unicast", "net")
 SLOT_SPACING = OFFSETS[1]
 
 
@@ -25,12 +22,6 @@ class CannotJoin(HbError):
     """The new node does not fit the cluster's networks."""
 
     exit_code = ExitCode.REFUSED
-
-
-def parse_rows(monitor: str) -> list[MonitorRow]:
-    """Return the lines of `monitor` that are long enough for a link, with node and type in lower case."""
-    rows = split_columns(monitor.removeprefix(BOM_UTF8.decode("latin-1")))
-    return [(row[0].lower(), row[1].lower(), *row[2:]) for _, row in rows if len(row) >= 5]
 
 
 def joined_files(
@@ -43,69 +34,74 @@ def joined_files(
     """Return `nodes` and `monitor` with a new node, which is set up like `model_node`."""
     # `files` are the valid cluster files of `model_node`; `addresses` has every node's addresses, by node
     # name.
-    old_rows = parse_rows(files["monitor"])
-    rows = list(old_rows)
+    old_links = links_in(files["monitor"])
+    links = list(old_links)
+    has_only_unicast = {link.type for link in old_links if not link.type.is_slot} == {LinkType.UNICAST}
     for node in sorted(set(addresses) - {new_node}):
-        unicast_rows = list(_unicast_rows(old_rows, node, new_node, addresses, routed_nets))
-        if not unicast_rows and {row[1] for row in old_rows if row[1] in NETWORK_TYPES} == {"unicast"}:
+        unicast_links = list(_unicast_links(old_links, node, new_node, addresses, routed_nets))
+        if not unicast_links and has_only_unicast:
             raise CannotJoin(
                 f"{new_node} has no address in a network in which {node} listens to heartbeats: nothing was "
                 "changed; see ip address on both"
             )
-        for row in unicast_rows:
-            rows.append(_on_free_port(row, rows))
-    for row in old_rows:
-        if row[0] == model_node:
-            rows += _rows_like(row, new_node, rows)
+        for link in unicast_links:
+            links.append(_on_free_port(link, links))
+    for link in old_links:
+        if link.node == model_node and not link.type.is_unicast:
+            links.append(_link_like(link, new_node, links))
     lines = ["", f"# The paths to and from {new_node}."]
-    for _, row_group in itertools.groupby(rows[len(old_rows) :], key=lambda row: row[1]):
-        lines += align(list(row_group))
+    for _, group in itertools.groupby(links[len(old_links) :], key=lambda link: link.type):
+        lines += align(list(map(_columns, group)))
     return [
         File(name, "\n".join([files[name].rstrip("\n"), *added_lines, ""]))
         for name, added_lines in (("nodes", [new_node]), ("monitor", lines))
     ]
 
 
-def _rows_like(model: MonitorRow, new_node: str, rows: Sequence[MonitorRow]) -> list[MonitorRow]:
-    """Return the new node's line for the group, disk or etcd of another node's line."""
-    model_node, link_type, device, place, timeout = model[:5]
-    if link_type == "net":
-        return [_on_free_port((new_node, *model[1:]), rows)]
-    if link_type in DISK_TYPES:
-        return [(new_node, link_type, device, str(_free_offset(device, rows)), timeout)]
-    if link_type == "etcd":
-        key_prefix = place.removesuffix(model_node) if place.endswith(model_node) else f"{place}-"
-        return [(new_node, link_type, device, f"{key_prefix}{new_node}", timeout)]
-    return []
+def _columns(link: Link) -> tuple[str, ...]:
+    port = [] if link.type.is_slot else [str(link.port)]
+    return (link.node, link.type.value, link.device, link.address, *port, f"{link.timeout_s:g}")
 
 
-def _unicast_rows(
-    old_rows: list[MonitorRow],
+def _link_like(model: Link, new_node: str, links: Sequence[Link]) -> Link:
+    """Return the new node's link for the group, disk or etcd of another node's link."""
+    link = replace(model, node=new_node)
+    if model.type.is_disk:
+        return replace(link, address=str(_free_offset(model.device, links)))
+    if model.type is LinkType.ETCD:
+        key = model.address
+        key_prefix = key.removesuffix(model.node) if key.endswith(model.node) else f"{key}-"
+        return replace(link, address=f"{key_prefix}{new_node}")
+    return _on_free_port(link, links)
+
+
+def _unicast_links(
+    old_links: list[Link],
     node: str,
     new_node: str,
     addresses: Mapping[str, Sequence[Address]],
     routed_nets: Callable[[str], Sequence[SharedNet]],
-) -> Iterator[MonitorRow]:
-    """Yield a line in each direction for each network of the new node in which a node listens."""
-    row_by_address = {row[3]: row for row in reversed(old_rows) if row[1] == "unicast"}
-    listening = [entry for entry in addresses[node] if entry.address in row_by_address]
+) -> Iterator[Link]:
+    """Yield a link in each direction for each network of the new node in which a node listens."""
+    link_by_address = {link.address: link for link in reversed(old_links) if link.type.is_unicast}
+    listening = [entry for entry in addresses[node] if entry.address in link_by_address]
     networks = shared_nets(listening, addresses[new_node])
     if listening and not networks:
         networks = [net for net in routed_nets(node) if net.here in listening]
     for net in networks:
-        for sender_node, dst in ((new_node, net.here), (node, net.there)):
-            yield (sender_node, "unicast", dst.interface, dst.address, *row_by_address[net.here.address][4:])
+        model = link_by_address[net.here.address]
+        for sender, receiver in ((new_node, net.here), (node, net.there)):
+            yield replace(model, node=sender, device=receiver.interface, address=receiver.address)
 
 
-def _on_free_port(row: MonitorRow, rows: Sequence[MonitorRow]) -> MonitorRow:
-    """Return a line with the first port from its own on that no line to its address has."""
-    used_ports = {other[4] for other in rows if other[1] in NETWORK_TYPES and other[3] == row[3]}
-    candidate_ports = map(str, itertools.count(int(row[4]) if row[4].isdigit() else PORT))
-    return (*row[:4], next(port for port in candidate_ports if port not in used_ports), row[5])
+def _on_free_port(link: Link, links: Sequence[Link]) -> Link:
+    """Return a link with the first port from its own on that no link to its address has."""
+    used_ports = {other.port for other in links if other.address == link.address}
+    return replace(link, port=next(port for port in itertools.count(link.port) if port not in used_ports))
 
 
-def _free_offset(disk: str, rows: Sequence[MonitorRow]) -> int:
+def _free_offset(disk: str, links: Sequence[Link]) -> int:
     """Return the next offset on a disk; slots that are far apart may be OpenHA's, which are longer."""
-    used_offsets = sorted(int(row[3]) for row in rows if row[1] in DISK_TYPES and row[2] == disk)
+    used_offsets = sorted(int(link.address) for link in links if link.type.is_disk and link.device == disk)
     no_gap = any(next_at - offset <= SLOT_SPACING for offset, next_at in zip(used_offsets, used_offsets[1:]))
     return (-(-used_offsets[-1] // SLOT_SPACING) + (1 if no_gap else 2)) * SLOT_SPACING

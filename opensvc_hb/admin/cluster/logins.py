@@ -20,8 +20,7 @@ from itertools import permutations, product
 from pathlib import Path
 from typing import Mapping, Optional
 
-from opensvc_hb.admin.cluster.files import shared_nets
-from opensvc_hb.admin.cluster.joining import parse_rows
+from opensvc_hb.admin.cluster.files import links_in, shared_nets
 from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts, SetupRequest
 from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.errors import Refused, StepFailed
@@ -351,7 +350,7 @@ def _find_server(
     session: Session, client: SetupFacts, server: SetupFacts, facts: LoginFacts, monitor: str
 ) -> SshServer:
     """The addresses of the heartbeats come first: they are the node's own, and need no name server."""
-    listening = {row[3] for row in parse_rows(monitor) if row[1] == "unicast"}
+    listening = {link.address for link in links_in(monitor) if link.type.is_unicast}
     addresses = [entry.address for entry in server.addresses if entry.address in listening]
     addresses += [network.there.address for network in shared_nets(client.addresses, server.addresses)]
     addresses += [entry.address for entry in server.addresses if entry.address in facts.bound_addresses]

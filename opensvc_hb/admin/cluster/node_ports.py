@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping
 
-from opensvc_hb.admin.cluster.joining import parse_rows
+from opensvc_hb.admin.cluster.files import links_in
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.host.firewall import Opening, Purpose
@@ -31,6 +31,6 @@ def _heartbeat_openings(
 ) -> Iterator[Opening]:
     for node, sender in nodes.items():
         sources = {} if node == listener.node else route_sources(session, sender, listener)
-        for line_node, link_type, _, address, port, *_ in parse_rows(monitor):
-            if (line_node, link_type) == (node, "unicast") and address in sources and port.isdigit():
-                yield Opening(Purpose.HEARTBEATS, int(port), sources[address].address)
+        for link in links_in(monitor):
+            if link.node == node and link.type.is_unicast and link.address in sources:
+                yield Opening(Purpose.HEARTBEATS, link.port, sources[link.address].address)

@@ -23,7 +23,6 @@ from opensvc_hb.admin.cluster.discovery import (
     watchdog_use,
 )
 from opensvc_hb.admin.cluster.files import DiskInfo, File, FoundWatchdog, significant_lines
-from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.disks import disk_content, probe_disk
 from opensvc_hb.admin.host.firewall import FirewallFacts, own_firewall
@@ -35,8 +34,9 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.client import DaemonDown, is_locked
 from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.links.cluster_files import valid_links
 from opensvc_hb.links.host_check import device_facts
-from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.atomic_file import remove_file, replace_file
@@ -377,11 +377,7 @@ class StartDaemon(SetupRequest[Started]):
 
 def _known_nodes(root: Root, node: str) -> list[str]:
     """Return the other nodes that are in `nodes`, have a line in `monitor`, and are known to the daemon."""
-    senders = set()
-    for file in _hb_files(root):
-        if file.name == "monitor":
-            for row in parse_rows(file.text):
-                senders.add(row[0])
+    senders = {link.node for link in valid_links(bytes_of(root.hb / "monitor"))}
     with contextlib.suppress(HbError):
         senders &= set(query_status(root)["peers"])
     return sorted(senders.intersection(cluster_nodes(root)) - {node})

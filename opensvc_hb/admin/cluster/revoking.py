@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Optional, Sequence
 
-from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.logins import (
     ACCOUNTS_SUFFIX,
     KEYS_FILE,
@@ -36,7 +35,8 @@ from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support.remote import LOGIN_SUFFIX
 from opensvc_hb.client import is_locked
 from opensvc_hb.errors import WrongInvocation
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.links.cluster_files import valid_links
+from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root
 
@@ -47,7 +47,7 @@ class KnownLogins:
 
     peers: tuple[str, ...]  # the nodes to or from which this node has a login
     needed: tuple[str, ...]  # the members of its cluster; none if its daemon cannot run
-    addresses: tuple[str, ...] = ()  # its own, and those of its heartbeats; none from release 0.7.0
+    addresses: tuple[str, ...] = ()  # its own, and those of its heartbeats
     firewall: Optional[FirewallFacts] = None
 
 
@@ -62,7 +62,9 @@ class ListLogins(SetupRequest[KnownLogins]):
         members = tuple(cluster_nodes(root)) if is_member else ()
         addresses = [entry.address for entry in addresses_here()]
         # A member's interface may be down just now.
-        addresses += [row[3] for row in parse_rows(text_of(root.hb / "monitor")) if row[1] == "unicast"]
+        addresses += [
+            link.address for link in valid_links(bytes_of(root.hb / "monitor")) if link.type.is_unicast
+        ]
         return KnownLogins(login_peers(root), members, tuple(addresses), own_firewall(root))
 
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 import re
 from typing import Mapping, NamedTuple, Sequence
 
-from opensvc_hb.admin.cluster.files import WATCHDOG_FILE, File
-from opensvc_hb.admin.cluster.joining import NETWORK_TYPES, parse_rows
+from opensvc_hb.admin.cluster.files import WATCHDOG_FILE, File, links_in
 from opensvc_hb.admin.cluster.judging import judge_files
 from opensvc_hb.admin.cluster.requests import AdmitNode, DescribeNode, SetupFacts
 from opensvc_hb.admin.cluster.wanted import SetupOptions, names_watchdog
@@ -67,7 +66,7 @@ def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOpt
     watched = [facts for facts in nodes if options.watchdog or names_watchdog(facts.files)]
     steps = []
     if options.watchdog:
-        has_slots = any(row[1] not in NETWORK_TYPES for row in parse_rows(nodes[0].files["monitor"]))
+        has_slots = any(link.type.is_slot for link in links_in(nodes[0].files["monitor"]))
         require_watchdog(nodes, has_slots or bool(options.witness))
         steps += softdog_steps(nodes)
     require_fitting_timeout(watched, options.timeout)
@@ -94,21 +93,18 @@ def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOpt
 def with_timeout(monitor: str, timeout_s: float) -> str:
     """Return the text of `monitor` with this timeout on each line; comments and spacing stay."""
     timeout = f"{timeout_s:g}"
-    lines = [_line_with_timeout(line, timeout) for line in monitor.split("\n")]
-    return _STATED_TIMEOUT.sub(rf"\g<1>{timeout}", "\n".join(lines))
+    changed = re.sub(r"[^\r\n]+", lambda line: _line_with_timeout(line[0], timeout), monitor)
+    return _STATED_TIMEOUT.sub(rf"\g<1>{timeout}", changed)
 
 
 def _line_with_timeout(line: str, timeout: str) -> str:
-    rows = parse_rows(line)
-    if not rows:
-        return line
-    last_column = list(re.finditer(r"\S+", line))[len(rows[0]) - 1]
-    return line[: last_column.start()] + timeout + line[last_column.end() :]
+    last_column = r"(?a)\S+(?=\s*$|\s+[#;])"
+    return re.sub(last_column, timeout, line, count=1) if links_in(line) else line
 
 
 def _longest_timeout_s(facts: SetupFacts) -> float:
     try:
-        return max(float(row[-1]) for row in parse_rows(facts.files["monitor"]))
+        return max(link.timeout_s for link in links_in(facts.files["monitor"]))
     except ValueError:
         problem = f"{facts.node}: {facts.folder}/monitor has no valid timeout"
         raise Refused(f"{problem}: nothing was changed; run hbmgr check there") from None

@@ -16,11 +16,13 @@ from opensvc_hb.admin.cluster.files import (
     SharedNet,
     WantedCluster,
     fence_sections,
+    links_in,
     shared_disks,
 )
-from opensvc_hb.admin.cluster.joining import NETWORK_TYPES, parse_rows
 from opensvc_hb.admin.cluster.requests import SetupFacts
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.errors import ConfigurationError, WrongInvocation
+from opensvc_hb.links.cluster_files import valid_links
 from opensvc_hb.parsing.text_file import MAX_BYTES
 
 _NO_GUARD_ERROR = (
@@ -117,19 +119,20 @@ def conflict(options: SetupOptions, own: SetupFacts, files: Mapping[str, str]) -
     slot_devices = set()
     interfaces = set()
     timeouts = set()
-    for _node, link_type, device, address, *_port, timeout in parse_rows(files["monitor"]):
-        timeouts.add(timeout)
-        if link_type not in NETWORK_TYPES:
-            slot_devices.add(device)
-        elif link_type == "net" or address in own_addresses:
-            interfaces.add(device)
+    for link in links_in(files["monitor"]):
+        timeouts.add(link.timeout_s)
+        if link.type.is_slot:
+            slot_devices.add(link.device)
+        elif link.type is LinkType.NET or link.address in own_addresses:
+            interfaces.add(link.device)
+    etcd_links = valid_links(f"node etcd {options.etcd} key 5".encode(errors="replace"))  # normalized
     wanted_interfaces = set(split_interfaces(options.networks or ""))
     conflict_by_flag = {
         "--disk": options.disk and options.disk not in slot_devices,
-        "--etcd": options.etcd and options.etcd not in slot_devices,
+        "--etcd": options.etcd and slot_devices.isdisjoint(link.device for link in etcd_links),
         "--networks-alone": options.networks_alone and (slot_devices or _has_fences(files)),
         "--networks": options.networks and interfaces and wanted_interfaces != interfaces,
-        "--timeout": options.timeout not in (None, TIMEOUT_S) and f"{options.timeout:g}" not in timeouts,
+        "--timeout": options.timeout not in (None, TIMEOUT_S) and options.timeout not in timeouts,
         "--card": options.card and not _has_fences(files),
         "--watchdog": options.watchdog and not names_watchdog(files),
     }

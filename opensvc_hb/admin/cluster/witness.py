@@ -23,8 +23,8 @@ from opensvc_hb.admin.cluster.files import (
     File,
     etcd_lines,
     etcd_settings,
+    links_in,
 )
-from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import firewall
@@ -35,6 +35,7 @@ from opensvc_hb.admin.plan import Impact, Step
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.remote import reason_of
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.linux.network.node_address import parse_ip
 
 CA_FILE = "witness.pem"
@@ -95,7 +96,8 @@ class Witness(NamedTuple):
 
 
 def etcd_urls(files: Mapping[str, str]) -> Optional[str]:
-    return next((row[2] for row in parse_rows(files.get("monitor", "")) if row[1] == "etcd"), None)
+    links = links_in(files.get("monitor", ""))
+    return next((link.device for link in links if link.type is LinkType.ETCD), None)
 
 
 def plan_witness(session: Session, login: Login, nodes: Sequence[SetupFacts]) -> Witness:
@@ -141,8 +143,8 @@ def files_with_witness(model: SetupFacts, witness: Witness) -> list[File]:
     """Return the files that a witness adds to a cluster, or changes; `monitor` is the last."""
     monitor = model.file("monitor")
     if etcd_urls(model.files) is None:
-        timeout = max((row[-1] for row in parse_rows(monitor.text)), key=float)
-        lines = etcd_lines(witness.etcd, model.members, timeout)
+        timeout_s = max(link.timeout_s for link in links_in(monitor.text))
+        lines = etcd_lines(witness.etcd, model.members, f"{timeout_s:g}")
         monitor = monitor._replace(text="\n".join([monitor.text.rstrip("\n"), *lines, ""]))
     return [*witness.files, etcd_settings(witness.etcd, model.folder), monitor]
 

@@ -41,7 +41,7 @@ def service_files(root: Root, name: str) -> list[Path]:
 def own_file_text(root: Root, name: str) -> str:
     """Return the text of a service's file on this node; a missing file is empty."""
     paths = service_files(root, name)
-    return text_file.read(paths[0]).text if paths else ""
+    return text_file.read(paths[0]) if paths else ""
 
 
 def removed_services_dir(root: Root) -> Path:

@@ -164,7 +164,7 @@ class WriteProtection(Request[None]):
         # Only these lines count as applied from now on; the file may have other changes since the start.
         started_file = saved_config.find(loader.root, name)
         if started_file is not None:
-            replace_file(started_file, self._edited(text_file.read(started_file).text).encode(), 0o600)
+            replace_file(started_file, self._edited(text_file.read(started_file)).encode(), 0o600)
         reservations: list[Any] = [member.resource for member in loader.service(name).reservations]
         for reservation in reservations:
             reservation.restore()

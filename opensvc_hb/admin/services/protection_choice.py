@@ -148,7 +148,7 @@ class SetManualTakeover(Request[None]):
     def answer(self, root: Root, node: str) -> None:
         path = root.hb / "conf.d/takeover.conf"
         path.parent.mkdir(exist_ok=True)
-        text = text_file.read(path).text if path.exists() else "# A shared disk has no other protection.\n"
+        text = text_file.read(path) if path.exists() else "# A shared disk has no other protection.\n"
         replace_file(path, set_value(text, "hb", "takeover", "ask", may_add_section=True).encode(), 0o644)
         settings = read_cluster_files(root, node, check_host=False).settings
         if settings.policies.takeover is not TakeoverPolicy.ASK:

@@ -86,7 +86,7 @@ def _bad_name_text(name: str) -> str:
 def _has_resources(path: Path) -> bool:
     """Tell whether a file has a resource section, and so is a service's file despite its invalid name."""
     try:
-        return _RESOURCE_SECTION.search(read(path).text) is not None
+        return _RESOURCE_SECTION.search(read(path)) is not None
     except (OSError, ConfigurationError):
         return False
 
@@ -136,7 +136,7 @@ def duplicate_files(root: Root, svcnames: Iterable[str]) -> Iterator[Configurati
 
 def cluster_nodes(root: Root) -> tuple[str, ...]:
     try:
-        lines = split_columns(read(root.hb / "nodes").text)
+        lines = split_columns(read(root.hb / "nodes"))
     except (FileNotFoundError, ConfigurationError):
         return ()
     return tuple(dict.fromkeys(columns[0].lower() for _, columns in lines))

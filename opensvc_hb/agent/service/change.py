@@ -30,7 +30,7 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, parse, section_name
-from opensvc_hb.parsing.text_file import TextFile, check_size, read
+from opensvc_hb.parsing.text_file import check_size, encode, read
 
 LOCK_WAIT_S = 10.0  # how long to wait for a concurrent edit of the same file
 
@@ -74,11 +74,7 @@ class FileText:
     """A service's file as it was read."""
 
     path: Path  # the real path, with symbolic links resolved
-    file: TextFile
-
-    @property
-    def text(self) -> str:
-        return self.file.text
+    text: str
 
 
 def read_text(loader: Loader, svcname: str) -> FileText:
@@ -101,7 +97,7 @@ def change_file(loader: Loader, svcname: str, edit_text: Callable[[str], str], d
             raise
         if new_text == old_file.text:
             return False
-        file_bytes = check_size(old_file.file.to_bytes(new_text), str(old_file.path))
+        file_bytes = check_size(encode(new_text), str(old_file.path))
         require_valid_config(loader, svcname, old_file.path, new_text)
         if not dry_run:
             file_stat = old_file.path.stat()
@@ -132,7 +128,7 @@ def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: b
         require_valid_config(loader, svcname, path, text)
         if not dry_run:
             path.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(path, TextFile(text).to_bytes(text), file_mode(text, path, NEW_FILE_MODE))
+            replace_file(path, encode(text), file_mode(text, path, NEW_FILE_MODE))
         return path
 
 

@@ -13,7 +13,7 @@ from typing import Iterator, Sequence
 from opensvc_hb.linux.locks import open_lock_in_new_folder
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.text_file import TextFile, read
+from opensvc_hb.parsing.text_file import encode, read
 
 
 @dataclass(frozen=True)
@@ -21,19 +21,18 @@ class EditedFile:
     """A file that is locked for editing."""
 
     path: Path  # the file's real path, with symlinks resolved
-    file: TextFile
+    text: str
 
     @property
     def lines(self) -> list[str]:
-        text = self.file.text
-        return text.removesuffix("\n").split("\n") if text else []
+        return self.text.removesuffix("\n").split("\n") if self.text else []
 
     def save(self, lines: Sequence[str]) -> None:
         """Replace the file's lines; raises WriteError."""
         file_mode = 0o644
         with contextlib.suppress(FileNotFoundError):
             file_mode = stat.S_IMODE(self.path.stat().st_mode)
-        replace_file(self.path, self.file.to_bytes("".join(f"{line}\n" for line in lines)), file_mode)
+        replace_file(self.path, encode("".join(f"{line}\n" for line in lines)), file_mode)
 
 
 @contextlib.contextmanager
@@ -44,9 +43,9 @@ def locked_for_editing(root: Root, path: Path) -> Iterator[EditedFile]:
         fcntl.flock(lock_fd, fcntl.LOCK_EX)
         real_path = Path(os.path.realpath(path))
         try:
-            file = read(real_path)
+            text = read(real_path)
         except FileNotFoundError:
-            file = TextFile("")
-        yield EditedFile(real_path, file)
+            text = ""
+        yield EditedFile(real_path, text)
     finally:
         os.close(lock_fd)

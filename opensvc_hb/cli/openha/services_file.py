@@ -59,7 +59,7 @@ def add_service(root: Root, *columns: str, resolves: Callable[[str], bool] = _is
         raise ConfigurationError(str(root.hb), 0, "", f"cannot be made: {error.strerror}") from error
     _name, script, *_ = columns
     with locked_for_editing(root, services_path(root)) as services_file, _cluster_link(root, Path(script)):
-        in_use = {line[0] for _, line in split_columns(services_file.file.text)}  # includes invalid lines
+        in_use = {line[0] for _, line in split_columns(services_file.text)}  # includes invalid lines
         _check_service(in_use, columns, resolves)
         services_file.save([*services_file.lines, "\t".join(columns)])
 
@@ -95,7 +95,7 @@ def remove_service(root: Root, name: str) -> None:
     # A running instance is not stopped. Raises ServiceNotFound if the file does not name the service,
     # ConfigurationError or WriteError if the file cannot be read or written.
     with locked_for_editing(root, services_path(root)) as table:
-        line_numbers = {number for number, columns in split_columns(table.file.text) if columns[0] == name}
+        line_numbers = {number for number, columns in split_columns(table.text) if columns[0] == name}
         if not line_numbers:
             raise ServiceNotFound(f"Service {name} not found.", is_on_stdout=True)
         table.save([line for index, line in enumerate(table.lines, start=1) if index not in line_numbers])

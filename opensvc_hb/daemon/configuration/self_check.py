@@ -102,7 +102,7 @@ def long_files(root: Root) -> Iterator[Finding]:
     tables = [root.hb / name for name in ("nodes", "monitor", "services", "key")]
     for path in (*tables, root.etc / "node.conf"):
         with contextlib.suppress(OSError, ConfigurationError):  # the file's reader reports these
-            error = text_file.line_count_error(text_file.read(path).text, str(path))
+            error = text_file.line_count_error(text_file.read(path), str(path))
             if error is not None:
                 yield Finding.of("needs-repair/long-file", WARNING, subject=str(path), reason=error)
 

@@ -195,7 +195,7 @@ def read(path: Path) -> Keyring:
         raise ConfigurationError(str(path), 0, "", problem) from None
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    return parse(decode(check_size(file_bytes, str(path)), str(path)).text, str(path))
+    return parse(decode(check_size(file_bytes, str(path)), str(path)), str(path))
 
 
 def _check_permissions(path: Path, file_stat: os.stat_result) -> None:

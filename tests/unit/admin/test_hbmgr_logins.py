@@ -12,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.admin.cluster import logins
-from opensvc_hb.admin.cluster.joining import joined_files, parse_rows
+from opensvc_hb.admin.cluster.files import links_in
+from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.logins import AcceptKey, LoginFacts, SshServer, login_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins
@@ -183,7 +184,7 @@ def test_third_node_joins_by_its_routes():
         return routed_nets(session_with(pytest.fail), NODES[node], NODES["n3"])
 
     _, monitor = joined_files({"nodes": "n1\nn2\n", "monitor": MONITOR}, "n1", "n3", addresses, routes_from)
-    paths = [(row[0], row[3][-1]) for row in parse_rows(monitor.text)[2:]]
+    paths = [(link.node, link.address[-1]) for link in links_in(monitor.text)[2:]]
     assert sorted(paths) == [("n1", "3"), ("n2", "3"), ("n3", "1"), ("n3", "2")]
 
 

@@ -17,12 +17,14 @@ from opensvc_hb.admin.cluster.files import (
     Etcd,
     FoundWatchdog,
     WantedCluster,
+    links_in,
     shared_disks,
     shared_nets,
 )
-from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files, parse_rows
+from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files
 from opensvc_hb.admin.cluster.logins import TryLogin
 from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
+from opensvc_hb.admin.cluster.running import with_timeout
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
 from opensvc_hb.admin.data.application import JudgeService
@@ -41,6 +43,7 @@ from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.parsing.text_file import split_columns
 from tests import released
 from tests.unit.admin.fake_nodes import reply_of
 from tests.unit.admin.setup_pair import ALL, INTEL, LOOPBACK, Pair
@@ -484,7 +487,7 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
     files = {"nodes": "n1\nn2", "monitor": monitor}
     nodes, longer = joined_files(files, "n1", "n3", addresses)
     assert nodes.text == "n1\nn2\nn3\n"
-    assert [" ".join(row) for row in parse_rows(longer.text)[8:]] == [
+    assert [" ".join(row) for _, row in split_columns(longer.text)[8:]] == [
         "n3 net eth0 239.1.1.1 5012 8",
         "n3 disk /dev/hb 64 8",
         "n3 etcd http://vote:2379 /web/n3 8",
@@ -656,7 +659,7 @@ def test_watchdog_option_writes_the_device_and_a_timeout_that_fits(pair, disk):
         assert code is ExitCode.DONE, output
     files = pair.files("n2")
     assert files["conf.d/watchdog.conf"].endswith("[hb]\nwatchdog = /dev/watchdog\n")
-    assert {row[-1] for row in parse_rows(files["monitor"])} == {"6"}
+    assert {link.timeout_s for link in links_in(files["monitor"])} == {6}
 
 
 def test_missing_watchdog_is_named_with_its_remedy():
@@ -748,7 +751,7 @@ def test_without_a_terminal_a_longer_timeout_is_only_advised(pair, disk, monkeyp
     monkeypatch.setattr("opensvc_hb.admin.cluster.requests.is_virtual_machine", lambda _root: True)
     _, output = pair.set_up("--disk", str(disk), *words)
     assert ("--timeout 10" in output) is is_advised
-    assert {row[-1] for row in parse_rows(pair.files("n2")["monitor"])} == {"5"}
+    assert {link.timeout_s for link in links_in(pair.files("n2")["monitor"])} == {5}
 
 
 def test_installed_agent_is_a_reason_for_advice_only():
@@ -785,3 +788,16 @@ def test_real_fence_agent_accepts_the_cards_of_a_cluster_with_watchdogs(pair, di
     settings = read_cluster_files(pair.roots["n3"], "n3").settings
     assert sorted(device.node for device in settings.fences) == list(ALL)
     assert settings.watchdog_in_use == "/dev/watchdog"
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_setup_reads_monitor_as_the_daemon_does(end):
+    """The second byte of an accent may be a blank in latin-1, in which the files travel."""
+    lines = [
+        "\ufeffN1 unicast eth0 FD00:0::2 5010 5.0 # là 7",
+        "n2 dio /dev/hbà 32 5",
+        "# n3 dio /dev/x 64 5",
+    ]
+    monitor = end.join(lines).encode().decode("latin-1")
+    assert [link.id for link in links_in(monitor)] == ["unicast:eth0:fd00::2:5010", "dio:/dev/hbà:32"]
+    assert with_timeout(monitor, 9) == monitor.replace(" 5.0 ", " 9 ").replace(" 32 5", " 32 9")

@@ -6,11 +6,11 @@ import subprocess
 import pytest
 
 from opensvc_hb.admin.cluster import witness_scripts as scripts
-from opensvc_hb.admin.cluster.joining import parse_rows
 from opensvc_hb.admin.cluster.witness import make_certificate
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.parsing.text_file import split_columns
 from tests.unit.admin.setup_pair import Pair
 
 pytestmark = pytest.mark.slow
@@ -71,7 +71,7 @@ def pair(machine, tmp_path):
 
 
 def etcd_rows(pair, node):
-    return [row for row in parse_rows(pair.files(node)["monitor"]) if row[1] == "etcd"]
+    return [row for _, row in split_columns(pair.files(node)["monitor"]) if row[1] == "etcd"]
 
 
 def test_new_cluster_gets_a_witness_and_the_second_run_changes_nothing(pair, machine):

@@ -11,6 +11,7 @@ from opensvc_hb.parsing.text_file import (
     MAX_BYTES,
     character_error,
     decode,
+    encode,
     find_lookalike_char,
     non_ascii_hint,
     read,
@@ -27,26 +28,26 @@ TEXT = "n1 # für uns\nn2\n"
         TEXT.encode("utf-8-sig"),
         b"\xef\xbb\xbf" + TEXT.encode("utf-8-sig"),
         TEXT.encode("latin-1"),
-        TEXT.encode("utf-16"),
-        b"\xfe\xff" + TEXT.encode("utf-16-be"),
-        TEXT.encode("utf-16-le"),
-        TEXT.encode("utf-32"),
         TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r").encode(),
         TEXT.replace("\n", "\r\n", 1).encode() + b"\x1a",
     ],
 )
-def test_columns_parse_the_same_in_any_encoding_and_line_ending(saved):
-    assert split_columns(decode(saved, "f").text) == [(1, ("n1",)), (2, ("n2",))]
+def test_columns_parse_the_same_with_any_mark_comment_and_line_ending(saved):
+    assert split_columns(decode(saved, "f")) == [(1, ("n1",)), (2, ("n2",))]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
-@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_editing_text_file_keeps_its_encoding_and_line_endings(encoding, end):
+@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_editing_text_file_keeps_its_comments_and_line_endings(encoding, end):
     saved = TEXT.replace("\n", end).encode(encoding)
-    file = decode(saved, "f")
-    assert file.to_bytes(file.text) == saved
-    assert file.to_bytes(file.text.replace("n1", "n7")) == saved.replace(b"1", b"7")
+    assert encode(decode(saved, "f").replace("n1", "n7")) == saved.replace(b"1", b"7")
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_utf_16_is_refused_with_the_command_that_converts_it(encoding):
+    with pytest.raises(ConfigurationError, match=r"^f:1: .*iconv -f UTF-16 -t UTF-8"):
+        decode(TEXT.encode(encoding), "f")
 
 
 @pytest.mark.parametrize(
@@ -87,8 +88,6 @@ def test_file_with_nul_bytes_is_refused():
     """A power cut leaves zeros where a file was written."""
     with pytest.raises(ConfigurationError, match=r"^f:2: holds zero bytes: .* copy it again$"):
         decode(b"n1\n" + bytes(300), "f")
-    with pytest.raises(ConfigurationError, match="looks like UTF-16 and is damaged"):
-        decode(b"\xff\xfen\0001", "f")
 
 
 def test_fifo_directory_or_huge_file_does_not_block_config_reader(tmp_path):

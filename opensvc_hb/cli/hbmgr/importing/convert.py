@@ -44,7 +44,7 @@ class ImportDraft:
 def with_both_protocols(file_bytes: bytes) -> bytes:
     """Return hb.conf with `protocol = both`; all other lines and comments are preserved."""
     try:
-        text = decode(file_bytes, "hb.conf").text
+        text = decode(file_bytes, "hb.conf")
         return _encode_text(set_value(text, HB_SECTION, "protocol", "both", may_add_section=True))
     except HbError:  # the syntax error is reported when hb.conf is parsed later
         return file_bytes
@@ -76,7 +76,7 @@ def convert_file(path: Path, convert: _Convert, draft: ImportDraft, required: bo
             draft.error(path, 0, "", "does not exist: OpenHA does not run without it")
         return None if required else b""
     try:
-        source_text = decode(file_bytes, str(path)).text
+        source_text = decode(file_bytes, str(path))
     except ConfigurationError as error:
         draft.errors.append(error)
         return None

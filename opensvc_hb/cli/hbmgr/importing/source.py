@@ -171,7 +171,7 @@ def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationErr
     """Parse a shell fragment; return its variables, the errors, and notes on ignored lines."""
     # A line that is not a plain NAME=VALUE is an error only if it mentions a variable that we need.
     try:
-        raw_text = text_file.read(path).text
+        raw_text = text_file.read(path)
         text = raw_text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
     except ConfigurationError as error:
         return {}, [error], []

@@ -160,7 +160,7 @@ def _public_names(root: Root) -> set[str]:
 def _read_configuration(path: Path) -> str:
     """Return the text of a file as the daemon reads it, or as far as a damaged file can be read."""
     try:
-        return text_file.read(path).text
+        return text_file.read(path)
     except HbError:
         return _read_end(path).replace("\0", "")
 
