@@ -25,7 +25,7 @@ from opensvc_hb.core.model.node_state import (
     PeerLink,
 )
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ACTIVE, RUNNING, State
+from opensvc_hb.core.model.states import RUNNING, State
 from opensvc_hb.core.peers import duplicate_node, interrupted_run, openha_peer, restart_promises
 from opensvc_hb.core.queries.evidence import age_text
 from opensvc_hb.core.queries.fence_turns import note_contact
@@ -173,11 +173,8 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         _note_table_changes(turn, peer, table, beat)
         peer = replace(peer, table=table, table_digest=beat.table_digest, standby=beat.standby)
         peer = _note_maintenance(turn, peer)
-    if is_current and not peer.table_current:  # a split brain is judged by a current table only
-        active_here = (name for name, instance in turn.instances.items() if instance.state in ACTIVE)
-        turn.dirty.update(name for name in active_here if peer.state_of(name) in ACTIVE)
-        turn.dirty.update(name for name, instance in turn.instances.items() if instance.contested)
-        turn.dirty.update(turn.summary().offering)  # the acknowledgement may have come before the table
+    if is_current and not peer.table_current:  # any decision may have waited for this table
+        turn.dirty.update(peer.table if beat.partial else turn.instances)
     services = peer.services if beat.partial or not is_current else frozenset(peer.table)
     if services != peer.services:
         turn.mark_all_dirty()  # a service that the peer does not have may start here
