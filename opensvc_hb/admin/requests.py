@@ -1,99 +1,17 @@
-"""Which requests does a node answer? The one table, for a command on this node or on another one."""
+"""Answers the requests of a command on this node or on another one."""
 
 from __future__ import annotations
 
+import importlib
 import os
-from itertools import chain
-from typing import Any, Callable, Mapping, Sequence
+import pkgutil
+from typing import Any, Callable, Mapping
 
-from opensvc_hb import __version__
-from opensvc_hb.admin.cluster.logins import (
-    AcceptKey,
-    DescribeLogins,
-    FindSshServer,
-    ForgetLogin,
-    MakeKey,
-    RememberLogin,
-    RemoveKey,
-    SetOwnUser,
-    TryLogin,
-)
-from opensvc_hb.admin.cluster.messages import DescribeMessages, InstallApprise, SendTest, StoreUrl
-from opensvc_hb.admin.cluster.requests import (
-    AdmitNode,
-    DescribeNode,
-    JudgeFiles,
-    ProbeDisk,
-    ReadDisk,
-    RunCheck,
-    StartDaemon,
-    TakeFilesBack,
-    WriteFiles,
-)
-from opensvc_hb.admin.cluster.restored import FreezeRemoved, ReadRunTimes, Rejoin, RenewFiles
-from opensvc_hb.admin.cluster.revoking import ListLogins, RevokeLogins
-from opensvc_hb.admin.cluster.routes import TryHeartbeat
-from opensvc_hb.admin.cluster.service_files import DiscardService, ListServices, PackService, UnpackService
-from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
-from opensvc_hb.admin.cluster.web_page import DescribePage, MakeCertificate, ProbePage, SetPage
-from opensvc_hb.admin.data.application import (
-    JudgeNewText,
-    JudgeService,
-    ProbeAddresses,
-    RestartApplication,
-    StopApplication,
-)
-from opensvc_hb.admin.data.bystanders import RestoreBystanders
-from opensvc_hb.admin.data.contents import FindDiskUse, MeasureDirectories, RenameAside, RenameBack
-from opensvc_hb.admin.data.maintenance import ClaimDisks, MountDisks, ReleaseDisks, UnmountDisks
-from opensvc_hb.admin.data.parents import MakeParents
-from opensvc_hb.admin.data.parts import FindParts
-from opensvc_hb.admin.data.service_file import ApplyFile, ReadFile, RemoveFile, ReplaceFile, WriteFile
-from opensvc_hb.admin.data.survey import FindData
+from opensvc_hb import __version__, admin
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.firewall import ChangeFirewall
-from opensvc_hb.admin.host.network import FindRoutes
-from opensvc_hb.admin.host.programs import RunCommands
-from opensvc_hb.admin.host.replicas import (
-    BeginFirstCopy,
-    DiscardReplica,
-    ListReplicaPorts,
-    MakeReplica,
-    ReadProgress,
-    RenewClaim,
-    SetRole,
-    SurveyReplicas,
-    WriteResource,
-)
-from opensvc_hb.admin.host.reservations import DoTrialStep, SurveyProtection
-from opensvc_hb.admin.kinds.copies import BeginCopies, RequireCopyTools
-from opensvc_hb.admin.kinds.replica_settings import ReleaseResource, RetimeResource
-from opensvc_hb.admin.kinds.table import DescribeDisk
-from opensvc_hb.admin.nodes.request import Request, encoded
+from opensvc_hb.admin.nodes.request import REQUESTS, Request, encoded
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client
 from opensvc_hb.admin.plan import STEP_ERRORS, failure_text
-from opensvc_hb.admin.services.drill import FindObstacles
-from opensvc_hb.admin.services.gateway_check import PingGateway
-from opensvc_hb.admin.services.node_facts import SurveyNode
-from opensvc_hb.admin.services.protect import WriteProtection
-from opensvc_hb.admin.services.protection_choice import DescribeMachine, SetManualTakeover
-from opensvc_hb.admin.services.remove import BlockOldCopy, ForgetPlans, RequireMounts, TurnOff
-from opensvc_hb.admin.services.surroundings import ListSurroundings
-from opensvc_hb.admin.sync.changes import CompareOffer
-from opensvc_hb.admin.sync.data import SettleData
-from opensvc_hb.admin.sync.offer import MakeOffer
-from opensvc_hb.admin.sync.requests import (
-    FetchLibrary,
-    FindImage,
-    Install,
-    ListPlacements,
-    Prepare,
-    Recheck,
-    Remember,
-    SendContents,
-    SendLater,
-)
-from opensvc_hb.admin.sync.set_aside import EndNote, ListSetAside
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.links.cluster_files import read_nodes
@@ -102,41 +20,17 @@ from opensvc_hb.parsing.printable import printable
 
 EARLIER_STEP_S = 60.0  # how long a request waits for an earlier command's step to finish
 
-_TABLE: Sequence[Sequence[type[Request[Any]]]] = (
-    # setup
-    (DescribeNode, ReadDisk, ProbeDisk, JudgeFiles, WriteFiles, TakeFilesBack, AdmitNode),
-    (RunCheck, StartDaemon, ListServices, PackService, UnpackService, DiscardService, TryLogin),
-    (DescribeLogins, FindSshServer, MakeKey, RemoveKey, SetOwnUser, AcceptKey, RememberLogin, ForgetLogin),
-    (FindRoutes, TryHeartbeat, LoadSoftdog, ForgetSoftdog, ListLogins, RevokeLogins, ChangeFirewall),
-    # rejoin
-    (ReadRunTimes, RenewFiles, FreezeRemoved, Rejoin),
-    # notify
-    (DescribeMessages, InstallApprise, SendTest, StoreUrl),
-    # web
-    (DescribePage, MakeCertificate, SetPage, ProbePage),
-    # the survey of a service
-    (SurveyNode, DescribeDisk, PingGateway, FindData, FindDiskUse, MeasureDirectories, ReadFile, FindParts),
-    (JudgeService, JudgeNewText, ProbeAddresses, FindObstacles, RequireCopyTools, BeginCopies),
-    # its application, its data and its file
-    (StopApplication, RestartApplication, RunCommands, RenameAside, RenameBack),
-    (ListSurroundings, RestoreBystanders, MakeParents),
-    (WriteFile, ReplaceFile, ApplyFile, RemoveFile),
-    (ClaimDisks, MountDisks, UnmountDisks, ReleaseDisks),
-    (TurnOff, RequireMounts, BlockOldCopy, ForgetPlans),
-    # its shared disk
-    (SurveyProtection, DoTrialStep, WriteProtection, DescribeMachine, SetManualTakeover),
-    # its replicated disk
-    (SurveyReplicas, MakeReplica, DiscardReplica, RenewClaim, BeginFirstCopy, SetRole),
-    (WriteResource, ReadProgress, ReleaseResource, RetimeResource, ListReplicaPorts),
-    # sync
-    (ListPlacements, MakeOffer, CompareOffer, Prepare, SendContents, Install, FindImage),
-    (Remember, Recheck, SendLater, SettleData, ListSetAside, EndNote, FetchLibrary),
-)
-REQUESTS = {request.verb: request for request in chain.from_iterable(_TABLE)}
+
+def import_requests() -> None:
+    """Fill `REQUESTS`, because another node may send any of them."""
+    for module in pkgutil.walk_packages(admin.__path__, f"{admin.__name__}."):
+        importlib.import_module(module.name)
 
 
 def answer_message(root: Root, node: str, message: Mapping[str, Any]) -> dict[str, Any]:
     """Decode a request, carry it out, and encode the reply; a failure is returned in its `error`."""
+    if str(message.get("do")) not in REQUESTS:
+        import_requests()
     try:
         request = REQUESTS[str(message["do"])].of_message(message)
     except (KeyError, ValueError) as error:

@@ -9,8 +9,6 @@ from __future__ import annotations
 import contextlib
 import importlib
 import importlib.util
-import os
-import signal
 import sys
 import threading
 import zlib
@@ -40,7 +38,6 @@ def group_of(family: str) -> str:
 
 SITE_TIMEOUT_S = 10.0  # time limit for a site's driver to be imported, or to create a resource
 
-_TRIAL_OK_EXIT = 113  # the trial child's exit status if the site's driver did not make it exit
 
 # The exceptions that a driver may raise anywhere. They fail the driver's own service, and no other.
 DRIVER_ERRORS = (Exception, SystemExit, GeneratorExit)
@@ -73,31 +70,15 @@ def call_site_driver(module: str, function: Callable[[], T]) -> T:
 
 
 def _try_in_child(function: Callable[[], object], file: str) -> None:
-    from opensvc_hb.linux.process.signals import signals_deferred
-    from opensvc_hb.linux.process.terminate import ended_within
+    from opensvc_hb.agent.support.parallel import run_forked
 
-    with signals_deferred() as allow_signals:
-        child_pid = os.fork()
-        if not child_pid:
-            exit_code = 1
-            try:
-                allow_signals()
-                with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call and reports the error
-                    function()
-                exit_code = _TRIAL_OK_EXIT
-            finally:
-                os._exit(exit_code)
-    child_has_exited = False
-    try:
-        child_has_exited = ended_within(child_pid, SITE_TIMEOUT_S)
-    finally:
-        os.kill(child_pid, signal.SIGKILL)
-        exit_code = os.waitstatus_to_exitcode(os.waitpid(child_pid, 0)[1])
-    if not child_has_exited:
-        raise TimeoutError(f"no end within {SITE_TIMEOUT_S:g} s ({file})")
-    if exit_code != _TRIAL_OK_EXIT:
-        exit_text = f"with status {exit_code}" if exit_code >= 0 else f"by {signal.Signals(-exit_code).name}"
-        raise ChildProcessError(f"it ends the process that calls it, {exit_text} ({file})")
+    def call() -> None:
+        with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call and reports the error
+            function()
+
+    (trial,) = run_forked([call], SITE_TIMEOUT_S)
+    if trial.problem:
+        raise ChildProcessError(f"its trial in another process has failed: {trial.problem} ({file})")
 
 
 def is_builtin(resource: Resource) -> bool:

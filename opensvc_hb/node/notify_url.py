@@ -1,7 +1,7 @@
 """Where do the cluster's messages go? To the URL in a file of its own, which only root can read.
 
-The URL is a secret, so no error quotes it. An older release ignores the file; it would refuse a new keyword.
-Several targets are one line, joined by commas: Apprise splits that line, so release 0.7.0 sends to them all.
+The URL is a secret, so no error quotes it.
+Several targets are one line, joined by commas: Apprise splits that line.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What is a request to a node? A record with the fields that it needs, and the method that answers it.
+"""Defines a request to a node: a record with the fields that it needs, and the method that answers it.
 
 On the wire it is a JSON object with its verb under `do`. Other releases read and send these objects too. So a
-verb and the names of its fields never change, and a new field needs a default. `admin/requests.py` lists all.
+verb and the names of its fields never change, and a new field needs a default.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from opensvc_hb.parsing.printable import escape_document
 Reply = TypeVar("Reply")
 
 REPLY_TIMEOUT_S = 120.0
+REQUESTS: dict[str, type[Request[Any]]] = {}  # those of the imported modules, by verb
 
 
 class Request(Generic[Reply]):
@@ -27,6 +28,12 @@ class Request(Generic[Reply]):
     # The work on services changes with each release, and a node of another one would skip parts of it.
     needs_same_release: ClassVar[bool] = True
     wire_names: ClassVar[Mapping[str, str]] = {}  # by field, the keys that cannot be names in Python
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        if "verb" in vars(cls):
+            assert cls.verb not in REQUESTS, f"two requests have the verb {cls.verb}"
+            REQUESTS[cls.verb] = cls
 
     def answer(self, root: Root, node: str) -> Reply:
         """Do the work on the node that has got the request; raises HbError and OSError."""

@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import json
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.daemon.incidents.announcer import Announcer, Attempt, Intent, Word
@@ -45,14 +45,11 @@ JOURNAL_BYTES_PER_SERVICE = 8 << 10
 
 
 @dataclass(frozen=True)
-class _Words(Word):
-    """A node's document. Release 0.7.0 has one word for all targets; it reads that of the first target."""
+class _Words:
+    """A node's document."""
 
     in_work: tuple[str, ...] = ()  # the services and nodes that a command on that node changes now
-    targets: Optional[Mapping[str, Word]] = None  # by `_key`
-
-    def about(self, url: str) -> Word:
-        return self if self.targets is None else self.targets.get(_key(url), Word())
+    targets: Mapping[str, Word] = field(default_factory=dict)  # by `_key`
 
 
 class Messenger(Worker):
@@ -128,7 +125,7 @@ class Messenger(Worker):
         situation = assess(status, local_histories(self._root.log / JOURNAL_NAME, tail_bytes), in_work)
         # A target that is down can take a minute, so it comes last, and a round sends one message at most.
         for url, announcer in sorted(self._announcers.items(), key=lambda item: item[1].failure is not None):
-            heard = {node: word.about(url) for node, word in words.items()}
+            heard = {node: word.targets.get(_key(url), Word()) for node, word in words.items()}
             attempt = announcer.step(situation, heard, self._clock(), wall_clock_s())
             if attempt is not None:
                 self._publish(status)
@@ -188,8 +185,7 @@ class Messenger(Worker):
             _key(url): Word(announcer.course.memory.notice, announcer.intent)
             for url, announcer in self._announcers.items()
         }
-        first = next(iter(targets.values()))
-        word = _Words(first.notice, first.intent, self._in_work(), targets)
+        word = _Words(self._in_work(), targets)
         # This value changes when a peer or a link returns, so that the peer gets the word at once.
         listeners = [
             [(peer["incarnation"], peer["liveness"]) for peer in status["peers"].values()],
@@ -203,14 +199,14 @@ class Messenger(Worker):
         path = self._root.var / MEMORY_NAME
         with contextlib.suppress(OSError, ValueError):
             document = json.loads(path.read_bytes())
-            if path.stat().st_mtime >= set_at_s and not self._stored and isinstance(document, dict):
+            is_known = isinstance(document, dict) and (_key(url) in document or "notice" in document)
+            if path.stat().st_mtime >= set_at_s and not self._stored and is_known:
                 return read_record(Memory, document.get(_key(url), document))  # 0.7.0 has one for all targets
         return Memory(reported_until_s=set_at_s, closed_until_s=set_at_s)
 
     def _store(self) -> None:
         memories = {_key(url): announcer.course.memory for url, announcer in self._announcers.items()}
-        first = next(iter(memories.values()))
-        content = json.dumps({**vars(first), **memories}, default=to_json_value).encode()
+        content = json.dumps(memories, default=to_json_value).encode()
         if content != self._stored:
             with contextlib.suppress(WriteError):  # a disk that cannot be written has its own alarm
                 replace_file(self._root.var / MEMORY_NAME, content, 0o600)

@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.admin.cluster.messages import DescribeMessages, remove_url, set_url
 from opensvc_hb.admin.nodes.transport import Nodes
-from opensvc_hb.admin.requests import REQUESTS, answer_other_node
+from opensvc_hb.admin.requests import REQUESTS, answer_other_node, import_requests
 from opensvc_hb.cli.hbmgr.changes.notify import COMMANDS
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.incidents import messenger, wording
@@ -194,14 +194,10 @@ def test_facts_survive_the_keys_that_a_reply_by_ssh_gets(pair):
 
 
 def test_no_reply_has_a_field_with_the_name_of_the_transports_key():
+    import_requests()
     replies = [get_type_hints(request.answer)["return"] for request in REQUESTS.values()]
     clashes = [each for each in replies if is_dataclass(each) and "version" in get_type_hints(each)]
     assert [each for each in clashes if get_type_hints(each)["version"] is not str] == []
-
-
-def test_word_of_release_0_7_counts_for_each_target():
-    words = messenger._decode("n2", {"notice": {"serial": 3}, "intent": "READY", "in_work": []})
-    assert [words.about(url).notice.serial for url in ("a://b", "c://d")] == [3, 3]
 
 
 @pytest.mark.slow
