@@ -21,8 +21,9 @@ VERSION_0_4 = "7b56ebec"
 VERSION_0_5 = "47421736"
 """The last one whose commands have no package `admin`."""
 VERSION_0_6 = "52bba97a"
-BEFORE_LAST = VERSION_0_6
-LAST = "e3b1bd80"
+VERSION_0_7 = "e3b1bd80"
+BEFORE_LAST = VERSION_0_7
+LAST = "f0792d94"
 """The newest one, from which most clusters are upgraded."""
 RELEASES = (
     COMMIT,
@@ -33,6 +34,7 @@ RELEASES = (
     VERSION_0_4,
     VERSION_0_5,
     VERSION_0_6,
+    VERSION_0_7,
     LAST,
 )
 """What each of them promised holds."""
@@ -43,7 +45,8 @@ REPORTED_VERSIONS = {
     VERSION_0_4: "0.4.0",
     VERSION_0_5: "0.5.0",
     VERSION_0_6: "0.6.0",
-    LAST: "0.7.0",
+    VERSION_0_7: "0.7.0",
+    LAST: "0.8.0",
 }
 """The releases that report a version to their peers."""
 INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}

@@ -136,20 +136,19 @@ def keywords(svcmgr: Callable[[], object]) -> Iterator[str]:
 
 
 def keyword_lines(head: str, keyword: dict[str, Any]) -> Iterator[str]:
-    """Yield what may be written for one keyword, and what holds without it."""
+    """Yield what may be written for one keyword. Its default is no promise: it follows what is safe."""
     yield head
     if keyword["scopable"]:
         yield f"{head}@node"
     if not keyword["required"]:
-        yield f"{head} may be absent: {keyword['default'] or 'nothing'}"
+        yield f"{head} may be absent"
     yield from (f"{head} = {word}" for word in keyword["candidates"] or ())
 
 
 def policies(shipped: Path) -> Iterator[str]:
-    """Yield the keywords of hb.conf and their defaults; the shipped file has them all, as comments."""
-    for name, value in re.findall(r"^#(\w+) =(.*)$", shipped.read_text(encoding="utf-8"), re.MULTILINE):
+    """Yield the keywords of hb.conf; the shipped file has them all, as comments."""
+    for name in re.findall(r"^#(\w+) =", shipped.read_text(encoding="utf-8"), re.MULTILINE):
         yield f"hb.conf {name}"
-        yield f"hb.conf {name} may be absent: {value.strip() or 'nothing'}"
 
 
 def values(hbmgr: Callable[[], object]) -> Iterator[str]:

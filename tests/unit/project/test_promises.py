@@ -20,11 +20,6 @@ TELL = HERE.parent / "golden/released/tell_promises.py"
 TODAY = Path(opensvc_hb.__file__).parent.parent
 PROMISES = HERE.parent / "golden/released/promises.txt"
 
-CORRECTED = {
-    "hb.conf status_interval may be absent: 90": "what has died is an alarm within a minute",
-}
-"""Lines of the releases that today's tree does not print, and why that breaks nobody."""
-
 
 def printed_by(tree, package):
     """What a source tree and its package promise, as text."""
@@ -40,7 +35,7 @@ def test_every_public_interface_of_past_releases_is_still_present():
     today = set(printed_by(released.TOP, TODAY).splitlines())
     promised = PROMISES.read_text(encoding="utf-8").splitlines()
     assert len(promised) > 2000
-    assert [line for line in promised if line not in today] == list(CORRECTED)
+    assert [line for line in promised if line not in today] == []
 
 
 @pytest.mark.nightly
