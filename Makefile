@@ -21,10 +21,11 @@ RUN_STAGES := $(BIN)/python tests/run_stages.py
 QUICK_STAGES := lab suite decisions lint
 SLOW_STAGES := lab-slow suite-slow decisions-slow packaging
 TIMES := 20
+MINUTES := 120
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
-.PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-all test-results \
+.PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-rotation test-all test-results \
 	test-quick test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm repo clean
 
 help: ## show this list
@@ -72,9 +73,11 @@ test: venv ## lint, the quick tests, and real nodes for the main promises (root 
 test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages (root; STAGE='a b': only these)
 	$(call run_for_each_change,$(or $(STAGE),$(SLOW_STAGES)))
 
-test-release: venv $(if $(PLAN),,setup-all) ## the stages that a release needs, on one commit (root; hours; AGENTS=DIR with the real agents in 1.8 and 2.1; PLAN=1: run nothing; STAGE='a b')
-	@$(RUN_STAGES) $(if $(PLAN),--plan) $(STAGE) --only-these \
-		--release-after $$($(BIN)/python -c 'from tests.released import LAST; print(LAST)')
+test-release: venv $(if $(PLAN),,setup-all) ## the release gate, on one commit (root; 150 minutes; AGENTS=DIR with the real agents in 1.8 and 2.1; PLAN=1: run nothing)
+	@$(RUN_STAGES) --gate --only-these $(if $(PLAN),--plan)
+
+test-rotation: venv $(if $(PLAN),,setup-all) ## the stages outside the gate that have waited longest (root; MINUTES=120; PLAN=1: run nothing)
+	@$(RUN_STAGES) --rotation $(MINUTES) --again --only-these $(if $(PLAN),--plan)
 
 test-all: venv setup-all ## each stage that has not passed for its files (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)

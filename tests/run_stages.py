@@ -1,6 +1,6 @@
 """Run stages of tests/stages.ini in the current directory, and print the table of results.
 
-`make test`, `test-slow`, `test-release` and `test-all` call this program.
+`make test`, `test-slow`, `test-release`, `test-rotation` and `test-all` call this program.
 After a failure the other stages still run.
 
 Exit status: 0 if each stage that was asked for has passed, 1 if one has failed, 2 for a wrong argument,
@@ -20,24 +20,15 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import Callable, Optional, Sequence
+from typing import Callable, Iterable, Iterator, Optional, Sequence
 
 from stage_inputs import used_files
-from stage_plan import (
-    STAGES_FILE,
-    Stage,
-    has_room_in_release,
-    is_needed_for_release,
-    plan,
-    read_stages,
-    release_order,
-)
+from stage_plan import STAGES_FILE, Stage, gate, has_room_in_plan, plan, read_stages, rotation
 from stage_results import (
     Outcome,
     Record,
     Result,
     Tree,
-    changed_since,
     current_tree,
     minutes,
     results_folder,
@@ -221,15 +212,22 @@ class Run:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("stages", nargs="*", metavar="STAGE", help="default: all stages")
-    parser.add_argument("--release-after", metavar="COMMIT", help="the stages that the next release needs")
-    parser.add_argument("--plan", action="store_true", help="run nothing, only print the release's plan")
+    planned = parser.add_mutually_exclusive_group()
+    planned.add_argument("--gate", action="store_true", help="the stages of the release gate")
+    planned.add_argument(
+        "--rotation", type=int, metavar="MINUTES", help="the stages that have waited longest"
+    )
+    parser.add_argument("--plan", action="store_true", help="run nothing, only print what would run")
     parser.add_argument("--again", action="store_true", help="also run stages that have passed for this tree")
     parser.add_argument("--at-once", type=int, choices=range(1, 9), default=1, help="stages side by side")
     parser.add_argument("--table", action="store_true", help="run nothing, only print the table")
     parser.add_argument("--only-these", action="store_true", help="leave the other stages out of the table")
     arguments = parser.parse_args()
-    if arguments.plan and not arguments.release_after:
-        parser.error("--plan needs --release-after")
+    arguments.is_planned = arguments.gate or arguments.rotation is not None
+    if arguments.is_planned and arguments.stages:
+        parser.error("the gate and the rotation choose their own stages")
+    if arguments.plan and not arguments.is_planned:
+        parser.error("--plan needs --gate or --rotation")
     return arguments
 
 
@@ -261,18 +259,14 @@ def report(run: Run, shown: Sequence[Stage], asked: Sequence[str]) -> int:
     return 0
 
 
-def stages_of_release(stages: Sequence[Stage], last_release: str, is_plan: bool) -> list[str]:
-    """Return the stages that a release of the last commit needs, in order; raise ValueError if unknown."""
-    if not is_plan and current_tree(Path.cwd()).commit.endswith("+"):
-        raise ValueError("a release is tested on one commit: commit or remove what `git status` shows")
-    try:
-        changed = changed_since(Path.cwd(), last_release)
-    except (OSError, subprocess.CalledProcessError):
-        raise ValueError(f"git does not have the last release, {last_release}: fetch its history") from None
-    needed = [stage.name for stage in release_order(stages) if is_needed_for_release(stage, changed)]
-    left_out = [stage.name for stage in stages if stage.name not in needed]
-    print(f"Left out, because their subject is as in {last_release}: {' '.join(left_out) or 'none'}")
-    return needed
+def runnable(stages: Iterable[Stage]) -> Iterator[Stage]:
+    """Yield the stages that can run here. The others would wait longest for ever, and fill each rotation."""
+    for stage in stages:
+        reason = obstacle(stage)
+        if reason:
+            print(f"{stage.name} cannot run here: {reason}")
+        else:
+            yield stage
 
 
 def main() -> int:
@@ -284,14 +278,9 @@ def main() -> int:
         if name not in stages:
             print(f"{STAGES_FILE} has no stage {name}. Choose from: {' '.join(stages)}", file=sys.stderr)
             return 2
-    if arguments.release_after:
-        try:
-            asked = stages_of_release(
-                [stages[name] for name in asked], arguments.release_after, arguments.plan
-            )
-        except ValueError as error:
-            print(error, file=sys.stderr)
-            return 2
+    if arguments.gate and not arguments.plan and current_tree(Path.cwd()).commit.endswith("+"):
+        print("a release is tested on one commit: commit or remove what `git status` shows", file=sys.stderr)
+        return 2
     results = results_folder(Path.cwd())
     try:
         results.mkdir(parents=True, exist_ok=True)
@@ -303,17 +292,23 @@ def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, run.interrupt)
     chosen = [stages[name] for name in asked]
+    if arguments.gate:
+        chosen = gate(chosen)
+    elif arguments.rotation is not None:
+        others = runnable(stage for stage in chosen if not stage.is_in_gate)
+        chosen = rotation(others, run.record.results(), arguments.rotation)
     if not arguments.table:
         tree = current_tree(Path.cwd())
         due = [stage for stage in chosen if arguments.again or not has_passed(run.result_of(stage, tree))]
-        if arguments.release_after:
+        if arguments.is_planned:
             print(plan(due))
             if arguments.plan:
                 return 0
-            run.run(due, has_room_in_release)
+            run.run(due, has_room_in_plan)
         else:
             run.run(due, lambda _stage, running: len(running) < arguments.at_once)
-    return report(run, chosen if arguments.only_these else list(stages.values()), asked)
+    shown = chosen if arguments.only_these else list(stages.values())
+    return report(run, shown, [stage.name for stage in chosen])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The stages of tests/stages.ini: which of them a release needs, in which order, and for how long."""
+"""The stages of tests/stages.ini: the release gate, the rotation of the others, and their order."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ import dataclasses
 from pathlib import Path
 from typing import Iterable, Sequence
 
-from stage_inputs import matches, tests_of
-from stage_results import STAGE_LIMIT_S, columns
+from stage_results import STAGE_LIMIT_S, Outcome, Result, columns
 
 STAGES_FILE = "tests/stages.ini"
 ESTIMATE = "about "
-RELEASE_LIMIT_MINUTES = 180
 
 
 @dataclasses.dataclass(frozen=True)
@@ -24,10 +22,10 @@ class Stage:
     needs: str
     repeats: str
     uses: Sequence[str]
-    subject: Sequence[str]
     minutes: int
     is_estimated: bool
     is_alone: bool
+    is_in_gate: bool
 
     @property
     def shown_minutes(self) -> str:
@@ -49,43 +47,43 @@ def _stage(section: configparser.SectionProxy) -> Stage:
         needs=section.get("needs", ""),
         repeats=section.get("repeats", ""),
         uses=section.get("uses", "*").split(),
-        subject=section.get("subject", "").split(),
         minutes=int(minutes.removeprefix(ESTIMATE)),
         is_estimated=minutes.startswith(ESTIMATE),
         is_alone=section.getboolean("alone", False),
+        is_in_gate=section.getboolean("gate", False),
     )
 
 
-def is_needed_for_release(stage: Stage, changed: Sequence[str]) -> bool:
-    """Tell whether a release needs a stage, if these files have changed since the last release."""
-    if not stage.subject or tests_of(stage.run, changed):
-        return True
-    return any(matches(file, stage.subject) for file in changed)
+def packed(stages: Iterable[Stage]) -> list[Stage]:
+    """Return stages in an order that leaves a processor idle only once: pairs first, the longest first."""
+    return sorted(stages, key=lambda stage: (stage.is_alone, -stage.minutes))
 
 
-def release_groups(stages: Iterable[Stage]) -> dict[str, list[Stage]]:
-    """Return the groups of a release in their order, by title. In each, the longest stage comes first.
+def gate(stages: Iterable[Stage]) -> list[Stage]:
+    return packed(stage for stage in stages if stage.is_in_gate)
 
-    A run that is cut short has then done what each release needs. The two groups of pairs follow each other,
-    so that a processor is idle only once, before the last group.
+
+def rotation(stages: Iterable[Stage], results: Sequence[Result], limit_minutes: int) -> list[Stage]:
+    """Return the stages outside the gate that have waited longest, as many as fit into the limit.
+
+    The first one runs even if it does not fit, and no stage overtakes another. Otherwise a long stage
+    would never have its turn.
     """
-    titles = {
-        (False, True): "each release, alone",
-        (False, False): "each release, two at once",
-        (True, False): "after a change of the subject, two at once",
-        (True, True): "after a change of the subject, alone",
+    last_runs = {
+        result.stage: position
+        for position, result in enumerate(results)
+        if result.outcome is not Outcome.NOT_RUN
     }
-    groups: dict[str, list[Stage]] = {title: [] for title in titles.values()}
-    for stage in sorted(stages, key=lambda stage: -stage.minutes):
-        groups[titles[bool(stage.subject), stage.is_alone]].append(stage)
-    return groups
+    others = [stage for stage in stages if not stage.is_in_gate]
+    chosen: list[Stage] = []
+    for stage in sorted(others, key=lambda stage: last_runs.get(stage.name, -1)):
+        if chosen and total_minutes(packed([*chosen, stage])) > limit_minutes:
+            break
+        chosen.append(stage)
+    return packed(chosen)
 
 
-def release_order(stages: Iterable[Stage]) -> list[Stage]:
-    return [stage for group in release_groups(stages).values() for stage in group]
-
-
-def has_room_in_release(stage: Stage, running: Sequence[Stage]) -> bool:
+def has_room_in_plan(stage: Stage, running: Sequence[Stage]) -> bool:
     """Tell whether a stage may start while these run."""
     if not running:
         return True
@@ -98,7 +96,7 @@ def start_minutes(stages: Sequence[Stage]) -> dict[str, int]:
     running: list[Stage] = []
     now = 0
     for stage in stages:
-        while not has_room_in_release(stage, running):
+        while not has_room_in_plan(stage, running):
             first = min(running, key=lambda other: starts[other.name] + other.minutes)
             now = starts[first.name] + first.minutes
             running.remove(first)
@@ -113,17 +111,13 @@ def total_minutes(stages: Sequence[Stage]) -> int:
 
 
 def plan(stages: Sequence[Stage]) -> str:
-    """Return the table of a release's stages that are still to run, and their total time."""
+    """Return the table of the stages that are still to run, and their total time."""
     starts = start_minutes(stages)
     rows = [["starts after", "stage", "minutes", ""]]
     for stage in stages:
         start = _hours(starts[stage.name])
         rows.append([start, stage.name, stage.shown_minutes, "alone" if stage.is_alone else ""])
-    total = total_minutes(stages)
-    summary = f"Planned: {len(stages)} stages in {_hours(total)}."
-    if total > RELEASE_LIMIT_MINUTES:
-        summary += f" That is more than the {RELEASE_LIMIT_MINUTES // 60} hours that a release should take."
-    return f"{columns(rows)}\n\n{summary}"
+    return f"{columns(rows)}\n\nPlanned: {len(stages)} stages in {_hours(total_minutes(stages))}."
 
 
 def _hours(minutes: int) -> str:

@@ -114,11 +114,6 @@ def current_tree(top: Path) -> Tree:
     return Tree(files, commit if is_committed else f"{commit}+")
 
 
-def changed_since(top: Path, commit: str) -> list[str]:
-    """Return the files that differ between a commit and the last one, also those that are gone."""
-    return _git(top, "diff", "--name-only", "--no-renames", commit, "HEAD").splitlines()
-
-
 class Record:
     """The results of all runs, one line for each, the oldest first."""
 
@@ -130,8 +125,8 @@ class Record:
         with self.path.open("a", encoding="utf-8") as file:
             file.write("\n" + json.dumps(dataclasses.asdict(result)))
 
-    def of_stage(self, stage: str) -> list[Result]:
-        """Return the results of a stage. A damaged line is no result."""
+    def results(self) -> list[Result]:
+        """Return all results. A damaged line is no result."""
         if not self.path.exists():
             return []
         results = []
@@ -141,9 +136,11 @@ class Record:
                 result = Result(**{**fields, "outcome": Outcome(fields["outcome"])})
             except (ValueError, TypeError, KeyError):
                 continue
-            if result.stage == stage:
-                results.append(result)
+            results.append(result)
         return results
+
+    def of_stage(self, stage: str) -> list[Result]:
+        return [result for result in self.results() if result.stage == stage]
 
     def for_tree(self, stage: str, tree: Tree) -> Optional[Result]:
         """Return the result that counts for a tree: the last pass or failure, else the last result."""

@@ -1,5 +1,5 @@
 # Attaches the packages to a release, and publishes those of all releases as a signed repository on GitHub Pages.
-# CONTRIBUTING.md says what to set up first.
+# docs/5-reference/development.md says what to set up first.
 name: Repository
 
 on:
@@ -81,7 +81,7 @@ jobs:
           SECRET_KEY: ${{ secrets.REPOSITORY_KEY }}
           URL: ${{ steps.pages.outputs.base_url }}
         run: |
-          [ -n "$SECRET_KEY" ] || { echo "the secret REPOSITORY_KEY is missing: see CONTRIBUTING.md"; exit 1; }
+          [ -n "$SECRET_KEY" ] || { echo "the secret REPOSITORY_KEY is missing: see docs/5-reference/development.md"; exit 1; }
           GNUPGHOME=$(mktemp -d)
           export GNUPGHOME
           trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT

@@ -61,7 +61,7 @@ class RealServices(Services):
 
     pause_s = SHORTEST_PAUSE_S
     start_limit_s = 720.0
-    """Longer than an action may take. CONTRIBUTING.md says why a takeover takes minutes here."""
+    """Longer than an action may take. tests/README.md says why a takeover takes minutes here."""
     states_before_look = None
 
     def place(self, node):

@@ -1,7 +1,7 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
 Each alarm names a cause and says what to do. Its level, traits and words are in `node/finding/catalog`.
-CONTRIBUTING.md has the steps for a new one.
+CONTRIBUTING.md says where a new one belongs.
 
 Pure. Called by the control thread, on the state that the event loop published last.
 """

@@ -15,7 +15,7 @@ import psutil
 import pytest
 from run_stages import judge
 from stage_inputs import matches, used_files
-from stage_plan import is_needed_for_release, read_stages, release_groups, release_order, total_minutes
+from stage_plan import gate, read_stages, rotation, total_minutes
 from stage_results import Outcome, Record, Result, row
 
 from tests.lab.week.week_events import EVENTS, playable, program_of
@@ -35,6 +35,7 @@ SELECTED_BY_MARKS = {
     "not main_promise and not nightly": {"slow"},
     "nightly": {"nightly"},
 }
+GATE = ("--gate", "--only-these")
 ONE_AND_TWO = "[one]\nrun = echo one >>../ran\n[two]\nrun = echo two >>../ran\n"
 
 
@@ -105,7 +106,7 @@ def files_of_stages():
 
 @pytest.mark.slow
 def test_each_pattern_of_a_stage_fits_a_file():
-    patterns = {pattern for stage in read_stages(TOP).values() for pattern in (*stage.uses, *stage.subject)}
+    patterns = {pattern for stage in read_stages(TOP).values() for pattern in stage.uses}
     places = {pattern.removeprefix("-") for pattern in patterns}
     assert [place for place in places if not any(matches(file, [place]) for file in tracked_files())] == []
 
@@ -239,17 +240,16 @@ def test_result_survives_a_change_of_another_stage_but_not_of_its_own_command(pr
 
 
 @pytest.mark.slow
-def test_release_needs_one_commit_and_runs_a_stage_with_a_subject_only_if_that_has_changed(project):
-    three = "[three]\nsubject = docker\nrun = echo three >>../ran\n"
-    last_release = project.create(f"{ONE_AND_TWO}subject = disks\n{three}")
+def test_gate_needs_one_commit_and_runs_only_its_own_stages(project):
+    project.create(f"{ONE_AND_TWO}gate = yes\n")
     (project.top / "disks").touch()
-    refused = project.run("--release-after", last_release)
+    refused = project.run(*GATE)
     assert (refused.returncode, "one commit" in refused.stderr) == (2, True)
-    project.commit()
-    assert (project.run("--release-after", "0123abcd").returncode, project.ran()) == (2, [])
-    done = project.run("--only-these", "--release-after", last_release)
-    assert (done.returncode, project.ran()) == (0, ["one", "two"])
-    assert f"as in {last_release}: three\n" in done.stdout
+    commit = project.commit()
+    assert (project.run(*GATE, "one").returncode, project.ran()) == (2, [])
+    done = project.run(*GATE)
+    assert (done.returncode, project.ran()) == (0, ["two"])
+    assert f"1 of 1 stages have passed for this tree ({commit})" in done.stdout
 
 
 def declared(*stages):
@@ -261,62 +261,54 @@ def declared(*stages):
     )
 
 
-MIXED_STAGES = declared(
+MIXED_STAGES = "[DEFAULT]\ngate = yes\n" + declared(
     ("short", 1, ""),
     ("busy", 2, "alone = yes"),
-    ("disks", "about 170", "subject = disks"),
+    ("disks", "about 70", ""),
     ("long", 30, ""),
     ("middle", 20, ""),
-    ("emulated", 3, "subject = disks\nalone = yes"),
+    ("emulated", 3, "alone = yes"),
 )
-
-
-def change_disks(project, stages):
-    """Return the options for the release after that change."""
-    last_release = project.create(stages)
-    (project.top / "disks").touch()
-    project.commit()
-    return "--only-these", "--release-after", last_release
 
 
 @pytest.mark.slow
 def test_plan_of_a_release_runs_nothing_and_leaves_out_what_has_passed(project):
-    release = change_disks(project, MIXED_STAGES)
-    done = project.run("--plan", *release)
+    project.create(MIXED_STAGES)
+    done = project.run("--plan", *GATE)
     assert (done.returncode, project.ran()) == (0, [])
-    assert [" ".join(line.split()) for line in done.stdout.splitlines()[2:]] == [
-        "0 h 00 min busy 2 alone",
-        "0 h 02 min long 30",
-        "0 h 02 min middle 20",
-        "0 h 22 min short 1",
-        "0 h 23 min disks about 170",
-        "3 h 13 min emulated 3 alone",
+    assert [" ".join(line.split()) for line in done.stdout.splitlines()[1:]] == [
+        "0 h 00 min disks about 70",
+        "0 h 00 min long 30",
+        "0 h 30 min middle 20",
+        "0 h 50 min short 1",
+        "1 h 10 min emulated 3 alone",
+        "1 h 13 min busy 2 alone",
         "",
-        "Planned: 6 stages in 3 h 16 min. That is more than the 3 hours that a release should take.",
+        "Planned: 6 stages in 1 h 15 min.",
     ]
     project.run("disks")
-    assert project.run("--plan", *release).stdout.endswith("Planned: 5 stages in 0 h 35 min.\n")
+    assert project.run("--plan", *GATE).stdout.endswith("Planned: 5 stages in 0 h 35 min.\n")
 
 
 @pytest.mark.slow
 def test_release_runs_two_stages_at_once_unless_one_must_be_alone(project):
-    release = change_disks(project, MIXED_STAGES)
-    assert project.run(*release).returncode == 0
+    project.create(MIXED_STAGES)
+    assert project.run(*GATE).returncode == 0
     running = set()
     seen = []
     for note in project.ran():
         running ^= {note[1:]}
         seen.append(set(running))
     assert max(map(len, seen)) == 2
-    assert [names for names in seen if names & {"busy", "emulated"}] == [{"busy"}, {"emulated"}]
+    assert [names for names in seen if names & {"busy", "emulated"}] == [{"emulated"}, {"busy"}]
 
 
 @pytest.mark.slow
 def test_release_goes_on_after_a_failure_and_its_repetition_runs_only_the_failed_stage(project):
-    failing = "[failing]\nalone = yes\nrun = echo failing >>../ran; false\n"
-    release = change_disks(project, f"{failing}[two]\nrun = echo two >>../ran\n")
-    assert project.run(*release).returncode == 1
-    done = project.run(*release)
+    failing = "[DEFAULT]\ngate = yes\nalone = yes\n[failing]\nrun = echo failing >>../ran; false\n"
+    project.create(f"{failing}[two]\nrun = echo two >>../ran\n")
+    assert project.run(*GATE).returncode == 1
+    done = project.run(*GATE)
     assert (done.returncode, project.ran()) == (1, ["failing", "two", "failing"])
     assert re.search(r"add up to \d+:\d\d\. This run took \d+:\d\d, and \d+ processor seconds", done.stdout)
 
@@ -326,27 +318,33 @@ def test_each_stage_has_its_time():
     assert [section.split()[0] for section in sections if "\nminutes = " not in section] == []
 
 
-def test_contributing_has_the_time_of_each_stage(golden):
-    stages = read_stages(TOP).values()
-    lines = ["| a release runs them | stages, with their minutes |", "|---|---|"]
-    for title, group in release_groups(stages).items():
-        lines.append(f"| {title} | {', '.join(f'`{stage.name}` {stage.shown_minutes}' for stage in group)} |")
-    least = total_minutes(release_order(stage for stage in stages if not stage.subject))
-    most = total_minutes(release_order(stages))
-    lines += ["", f"By these times, a release takes {least} minutes, and {most} if each subject has changed."]
-    page = TOP / "CONTRIBUTING.md"
-    block = r"(?s)(?<=<!-- times begin -->\n\n).*(?=\n\n<!-- times end -->)"
-    text, count = re.subn(block, "\n".join(lines), page.read_text(encoding="utf-8"))
-    assert count == 1
-    golden(page, text)
-
-
-def test_release_always_needs_the_stages_of_ci_the_weeks_and_the_upgrades():
-    always = {name for name, stage in read_stages(TOP).items() if is_needed_for_release(stage, [])}
-    of_ci = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", (TOP / "Makefile").read_text()))
+def test_gate_has_the_stages_of_ci_the_weeks_and_the_upgrades_within_150_minutes():
+    stages = gate(read_stages(TOP).values())
+    of_ci = "lint suite decisions lab suite-slow packaging"
     weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores vm-week-restored-copies"
-    others = "vm-upgrades vm-late-writes lab-releases python-oldest sim-long agent-1.8 agent-2.1"
-    assert always == set(f"{of_ci} {weeks} {others}".split())
+    others = "vm-upgrades lab-releases packaging-long suite-long sim-fresh agent-1.8 agent-2.1"
+    assert {stage.name for stage in stages} == set(f"{of_ci} {weeks} {others}".split())
+    assert total_minutes(stages) <= 150
+
+
+def test_rotation_gives_each_stage_outside_the_gate_its_turn_before_any_has_a_second_one():
+    stages = read_stages(TOP).values()
+    others = sorted(stage.name for stage in stages if not stage.is_in_gate)
+    results = []
+    while len(results) < len(others):
+        [stage] = rotation(stages, results, limit_minutes=0)
+        results.append(Result(stage.name, Outcome.FAILED, 1.0, "digest", "commit", ""))
+    assert sorted(result.stage for result in results) == others
+    assert 60 < total_minutes(rotation(stages, results, limit_minutes=120)) <= 120
+
+
+@pytest.mark.slow
+def test_rotation_runs_what_has_waited_longest_and_names_what_cannot_run(project):
+    absent = "[absent]\nneeds = echo it needs root; false\nrun = false\n"
+    project.create(f"[DEFAULT]\nalone = yes\n{absent}{ONE_AND_TWO}")
+    runs = [project.run("--rotation", "40", "--again", "--only-these") for _ in range(3)]
+    assert ([done.returncode for done in runs], project.ran()) == ([0, 0, 0], ["one", "two", "one"])
+    assert "absent cannot run here: it needs root" in runs[0].stdout
 
 
 @pytest.mark.slow
