@@ -9,9 +9,9 @@ import os
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Names, Resource, Status, TimedOutError
+from opensvc_hb.agent.support.log import keep_output
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
-from opensvc_hb.linux.process.secret_words import without_quotations
 
 from ._keywords import CHECK
 
@@ -53,8 +53,8 @@ def run_check(
     if result.status == 0:
         CheckRecord(context.runtime, context.svcname, resource.rid).note_pass()
         return Status.UP
-    output = " ".join(without_quotations(result.stderr or result.stdout).split())[-160:]
-    resource.say(f"{preface}its check ends with {result.status}{f': {output}' if output else ''}")
+    keep_output(context.log, context.svcname, resource.rid, result.stdout + result.stderr)
+    resource.say(f"{preface}its check ends with {result.status}")
     if result.status in CANNOT_RUN_CODES or _lacks_program(resource):
         return Status.WARN
     resource.check_failure = CheckFailure(boottime() - began_at, _reports_start(argv, result))

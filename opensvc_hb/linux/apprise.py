@@ -6,12 +6,14 @@ The URL is a secret. The program gets it in its environment, which other users c
 from __future__ import annotations
 
 import enum
+import os
 import re
 import shutil
 import subprocess
 from typing import Mapping, NamedTuple, Optional
 from urllib.parse import unquote
 
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.linux.process.secret_words import MASK
 from opensvc_hb.parsing.printable import printable
@@ -33,11 +35,16 @@ _PARAMETERS = (
     (r"(?i)(gotifys?|pover)://", "priority", "high", "normal"),
     (r"(?i)tgram://", "silent", "no", "yes"),
 )
-# The kind of URL, the first version of Apprise that is fit for it, and what is wrong before that version.
-_SHORTCOMINGS = (
-    (r"(?i)mailtos://", (1, 12), "does not check the mail server's certificate before it sends the password"),
-    (_TEAMS, (1, 9, 5), "refuses the addresses that Teams gives out today"),
-)
+TEAMS_VERSION = (1, 9, 5)  # an earlier Apprise refuses the addresses that Teams gives out today
+# An earlier Apprise leaves TLS to smtplib, whose default accepts each certificate. This prelude changes that.
+_VERIFYING_VERSION = (1, 12)
+_VERIFYING_PRELUDE = """import runpy, ssl, sys
+ssl._create_stdlib_context = lambda **_files: ssl.create_default_context()
+del sys.argv[0]
+sys.path[:] = filter(None, sys.path)
+runpy.run_path(sys.argv[0], run_name="__main__")"""
+_NO_VERIFICATION = r"(?i)[?&]verify=(no|false|off|0)\b"
+_PYTHON_LINE = rb"#!\s*(\S*/python[\d.]*|\S*/env python[\d.]*)\s"
 # Only these kinds of URL name a server. Others have a token in the place of the host.
 _SERVER_URL = (
     r"(?i)(?:mailto|ntfy|gotify|json|xml|form|http)s?://(?:[^/?]*@)?"
@@ -85,24 +92,16 @@ def installed_version(environment: Mapping[str, str]) -> tuple[int, ...]:
     return tuple(map(int, found[1].split("."))) if found else ()
 
 
-def shortcomings(url: str, version: tuple[int, ...]) -> list[str]:
-    """Return what this version of Apprise does wrong with a URL. An unknown version may do all of it."""
-    return [
-        f"Apprise before {'.'.join(map(str, fit_version))} {text}"
-        for kind, fit_version, text in _SHORTCOMINGS
-        if re.match(kind, url) and version < fit_version
-    ]
-
-
-def ntfy_spelling(url: str) -> Optional[str]:
-    """Return how to write an address from a browser if it is a topic of ntfy; the topic is left out."""
-    page = re.fullmatch(r"(?i)http(s?)://([\w.:-]+)/[\w-]+/?", url)
-    return None if page is None or re.match(_NTFY, url) else f"ntfy{page[1]}://{page[2]}/TOPIC"
+def is_teams(url: str) -> bool:
+    return re.match(_TEAMS, url) is not None
 
 
 def send(url: str, message: Message, environment: Mapping[str, str]) -> Outcome:
+    command = _command_for(url, environment)
+    if command is None:
+        return Outcome(False, "this Apprise cannot verify a mail server's certificate: install 1.12 or newer")
     program = Program(
-        [PROGRAM, "-vv", f"--title={message.title}", f"--notification-type={message.tone.value}"],
+        [*command, "-vv", f"--title={message.title}", f"--notification-type={message.tone.value}"],
         environment={**environment, "APPRISE_URLS": _with_parameters(url, message), "PYTHONUTF8": "1"},
         input_text=message.body,
         stderr=STDOUT,
@@ -116,9 +115,32 @@ def send(url: str, message: Message, environment: Mapping[str, str]) -> Outcome:
         return Outcome(False, f"{PROGRAM} cannot be run: {error.strerror}")
     if result.status == 0:
         return Outcome(True)
+    if "CERTIFICATE_VERIFY_FAILED" in result.stdout:
+        return Outcome(False, "the server's certificate is not trusted")
     complaint = re.search(_COMPLAINT, result.stdout)
     failure = _without_secrets(complaint[1], url) if complaint else f"{PROGRAM} exited with {result.status}"
     return Outcome(_SUCCESS in result.stdout, printable(failure.rstrip(". "), _REASON_CHARS_MAX))
+
+
+def _command_for(url: str, environment: Mapping[str, str]) -> Optional[list[str]]:
+    """Return how to run Apprise so that a mail's password reaches only a verified server, if it can be."""
+    path = shutil.which(PROGRAM, path=environment.get("PATH"))
+    if path is None or not re.match(_MAIL, url) or re.search(_NO_VERIFICATION, url):
+        return [PROGRAM]
+    python = re.match(_PYTHON_LINE, bytes_of(path))
+    if python is not None:
+        return [*os.fsdecode(python[1]).split(), "-c", _VERIFYING_PRELUDE, path]
+    return [PROGRAM] if installed_version(environment) >= _VERIFYING_VERSION else None
+
+
+def remedy_for(url: str) -> str:
+    """Return what to check after a test message has failed."""
+    # An address from a browser may be a topic of ntfy; the topic is a secret.
+    page = re.fullmatch(r"(?i)http(s?)://([\w.:-]+)/[\w-]+/?", url)
+    if page is not None and not re.match(_NTFY, url):
+        return f"For ntfy, write ntfy{page[1]}://{page[2]}/TOPIC"
+    trust = ", and that this node trusts the server's certificate" if re.match(r"(?i)mailtos:", url) else ""
+    return f"Check the URL {shown(url)}{trust}"
 
 
 def _with_parameters(url: str, message: Message) -> str:

@@ -70,9 +70,9 @@ def _install(node: str, url: str, session: Session) -> None:
 
 def _warn_of_version(session: Session, node: str, url: str, found: MessageFacts) -> None:
     version = ".".join(map(str, found.apprise_version)) or "an unknown version"
-    for target in targets_of(url):
-        for text in apprise.shortcomings(target, found.apprise_version):
-            session.report(f"warning: {text}, and {node} has {version}: see docs/4-operate/monitoring.md")
+    if any(map(apprise.is_teams, targets_of(url))) and found.apprise_version < apprise.TEAMS_VERSION:
+        text = "Apprise before 1.9.5 refuses the addresses that Teams gives out today"
+        session.report(f"warning: {text}, and {node} has {version}: see docs/4-operate/monitoring.md")
 
 
 def remove_url(session: Session) -> None:
@@ -112,7 +112,7 @@ class DescribeMessages(Request[MessageFacts]):
             is_equal = read_url(root) == self.url
         can_install = not root.shares_machine and shutil.which("apt-get") is not None
         has_apprise = apprise.is_installed(os.environ)
-        needs_version = any(apprise.shortcomings(target, ()) for target in targets_of(self.url or ""))
+        needs_version = any(map(apprise.is_teams, targets_of(self.url or "")))
         version = apprise.installed_version(os.environ) if needs_version else ()
         return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM), version)
 
@@ -148,9 +148,7 @@ class SendTest(Request[None]):
             outcome = apprise.send(url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
             if outcome.failure:
                 extent = "has not reached all recipients" if outcome.is_sent else "was not sent"
-                spelling = apprise.ntfy_spelling(url)
-                remedy = f"For ntfy, write {spelling}" if spelling else f"Check the URL {apprise.shown(url)}"
-                problems.append(f"the test {extent}: {outcome.failure}. {remedy}")
+                problems.append(f"the test {extent}: {outcome.failure}. {apprise.remedy_for(url)}")
         if problems:
             raise StepFailed(f"{'; '.join(problems)}; see docs/4-operate/monitoring.md")
 

@@ -1,14 +1,14 @@
 """A command that a service's file wants run before or after an action on a resource.
 
-A failure is logged; that of a blocking trigger, which the later agents have, stops the action. Called by
-`resource_step` and `sync/action`.
+A failure is logged; that of a blocking trigger, which the later agents have, stops the action. The arguments
+and the output may have passwords, so no message quotes them.
 """
 
 from __future__ import annotations
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.model import ServiceResource
-from opensvc_hb.linux.process.secret_words import without_quotations
+from opensvc_hb.agent.support.log import keep_output
 
 TRIGGER_LIMIT_S = 300.0  # time limit of a sync's trigger; the others use the start or stop timeout
 
@@ -28,7 +28,7 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
     if dry_run:
         context.info(f"exec trigger {list(argv)}")
         return True
-    context.info(f"exec trigger {argv[0]}")  # log no arguments: they may be passwords
+    context.info(f"exec trigger {argv[0]}")
     verb = name.rpartition("_")[2]
     timeout_s = context.limit_s(verb) if verb in ("start", "stop") else TRIGGER_LIMIT_S
     try:
@@ -36,19 +36,9 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
     except ActionError as error:
         context.error(str(error))
         return False
+    keep_output(context.log, context.svcname, member.rid, trigger_result.stdout + trigger_result.stderr)
     if trigger_result.status != 0:
-        if name.startswith("blocking_"):  # the action fails; the alarm shows this one log line
-            last_line = (
-                without_quotations(trigger_result.stderr or trigger_result.stdout).strip().splitlines()[-1:]
-            )
-            context.error(": ".join([f"{name} exited with {trigger_result.status}", *last_line]))
-        if trigger_result.stdout or not trigger_result.stderr:
-            context.error(f"command failed with stdout:\n{trigger_result.stdout}")
-        if trigger_result.stderr:
-            context.error(f"stderr:\n{trigger_result.stderr}")
-        return False
-    if trigger_result.stdout:
-        context.info(f"output:\n{trigger_result.stdout}")
-    if trigger_result.stderr:
-        context.warning(f"stderr:\n{trigger_result.stderr}")
-    return True
+        context.error(
+            f"{name}: {argv[0]} exited with {trigger_result.status}; see hbmgr logs {context.svcname}"
+        )
+    return trigger_result.status == 0

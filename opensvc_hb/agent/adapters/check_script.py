@@ -7,12 +7,13 @@ workers it forks.
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Callable
 
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
-from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.log import ServiceLog, keep_output
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
@@ -53,10 +54,10 @@ def run_check(script: str, svcname: str, root: Root, log: ServiceLog, runner: Ru
 
 
 def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
-    """Run a script of the service `name`, and log its output."""
+    """Run a script of the service `name`, and keep its output."""
     output_path = root.outputs / f"svc_{name}_{Path(script).name}.log"
     log.info(f"spawn: {script} {verb}")
-    return run(script, verb, output_path, log.info)
+    return run(script, verb, output_path, partial(keep_output, root.log, name, Path(script).name))
 
 
 def _heartbeat_name(root: Root, node: str, svcname: str) -> str:

@@ -399,7 +399,9 @@ class _ServiceChecker:
             yield _located(self._config, check.rid, finding)
 
     def _check_results(self) -> Iterator[Finding]:
-        for rid, status, detail in run_checks(self._service.checks):
+        for rid, status, detail in run_checks(
+            self._service.checks, self._loader.root.log, self._service.name
+        ):
             severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
             cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
             kind = FindingKind.PASSED if status == "up" else None

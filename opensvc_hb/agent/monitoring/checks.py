@@ -6,18 +6,19 @@ import contextlib
 import os
 import re
 from functools import partial
-from typing import Optional, Sequence
+from pathlib import Path
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import arguments
 from opensvc_hb.agent.resource import TimedOutError
 from opensvc_hb.agent.run_tool import start_tool
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
+from opensvc_hb.agent.support.log import keep_output
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.terminate import kill_offspring
 
 # The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
@@ -50,22 +51,23 @@ def status_checks(
     if target_state.get("word") == "off":
         return []
     unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared]
-    for check, (_rid, status, detail) in zip(unknown, run_checks(unknown)):
+    for check, (_rid, status, detail) in zip(unknown, run_checks(unknown, loader.root.log, svcname)):
         shared[check.argv, check.timeout_s] = (status, detail)
     with contextlib.suppress(OSError):  # without the stamp, the checks are never postponed
         run_file.put(stamp_path, str(boottime()).encode())
     return [(check.rid, *shared[check.argv, check.timeout_s]) for check in checks]
 
 
-def run_checks(checks: Sequence[Check]) -> list[tuple[str, str, str]]:
-    """Run all checks at once; return for each its ID, the value of a `ProbeStatus`, and its output."""
+def run_checks(checks: Sequence[Check], log_folder: Path, svcname: str) -> list[tuple[str, str, str]]:
+    """Run all checks at once; return for each its ID, the value of a `ProbeStatus`, and how it ended."""
     timeout_s = 2 * max((check.timeout_s for check in checks), default=0.0) + 5.0
-    task_results = run_in_threads([partial(_run_check, check) for check in checks], timeout_s)
+    keep = partial(keep_output, log_folder, svcname)
+    task_results = run_in_threads([partial(_run_check, check, keep) for check in checks], timeout_s)
     verdicts = (("unknown", task.problem) if task.problem else task.value for task in task_results)
     return [(check.rid, status, detail) for check, (status, detail) in zip(checks, verdicts)]
 
 
-def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
+def _run_check(check: Check, keep: Callable[[str, str], None], is_retry: bool = False) -> tuple[str, str]:
     """Call a check; a failure counts only if a second call fails too. Raises if the program is missing."""
     call_id = os.urandom(8).hex()
     kill_all = partial(kill_offspring, mark=f"{CALL_VARIABLE}={call_id}")
@@ -76,11 +78,12 @@ def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
         detail = f"no answer within {check.timeout_s:g} s"
     else:
         check_status = _STATUS_BY_EXIT.get(check_result.status, "down")
-        last_line = without_quotations(check_result.stderr.strip() or check_result.stdout.strip()).rpartition(
-            "\n"
-        )[2][:100]
-        detail = f"exit {check_result.status}{last_line and f': {last_line}'}"
-    return _run_check(check, True) if check_status == "down" and not is_retry else (check_status, detail)
+        detail = f"exit {check_result.status}"
+        if check_result.status != 0:
+            keep(check.rid, check_result.stdout + check_result.stderr)
+    if check_status == "down" and not is_retry:
+        return _run_check(check, keep, is_retry=True)
+    return check_status, detail
 
 
 def finds_own_shell(check: Check) -> bool:

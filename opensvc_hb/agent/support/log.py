@@ -15,7 +15,7 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional, Sequence
+from typing import Callable, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.node.log_permissions import open_output
 from opensvc_hb.parsing.printable import sanitize, without_middle
@@ -25,6 +25,7 @@ INFO = "INFO"
 WARNING = "WARNING"
 ERROR = "ERROR"
 
+OUTPUT_FOLDER = "output"  # below the folder of the logs
 ROTATE_BYTES = 5 * 1024 * 1024
 OLD_LOGS_MAX = 5
 ENTRY_CHARS_MAX = 1 << 16  # a longer entry, such as a program's entire output, is shortened
@@ -84,6 +85,16 @@ class ServiceLog(NamedTuple):
                 os.write(log_fd, text.encode("utf-8", "backslashreplace"))
             finally:
                 os.close(log_fd)
+
+
+def keep_output(log_folder: Union[str, Path], svcname: str, source: str, output: str) -> None:
+    """Put the output of a user's program where only root reads it, because it may have passwords.
+
+    The lines of a `ServiceLog` also reach systemd's journal, and its errors reach the alarms.
+    """
+    log = ServiceLog(svcname, Path(log_folder, OUTPUT_FOLDER), lambda _text: None)
+    if output.strip():
+        log.lines(INFO, output.strip().splitlines(), source.upper())
 
 
 @functools.lru_cache(maxsize=1)

@@ -1,7 +1,7 @@
 """How is a script of OpenHA's kind run? As OpenHA runs it, with its output kept.
 
 The path is executed as it stands, with one argument, `start` or `stop`; exit 0 is success. What it writes
-goes to a file, and from there to the service's log: a daemon that it leaves behind holds no pipe of ours.
+goes to a file, and from there to a log: a daemon that it leaves behind holds no pipe of ours.
 
 Unlike in OpenHA, signals are not ignored in the script; the working directory is /; standard
 input is empty; the time limit of the whole action holds.
@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
-from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.terminate import ended_within
 from opensvc_hb.linux.tracking.launching import exit_code, launch, own_environment
 from opensvc_hb.node.log_permissions import open_program_output
@@ -23,8 +22,6 @@ from opensvc_hb.node.log_permissions import open_program_output
 EXIT_NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
 POLL_S = 0.2  # interval between reads of a running script's output
 LINE_MAX_BYTES = 4096
-# How many characters of a failed script's last line go into the error, which an alarm shows.
-LAST_LINE_CHARS = 200
 _READ_BYTES = 65536
 
 
@@ -65,9 +62,7 @@ def run_program(
     if status < 0:
         signum = -status
         return ScriptExit(128 + signum, (f"{script} was terminated by signal {signum}{_sig_name(signum)}",))
-    last_line = without_quotations(out_reader.last_line)[:LAST_LINE_CHARS]
-    last_output = f", and said last: {last_line}" if last_line else ""
-    return ScriptExit(status, (f"{script} exited with {status}{last_output}",) if status else ())
+    return ScriptExit(status, (f"{script} exited with {status}",) if status else ())
 
 
 def _sig_name(signum: int) -> str:
@@ -85,7 +80,6 @@ class _OutputReader:
         self._log = log
         self._read_offset = 0
         self._partial_line = b""
-        self.last_line = ""  # the last line that was logged
 
     def forward_lines(self) -> None:
         while True:
@@ -115,4 +109,3 @@ class _OutputReader:
             line_text = line[offset : offset + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
             if line_text:
                 self._log(line_text)
-                self.last_line = " ".join(line_text.split())

@@ -14,6 +14,7 @@ from opensvc_hb.agent.config.names import NoSuchServiceError
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.support.log import OUTPUT_FOLDER
 from opensvc_hb.cli.docker_passthrough import DOCKER_TYPE, DockerResource
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.containers.declared import Containers
@@ -34,6 +35,9 @@ def log_commands(loader: Loader, svcname: str, line_count: int, follows: bool) -
     tail = ["tail", "-n", count, *["-F"] * follows]
     own_log = loader.root.log / f"{svcname}.log"
     commands = {"cluster": [*tail, str(own_log)]} if follows or own_log.exists() else {}
+    output_log = loader.root.log / OUTPUT_FOLDER / own_log.name
+    if output_log.exists():
+        commands["output"] = [*tail, str(output_log)]
     if find_script_service(loader.root, svcname) is not None:
         return commands
     agent = choose_agent(loader.root).active

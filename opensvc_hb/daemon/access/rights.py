@@ -1,9 +1,8 @@
 """Who may read this daemon's status, and who may give it commands?
 
 Root may do both. `hb.conf` names a group for each: `control_group` reads, `control_admin_group` reads and
-acts. If the second is not named, members of the first act too, as in the first release. The user of `hbmgr
-web` may read, if that user exists. With `--buttons` that program keeps a further group, which may give only
-the few orders of `page_orders`.
+acts. The user of `hbmgr web` may read, if that user exists. With `--buttons` that program keeps a further
+group, which may give only the few orders of `page_orders`.
 
 The kernel keeps everybody else from the control socket and the event journal, by the modes that
 `restrict_access` sets. Each request is checked again, against the client's credentials from the kernel.
@@ -14,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import pwd
 import struct
 from dataclasses import dataclass
 from pathlib import Path
@@ -64,10 +64,7 @@ class AccessRights:
 
     def may_command(self, peer: PeerCredentials) -> bool:
         """Tell whether a connected client may give commands."""
-        if peer.uid in (0, os.geteuid()):
-            return True
-        allowed_gid = self.read_group if self.admin_group is None else self.admin_group
-        return allowed_gid is not None and allowed_gid in (peer.gid, *peer.groups)
+        return peer.uid in (0, os.geteuid()) or self.admin_group in (peer.gid, *peer.groups)
 
     def may_give_page_orders(self, peer: PeerCredentials) -> bool:
         return self.may_command(peer) or self.buttons_group in peer.groups
@@ -90,6 +87,21 @@ def _group_id(group_name: Optional[str]) -> Optional[int]:
         return gid_of(group_name)
     except (KeyError, LookupTimedOutError):
         return NO_GROUP
+
+
+def is_reader(uid: int, path: Path) -> bool:
+    """Tell whether a user is root, this process's user, or in a group that `restrict_access` has admitted."""
+    if uid in (0, os.geteuid()):
+        return True
+    try:
+        user = pwd.getpwuid(uid)
+        readers = {path.stat().st_gid} - {0}
+        if _ACL in os.listxattr(path):
+            entries = _ACL_ENTRY.iter_unpack(os.getxattr(path, _ACL)[_ACL_VERSION.size :])
+            readers.update(gid for tag, _bits, gid in entries if tag == _ACL_GROUP)
+    except (KeyError, OSError):
+        return False
+    return not readers.isdisjoint(os.getgrouplist(user.pw_name, user.pw_gid))
 
 
 def restrict_access(path: Path, group_ids: tuple[int, ...], mode_bits: int) -> None:

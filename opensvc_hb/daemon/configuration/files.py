@@ -64,7 +64,7 @@ def read_cluster_files(
     keyring = try_read(lambda: keys.read(root.hb / "key"))
     settings = try_read(lambda: read_settings(root.hb, root.shares_machine, may_be_late is not None))
     protocol = settings.protocol if settings is not None else Protocol.NATIVE
-    notes = (*settings.nonfatal_errors, *settings.advice) if settings is not None else ()
+    notes = settings.nonfatal_errors if settings is not None else ()
     if links is not None:
         link_errors, link_notes = check_links(links, protocol, str(monitor))
         notes = (*notes, *link_notes)

@@ -53,7 +53,7 @@ class Settings:
     monitor_interval_s: float = 10.0
     max_parallel: Optional[int] = None  # the maximum number of actions at a time; None for no limit
     control_group: Optional[str] = None  # the group that may read the control socket; None: only root
-    control_admin_group: Optional[str] = None  # the group that may give commands; None: `control_group`
+    control_admin_group: Optional[str] = None  # the group that may give commands; None: only root
     reset: ResetKind = ResetKind.AUTO  # how the guardian resets this node
     watchdog: str = ""  # the watchdog device, "" for none
     protocol: Protocol = Protocol.NATIVE  # the wire format of heartbeats
@@ -72,14 +72,6 @@ class Settings:
     # Errors that do not stop the daemon: a keyword that a file has twice with different values (the last one
     # counts), and fence devices that prove nothing, and so are never used.
     nonfatal_errors: tuple[str, ...] = field(default=(), compare=False, repr=False)
-
-    @property
-    def advice(self) -> tuple[str, ...]:
-        """Settings that are accepted but may not be intended."""
-        if not self.control_group or self.control_admin_group:
-            return ()
-        remedy = "name a control_admin_group to part the two"
-        return (f"hb.conf: members of {self.control_group} may act, not only look: {remedy}",)
 
     @property
     def watchdog_in_use(self) -> Optional[str]:
@@ -286,14 +278,13 @@ OPTIONS: tuple[Option, ...] = (
         "control_group",
         _parse_group,
         "",
-        "Group whose members may ask the daemon, and read its journal; without control_admin_group they may "
-        "give orders, too.",
+        "Group whose members may read the status and the journal.",
     ),
     Option(
         "control_admin_group",
         _parse_group,
         "",
-        "Group whose members may give the daemon orders; those of control_group only ask then.",
+        "Group whose members may also give orders.",
     ),
     Option(
         "openha_tree",

@@ -23,10 +23,8 @@ from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.node.ownership import UNIT_SUFFIXES
-from opensvc_hb.parsing.printable import printable
 
 OUR_UNIT = "opensvc-hb.service"
 SYSTEMD_ITSELF = "init.scope"  # the unit of process 1, which each node has
@@ -41,8 +39,6 @@ SETTLE_S = 0.1
 _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
 _PATIENT_PAUSE_S = 1.0  # with a shorter RestartSec=, a unit that fails at once soon reaches its start limit
 QUERIES_S = 15.0  # enough time for four state queries and the pauses between them
-_JOURNAL_LIMIT_S = 1.0  # the recovery of a failed unit waits for its status
-_LOG_LINE_CHARS_MAX = 160
 
 # The results of a failed unit whose names do not explain them.
 _MEANING_OF_RESULT = {
@@ -292,33 +288,13 @@ class Unit(external_manager.ExternallyManaged):
         exit_status = properties.get("ExecMainStatus", "0")
         if unit_result == "exit-code" and exit_status != "0":  # 0: not the main program, but another failed
             reason += f" (exit status {exit_status})"
-        log_tail = self._last_log_line(5.0)
-        if log_tail:
-            reason += f"; its last log line: {log_tail}"
         return f"{reason}; see: journalctl -u {self.name}"
 
     def last_failure(self, within_s: float) -> Optional[str]:
-        """Describe the end of a program that has failed, or that systemd has restarted within `within_s`."""
+        """Say where to look if the program has failed, or systemd has restarted it within `within_s`."""
         properties = self._last_properties
-        options = []
-        if self.was_restarted_within(within_s):
-            started_s = int(properties.get("ExecMainStartTimestampMonotonic") or 0) / 1e6
-            age_s = time.clock_gettime(time.CLOCK_MONOTONIC) - started_s
-            options = [f"--until=@{time.time() - age_s:.6f}"]  # later lines are those of its successor
-        elif properties.get("ActiveState") != "failed" and properties.get("SubState") != "auto-restart":
-            return None
-        # A heartbeat cuts a long text, so the command comes first.
-        text = f"see journalctl -u {self.name}"
-        line = self._last_log_line(_JOURNAL_LIMIT_S, *options)
-        return f"{text}; its last line before it ended: {line}" if line else text
-
-    def _last_log_line(self, limit_s: float, *options: str) -> str:
-        argv = ["journalctl", "--quiet", "--boot", "--output=cat", "--reverse", "--lines=1", *options]
-        try:
-            output = self._run_tool([*argv, f"_SYSTEMD_UNIT={self.name}"], limit_s).stdout
-        except HbError:
-            return ""
-        return printable(" ".join(without_secrets(output).split()), _LOG_LINE_CHARS_MAX)
+        has_failed = properties.get("ActiveState") == "failed" or properties.get("SubState") == "auto-restart"
+        return f"see journalctl -u {self.name}" if has_failed or self.was_restarted_within(within_s) else None
 
 
 def show_argv(name: str) -> Sequence[str]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import ipaddress
 import re
 import struct
-from typing import NamedTuple
+from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import text_of
 
@@ -46,18 +46,32 @@ def read_listeners(process: str = "self") -> dict[str, Listener]:
     """Return the listeners of a process's network namespace, by the names that /proc/PID/fd gives them."""
     listeners = {}
     for protocol, state in _WAITING_STATES.items():
-        for table in (protocol, f"{protocol}6"):
-            for fields in map(str.split, text_of(f"/proc/{process}/net/{table}").splitlines()):
-                if fields[3:4] == [state]:
-                    address, _, port = fields[1].partition(":")
-                    listeners[f"socket:[{fields[9]}]"] = Listener(protocol, int(port, 16), _decode(address))
+        for fields in _sockets(protocol, process):
+            if fields[3] == state:
+                address, port = _endpoint(fields[1])
+                listeners[f"socket:[{fields[9]}]"] = Listener(protocol, port, address)
     return listeners
 
 
-def _decode(text: str) -> str:
-    """Convert an address of /proc/net, which has words of 32 bits in the machine's byte order."""
-    words = re.findall(".{8}", text)
+def client_uid(client: tuple[str, int], server: tuple[str, int]) -> Optional[int]:
+    """Return the user who has opened a TCP connection on this machine; None if nobody here holds it."""
+    for fields in _sockets(TCP, "self"):
+        # A closed socket has no inode, and shows root as its user.
+        if fields[9] != "0" and (_endpoint(fields[1]), _endpoint(fields[2])) == (client, server):
+            return int(fields[7])
+    return None
+
+
+def _sockets(protocol: str, process: str) -> Iterator[list[str]]:
+    for table in (protocol, f"{protocol}6"):
+        yield from map(str.split, text_of(f"/proc/{process}/net/{table}").splitlines()[1:])
+
+
+def _endpoint(text: str) -> tuple[str, int]:
+    """Convert an address and port of /proc/net, which has words of 32 bits in the machine's byte order."""
+    address_text, _, port = text.partition(":")
+    words = re.findall(".{8}", address_text)
     address = ipaddress.ip_address(b"".join(struct.pack("=I", int(word, 16)) for word in words))
     if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
-        return str(address.ipv4_mapped)
-    return str(address)
+        address = address.ipv4_mapped
+    return str(address), int(port, 16)

@@ -34,10 +34,7 @@ _QUOTED = r"'[^']*'|\"[^\"]*\""
 _EXIT_STATUS = r"(?s)exit status \d+: (?P<said>.+)"
 # A line of an agent's log: `SHOP.APP:WORKERS#W2 start done ...`.
 _LOG_LINE = r"(?s)\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)"
-_SCRIPT_RESULT = (
-    r"(?s)(?P<verb>\w+) done in \S+ - ret (?P<status>-?\d+) - logs in (?P<log>[^\s,]+)"
-    r"(?:, which ends with: (?P<said>.+))?"
-)
+_SCRIPT_RESULT = r"(?P<verb>\w+) done in \S+ - ret (?P<status>-?\d+) - logs in (?P<log>[^\s,]+).*"
 # The mark of a status that has timed out. It is no field: a daemon refuses unknown fields of a runner.
 TOO_SLOW_TEXT = "needs more than"
 
@@ -81,9 +78,8 @@ def failure_cause(detail_text: str, svcname: str) -> str:
     script_run = re.fullmatch(_SCRIPT_RESULT, message)
     if not script_run:
         return f"{rid}: {message}"
-    cause_parts = [f"{rid}: {script_run['verb']} exited with {script_run['status']}", script_run["said"]]
     log_hint = "its output was lost" if script_run["log"] == os.devnull else f"see {script_run['log']}"
-    return f"{': '.join(filter(None, cause_parts))}, {log_hint}"
+    return f"{rid}: {script_run['verb']} exited with {script_run['status']}, {log_hint}"
 
 
 def script_result(detail_text: str) -> str:

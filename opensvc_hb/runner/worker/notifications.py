@@ -20,7 +20,6 @@ from opensvc_hb.linux.process.programs import (
     Account,
     Program,
 )
-from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.runner.protocol.messages import Request
 
 EXCLUSIVE_S = 3.0  # the longest time that a running command delays the next one
@@ -89,8 +88,11 @@ class NotifyQueue:
         self.next_at = max(min(due_times), *self._busy_until.values(), 0.0) if due_times else NEVER
 
 
-def run_notify_command(request: Request) -> str:
-    """Run the site's notification command; return why it failed, or "" on success."""
+def run_notify_command(request: Request, shows_output: bool = False) -> str:
+    """Run the site's notification command; return why it failed, or "" on success.
+
+    Its output may have passwords, so it is only for root's terminal.
+    """
     assert request.event is not None, "it is what the command is told"
     event_env = {name: str(request.event.get(key, "")).replace("\0", "") for name, key in _ENV_TO_KEY.items()}
     environment = {**os.environ, **event_env}
@@ -119,5 +121,5 @@ def run_notify_command(request: Request) -> str:
     if result.status == 0:
         return ""
     exit_text = f"exit status {result.status}" if result.status > 0 else f"killed by signal {-result.status}"
-    last_line = without_quotations(result.stdout).strip().rpartition("\n")[2].strip()
-    return f"{exit_text}: {last_line}" if last_line else exit_text
+    last_line = result.stdout.strip().rpartition("\n")[2].strip()
+    return f"{exit_text}: {last_line}" if last_line and shows_output else exit_text

@@ -22,6 +22,7 @@ from opensvc_hb.errors import HbError, WrongInvocation
 from opensvc_hb.linux import apprise
 from opensvc_hb.node.notify_url import read_url, url_path
 from opensvc_hb.node.stored_plans import stored_plans
+from tests.certificates import Authority
 from tests.chat_server import SECRET, chat_server, mail_server
 from tests.golden.running_cluster import running, status_on
 from tests.unit.admin.setup_pair import Pair
@@ -234,8 +235,6 @@ def test_error_hides_only_the_secret():
 @pytest.mark.parametrize(
     ("url", "version", "count"),
     [
-        ("mailtos://a:b@example.com", (1, 9, 3), 1),
-        ("mailtos://a:b@example.com", (1, 12, 0), 0),
         ("https://a.b.environment.api.powerplatform.com:443/c", (1, 9, 3), 1),
         ("https://a.b.environment.api.powerplatform.com:443/c", (1, 9, 5), 0),
         ("ntfys://example.com/a", (1, 2, 0), 0),
@@ -246,6 +245,28 @@ def test_set_warns_of_an_apprise_that_is_too_old_for_the_url(session, monkeypatc
     monkeypatch.setattr(apprise, "installed_version", lambda _environment: version)
     set_url(replace(session, is_dry_run=True), url)
     assert sum("Apprise before" in line and "n2 has" in line for line in session.operator.output) == count
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_trusted", "option", "is_sent"), [(False, "", False), (True, "", True), (False, "&verify=no", True)]
+)
+def test_mail_password_reaches_only_a_trusted_server(tmp_path, is_trusted, option, is_sent):
+    authority = Authority(tmp_path)
+    environment = {**os.environ, "SSL_CERT_FILE": str(authority.path)} if is_trusted else os.environ
+    with mail_server(authority.sign("mail", "127.0.0.1")) as server:
+        outcome = apprise.send(server.url + option, apprise.Message("a", "b", apprise.Tone.INFO), environment)
+    assert (outcome.is_sent, len(server.logins), len(server.messages)) == (is_sent, is_sent, is_sent)
+    assert outcome.failure == ("" if is_sent else "the server's certificate is not trusted")
+
+
+def test_no_mail_is_sent_by_an_old_apprise_that_cannot_be_made_to_verify(tmp_path):
+    (tmp_path / "apprise").write_text("#!/bin/sh\necho Apprise v1.2.0\n")
+    (tmp_path / "apprise").chmod(0o755)
+    message = apprise.Message("a", "b", apprise.Tone.INFO)
+    outcome = apprise.send("mailtos://a:b@example.com", message, {"PATH": str(tmp_path)})
+    assert not outcome.is_sent
+    assert "certificate" in outcome.failure
 
 
 def test_long_message_fits_ntfy_and_keeps_the_duty():

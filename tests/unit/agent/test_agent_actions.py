@@ -218,10 +218,11 @@ def test_the_exit_code_of_a_trigger_is_ignored_and_its_failure_logged(site):
     assert site.commands == [["/bad", "one"], ["/good", "two"]]
     assert site.log == [
         "INFO SVC.FS#1 exec trigger /bad",
-        "ERROR SVC.FS#1 command failed with stdout: no",
+        "ERROR SVC.FS#1 pre_start: /bad exited with 1; see hbmgr logs svc",
         "INFO SVC.FS#1 exec trigger /good",
-        "INFO SVC.FS#1 output: yes",
     ]
+    kept = (site.root.log / "output/svc.log").read_text().splitlines()
+    assert [line.split(" - ", 1)[1] for line in kept] == ["SVC.FS#1 - INFO - no", "SVC.FS#1 - INFO - yes"]
     assert do(site, "svc", "stop") == 0
     assert site.log[-1] == "ERROR SVC.FS#1 /none: command not found"
 

@@ -37,11 +37,21 @@ def write(site, text, defaults=""):
     site.service("svc", BASE + defaults + HEARTBEAT + text)
 
 
+def results(site):
+    return run_checks(site.loader.service("svc").checks, site.root.log, "svc")
+
+
+def test_output_of_a_failed_health_check_is_only_in_roots_log(site):
+    write(site, "[check#a]\ncheck = echo Marker >&2; exit 3\n")
+    assert results(site) == [("check#a", "down", "exit 3")]
+    assert "CHECK#A - INFO - Marker" in (site.root.log / "output/svc.log").read_text()
+
+
 @pytest.mark.parametrize(
     ("lines", "status", "detail"),
     [
-        ("check = /bin/echo 1", "up", "exit 0: 1"),
-        ("check = echo no route >&2; exit 3", "down", "exit 3: no route"),
+        ("check = /bin/echo 1", "up", "exit 0"),
+        ("check = echo no route >&2; exit 3", "down", "exit 3"),
         ("check = /bin/sleep 30\ntimeout = 0.05", "down", "no answer within 0.05 s"),
         ("check = /no/such/program", "unknown", "command not found"),
         ("check = /no/such/program || /no/such/program", "unknown", "exit 127"),
@@ -50,7 +60,7 @@ def write(site, text, defaults=""):
 )
 def test_health_check_result_depends_only_on_exit_status(site, lines, status, detail):
     write(site, f"[check#a]\n{lines}\n")
-    ((rid, found, text),) = run_checks(site.loader.service("svc").checks)
+    ((rid, found, text),) = results(site)
     assert (rid, found) == ("check#a", status)
     assert detail in text
     (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.line]
@@ -63,14 +73,14 @@ def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, 
     (tmp_path / "child").write_text(f"echo $$ >>{tmp_path}/pids\nexec /bin/sleep 30\n")
     (tmp_path / "check").write_text(form.format(f"/bin/sh {tmp_path}/child") + "\nexit 0\n")
     write(site, f"[check#a]\ncheck = /bin/sh {tmp_path}/check\ntimeout = 0.7\n")
-    assert run_checks(site.loader.service("svc").checks)[0][1] == "down"
+    assert results(site)[0][1] == "down"
     children = [read_pid(int(pid)) for pid in (tmp_path / "pids").read_text().split()]
     assert not [child for child in children if child is not None and child.alive]
 
 
 def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
     write(site, f"[check#a]\ncheck = test -e {tmp_path}/x || ! touch {tmp_path}/x\n")
-    assert run_checks(site.loader.service("svc").checks)[0][1] == "up"
+    assert results(site)[0][1] == "up"
 
 
 def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_service_is_off(site):

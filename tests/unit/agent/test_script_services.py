@@ -118,11 +118,13 @@ def test_permission_to_start_is_verified_after_taking_lock_and_after_check_scrip
     assert adapter.verify("registry").avail.value == "down"
 
 
-def test_script_error_includes_its_last_output(site, adapter):
+def test_script_output_is_only_in_roots_log(site, adapter):
     refuses = "echo asking; echo; echo ' the  quorum server says no' >&2; exit 1"
     registry(site, check=make_script(site, "check.sh", refuses))
     assert adapter.start("registry") == 1
-    assert site.log[-1].endswith("check.sh exited with 1, and said last: the quorum server says no")
+    assert site.log[-1].endswith("check.sh exited with 1")
+    assert not any("quorum" in line for line in site.log)
+    assert "quorum server says no" in (site.root.log / "output/registry.log").read_text()
 
 
 def test_script_service_counts_as_down_after_failed_start_and_up_after_failed_stop(site, adapter):
@@ -430,9 +432,11 @@ def test_action_runner_starts_verifies_and_stops_script_service(site, runner, in
         event = finished(runner, inbox, ActionVerb.START, 1)
         assert (event.outcome, event.avail, event.exit_status) == (ActionResult.DONE, Avail.UP, 0)
     assert any(
-        record.name == "service.registry" and record.getMessage().endswith("hello from start")
+        record.name == "service.registry" and record.getMessage().endswith("started")
         for record in caplog.records
     )
+    assert "hello from" not in caplog.text
+    assert "hello from start" in (site.root.log / "output/registry.log").read_text()
     assert finished(runner, inbox, ActionVerb.VERIFY, 2).avail is Avail.UP
     event = finished(runner, inbox, ActionVerb.STOP, 3)
     assert (event.outcome, event.avail) == (ActionResult.DONE, Avail.DOWN)

@@ -18,7 +18,7 @@ from opensvc_hb.core.model.events import CommandGiven, OrderGiven
 from opensvc_hb.core.model.standby import Stage
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.daemon.access.connection import PeerCredentials
-from opensvc_hb.daemon.access.rights import READ_BIT, ROOT_ONLY, AccessRights, restrict_access
+from opensvc_hb.daemon.access.rights import READ_BIT, ROOT_ONLY, AccessRights, is_reader, restrict_access
 from opensvc_hb.daemon.control.answers import _COMMANDS, NAMES_MAX, RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal.writer import JournalWriter
@@ -75,7 +75,7 @@ def handled(request, peer=ROOT, rights=ROOT_ONLY):
         (AccessRights(LOOKS, ACTS), LOOKS, ["0", "5"]),
         (AccessRights(LOOKS, ACTS), ACTS, ["0", "8"]),
         (AccessRights(LOOKS, ACTS), OTHER, ["kept out"] * 2),
-        (AccessRights(LOOKS), LOOKS, ["0", "8"]),
+        (AccessRights(LOOKS), LOOKS, ["0", "5"]),
         (AccessRights(admin_group=ACTS), ACTS, ["0", "8"]),
         (AccessRights(admin_group=ACTS), LOOKS, ["kept out"] * 2),
         (ROOT_ONLY, LOOKS, ["kept out"] * 2),
@@ -103,6 +103,17 @@ def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder
     finally:
         server.close()
     assert finished.stdout.splitlines() == met, finished.stderr
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("groups", "may_read"), [((), False), ((LOOKS,), False), ((65534,), True), ((LOOKS, 65534), True)]
+)
+def test_readers_of_the_page_are_those_of_the_journal(folder, groups, may_read):
+    (folder / "journal").touch()
+    restrict_access(folder / "journal", groups, READ_BIT)
+    assert is_reader(65534, folder / "journal") is may_read
+    assert not is_reader(65534, folder / "missing")
 
 
 def test_connected_user_loses_revoked_rights_at_next_request():

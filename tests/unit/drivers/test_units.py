@@ -505,7 +505,8 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     resource = unit("app#1", converted(unit, unit="nowhere", check="/bin/true"), driver_context)
     resource.belongings.graph = UnitGraph(FakeSystemd(tmp_path, {"nowhere.service": {}}).run)
     assert [resource.status(), resource.status()] == [Status.UP, Status.DOWN]
-    assert "connection refused" in resource.messages[0]
+    assert resource.messages == ["it runs, and its check ends with 7"]
+    assert "connection refused" in (tmp_path / "var/log/opensvc/output/svc1.log").read_text()
     done = []
     monkeypatch.setattr(external_manager, "stop", lambda *_: done.append("stop"))
     monkeypatch.setattr(external_manager, "start", lambda *_: done.append("start"))
@@ -588,7 +589,7 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
     assert manager in report.detail
 
 
-def test_alarm_about_a_failed_unit_quotes_its_last_line(tmp_path):
+def test_alarm_about_a_failed_unit_names_its_journal_and_quotes_nothing(tmp_path):
     def run(argv, _limit_s):
         failed = "LoadState=loaded\nActiveState=failed\nResult=exit-code\n"
         return CommandResult(argv, 0, "FATAL: no licence\n" if argv[0] == "journalctl" else failed, "")
@@ -603,7 +604,7 @@ def test_alarm_about_a_failed_unit_quotes_its_last_line(tmp_path):
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
     [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
-    assert report.detail.endswith("FATAL: no licence")
+    assert report.detail.endswith("see journalctl -u nowhere.service")
 
 
 @pytest.mark.parametrize("is_started", [False, True])
@@ -671,31 +672,21 @@ def test_failed_start_explains_the_result_of_systemd(result, exit_status, explan
         Unit("db.service", run).order_start(LIMIT_S)
     assert str(failure.value) == (
         f"systemctl start db.service: it failed with the result '{result}'{explanation}; "
-        "its last log line: no such port; see: journalctl -u db.service"
+        "see: journalctl -u db.service"
     )
 
 
 @pytest.mark.parametrize(
-    ("state", "is_quoted", "is_limited"),
+    ("state", "has_died"),
     [
-        ("ActiveState=failed", True, False),
-        ("ActiveState=activating\nSubState=auto-restart", True, False),
-        ("ActiveState=active\nNRestarts=1\nRestart=always", True, True),
-        ("ActiveState=active\nNRestarts=0\nRestart=always", False, False),
-        ("ActiveState=inactive", False, False),
+        ("ActiveState=failed", True),
+        ("ActiveState=activating\nSubState=auto-restart", True),
+        ("ActiveState=active\nNRestarts=1\nRestart=always", True),
+        ("ActiveState=active\nNRestarts=0\nRestart=always", False),
+        ("ActiveState=inactive", False),
     ],
 )
-def test_last_line_of_a_program_that_has_died_is_quoted_without_a_password(state, is_quoted, is_limited):
-    journal_calls = []
-
-    def run(argv, _limit_s):
-        if argv[0] != "journalctl":
-            return CommandResult(argv, 0, state, "")
-        journal_calls.append(" ".join(argv))
-        return CommandResult(argv, 0, "no login with password=hunter22\n", "")
-
-    unit = Unit("db.service", run)
+def test_journal_of_a_program_that_has_died_is_named(state, has_died):
+    unit = Unit("db.service", lambda argv, _limit_s: CommandResult(argv, 0, state, ""))
     unit.query()
-    expected = "see journalctl -u db.service; its last line before it ended: no login with password=***"
-    assert unit.last_failure(within_s=float("inf")) == (expected if is_quoted else None)
-    assert ["--until=" in call for call in journal_calls] == [is_limited] * is_quoted
+    assert unit.last_failure(within_s=float("inf")) == ("see journalctl -u db.service" if has_died else None)

@@ -556,18 +556,13 @@ def test_new_guardian_can_stop_services_it_inherited(site):
     wait_for(site.stops, "the stop action of the guardian")
 
 
-def test_guardian_of_another_release_is_accepted_if_the_files_have_no_other_and_gets_no_notice(
-    site, monkeypatch
-):
+def test_guardian_of_another_release_is_accepted_if_the_files_have_no_other(site, monkeypatch):
     """The package has been unpacked, and the daemon has not been restarted yet."""
     monkeypatch.setattr(supervisor, "installation_id", lambda: "another release")
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     daemon.confirmed("svc1")
-    lines = []
-    monkeypatch.setattr(daemon.guardian, "_send_line", lines.append)
-    daemon.guardian.leave_notice(None)
-    assert lines == []
+    assert daemon.guardian.start_refusal("svc1") == ""
 
 
 def older(site, first):

@@ -92,7 +92,7 @@ def _test_command(command: str, user: str) -> None:
     alarm.update(alarm="notify-test", severity="warning", id=f"test-{test_record.wall}", attempt=1, dropped=0)
     for event in (alarm, {**summary_of([alarm]), "id": f"{alarm['id']}-summary"}):
         request = Request("", "", 0, ActionVerb.NOTIFY, LIMIT_S, user=user, command=command, event=event)
-        problem = run_notify_command(request)
+        problem = run_notify_command(request, shows_output=True)
         if problem:
             raise HbError(f"{command}: {problem}")
 

@@ -16,6 +16,7 @@ import ssl
 import sys
 import time
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from functools import partial
 from pathlib import Path
 from typing import Optional
 
@@ -27,7 +28,7 @@ from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
 from opensvc_hb.cli.hbmgr.web.orders import Orders
 from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
-from opensvc_hb.daemon.access.rights import BUTTONS_GROUP, WEB_USER
+from opensvc_hb.daemon.access.rights import BUTTONS_GROUP, WEB_USER, is_reader
 from opensvc_hb.daemon.journal.histories import local_histories
 from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics_text
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvocation
@@ -112,8 +113,11 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.buttons and tls_context is None and not is_loopback(address[0]):
         raise WrongInvocation("web --buttons: the network could read the password: --certificate FILE")
     actions = Orders(root).actions if options.buttons else None
+    may_read = partial(is_reader, path=root.log / "hb.journal")  # follows a reload, and outlasts the daemon
     try:
-        server = WebServer(address, build_pages(root, options.buttons), password, tls_context, actions)
+        server = WebServer(
+            address, build_pages(root, options.buttons), password, tls_context, actions, may_read
+        )
     except OSError as error:
         raise CannotServe(f"web --listen {listen}: {error.strerror or error}") from error
     _drop_root(options.buttons)

@@ -16,6 +16,7 @@ import contextlib
 import hmac
 import ipaddress
 import json
+import os
 import socket
 import socketserver
 import ssl
@@ -27,6 +28,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Callable, Mapping, NamedTuple, Optional
 
 from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.linux.network.listeners import client_uid
 
 # A page may load resources only from this server, and inline scripts are forbidden.
 CONTENT_POLICY = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'"
@@ -70,11 +72,13 @@ class WebServer(ThreadingHTTPServer):
         password: str = "",  # the HTTP basic auth password, for any user name; "" for none
         context: Optional[ssl.SSLContext] = None,  # the TLS settings; None for plain HTTP
         actions: Optional[Mapping[str, Action]] = None,  # by URL path; None for a server that only reads
+        may_read: Callable[[int], bool] = lambda uid: uid == os.geteuid(),  # without a password
     ) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self.guard = PasswordGuard(password) if password else None
         self.context = context
         self.actions = actions
+        self.may_read = may_read
         self._pages = {path: _CachedPage(page) for path, page in pages.items()}
         self._connection_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _RequestHandler)
@@ -231,6 +235,10 @@ class _RequestHandler(BaseHTTPRequestHandler):
         if not is_loopback(_host_of(self.headers.get("Host", ""))):
             # Reject other host names: by DNS rebinding, another site could read this page in a browser.
             return Answer(HTTPStatus.FORBIDDEN, "Without a password this server is called localhost.\n")
+        uid = client_uid(self.client_address[:2], self.connection.getsockname()[:2])
+        if uid is None or not self.server.may_read(uid):
+            text = "Without a password this page is for root and control_group (hb.conf).\n"
+            return Answer(HTTPStatus.FORBIDDEN, text)
         return None
 
     def _send_answer(self, answer: Answer) -> None:

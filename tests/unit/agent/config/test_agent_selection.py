@@ -73,10 +73,9 @@ def test_failing_blocking_trigger_script_aborts_the_action(site):
     assert do(site, "start", before) == 1
     assert site.journal == ["start ip#1", "stop ip#1"]
     log = site.log
-    assert log[:3] == [
+    assert log[:2] == [
         "INFO SVC.FS#1 exec trigger bad",
-        "ERROR SVC.FS#1 blocking_pre_start exited with 1: said",
-        "ERROR SVC.FS#1 stderr: said",
+        "ERROR SVC.FS#1 blocking_pre_start: bad exited with 1; see hbmgr logs svc",
     ]
     assert "ERROR SVC 'start' action stopped on execution error" in log
     assert do(site, "start", before.replace("pre", "post")) == 1

@@ -2,6 +2,7 @@
 
 import base64
 import http.client
+import os
 import re
 import socket
 import ssl
@@ -52,6 +53,21 @@ def serve():
     for server in servers:
         server.shutdown()
         server.server_close()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
+def test_page_without_a_password_refuses_another_local_user(serve):
+    ask = serve()
+    os.seteuid(65534)
+    try:
+        client = socket.socket()
+    finally:
+        os.seteuid(0)
+    with client:
+        client.connect(ask.address)
+        client.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        assert client.recv(100).startswith(b"HTTP/1.0 403")
+    assert ask()[0] == 200
 
 
 def basic(password):

@@ -11,8 +11,8 @@ LOGGED = "start done in 0:00:01.010190 - ret 3 - logs in /var/tmp/opensvc/svc_sh
     ("detail", "cause"),
     [
         (
-            f"exit status 1: SHOP.APP:WORKERS#W2 {LOGGED}, which ends with: FATAL: port 8080 is in use",
-            "app#w2: start exited with 3: FATAL: port 8080 is in use, see /var/tmp/opensvc/svc_shop_w2.log",
+            f"exit status 1: SHOP.APP:WORKERS#W2 {LOGGED}",
+            "app#w2: start exited with 3, see /var/tmp/opensvc/svc_shop_w2.log",
         ),
         (
             f"exit status 1: SHOP.EXAMPLE.COM.APP#W2 {LOGGED}",

@@ -90,7 +90,7 @@ def test_only_the_log_has_what_a_failed_script_quotes(tmp_path) -> None:
     logged: list[str] = []
     argv = ["/bin/sh", "-c", """echo "cannot parse 'Marker'"; exit 3"""]
     result = run_program(argv, tmp_path / "output", logged.append)
-    assert result.errors == ("/bin/sh exited with 3, and said last: cannot parse '***'",)
+    assert result.errors == ("/bin/sh exited with 3",)
     assert logged == ["cannot parse 'Marker'"]
 
 
