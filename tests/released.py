@@ -24,7 +24,7 @@ VERSION_0_6 = "52bba97a"
 VERSION_0_7 = "e3b1bd80"
 BEFORE_LAST = VERSION_0_7
 LAST = "f0792d94"
-"""The newest one, from which most clusters are upgraded."""
+"""The newest one, from which clusters are upgraded."""
 RELEASES = (
     COMMIT,
     LATER,
@@ -37,9 +37,7 @@ RELEASES = (
     VERSION_0_7,
     LAST,
 )
-"""What each of them promised holds."""
-OLDEST_AND_NEWEST = (COMMIT[:7], LAST)
-LAST_TWO = (BEFORE_LAST, LAST)
+"""Their stored data still open. Only the last one forms a cluster with today's tree."""
 REPORTED_VERSIONS = {
     FIRST_WITH_VERSION: "0.3.0",
     VERSION_0_4: "0.4.0",

@@ -1,7 +1,7 @@
 """Nodes of today's simulated world that decide by the core of release 0.7.0, 0.6.0 or 0.5.0.
 
 Those cores have today's names, so records are translated by them. A field that the other side lacks is left
-out, as on the wire and in the files. `released_core` does the same for the first release.
+out, as on the wire and in the files.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ import contextlib
 import dataclasses
 import enum
 import importlib
+import sys
 from functools import cache
 from typing import NamedTuple
 
 from opensvc_hb.core.model import events, node_state
 from opensvc_hb.core.model.guardian_schedule import RECHECK_S
 from opensvc_hb.sim.cluster import inboxes
+from tests.released import LAST as LAST_COMMIT
 
 TODAY = "opensvc_hb"
 
@@ -26,12 +28,22 @@ class Release(NamedTuple):
     heeds_promises: bool  # whether its slot says that it obeys each restart promise
 
 
-LAST = Release("e3b1bd80", "last_hb", heeds_promises=True)
+LAST = Release(LAST_COMMIT, "last_hb", heeds_promises=True)
 RELEASE_0_6 = Release("52bba97a", "hb_0_6", heeds_promises=True)
 RELEASE_0_5 = Release("47421736", "hb_0_5", heeds_promises=False)
 RELEASES = (LAST, RELEASE_0_6, RELEASE_0_5)
 # Today's records need these fields, which 0.6.0 lacks. The world only asks whether a recheck is under way.
 _NEW_FIELDS = {node_state.Recheck: {"limit_s": RECHECK_S, "peers": {}, "waived": frozenset()}}
+
+
+def lay_out(source, folder, package):
+    """Put the core of a release into a package of its own below a folder, which is then imported from."""
+    for path in [*(source / "opensvc_hb/core").rglob("*.py"), source / "opensvc_hb/errors.py"]:
+        made = folder / package / path.relative_to(source / "opensvc_hb")
+        made.parent.mkdir(parents=True, exist_ok=True)
+        made.write_text(path.read_text(encoding="utf-8").replace("opensvc_hb", package), encoding="utf-8")
+    (folder / package / "__init__.py").touch()
+    sys.path.insert(0, str(folder))
 
 
 @cache

@@ -40,8 +40,7 @@ def learn_peer_orders(turn: Turn, _event: object) -> None:
     """Take the newer orders of the peers; call off the standby of a node that cannot obey."""
     for peer in turn.peers.values():
         adopt_orders(turn, peer.standby)
-        is_old = not peer.standby and turn.state.standby and _has_read(turn, peer)  # the peer lacks standby
-        if (is_old or peer.is_openha) and turn.state.in_standby(peer.node):
+        if peer.is_openha and turn.state.in_standby(peer.node):
             why = "its program knows no standby: upgrade it, or run hbmgr leave there"
             _apply(turn, order_for(turn.state.standby, peer.node)._replace(stage=Stage.REFUSED, reason=why))
 

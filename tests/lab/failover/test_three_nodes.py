@@ -71,7 +71,7 @@ def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_u
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2, n3 = lab.nodes
     if was_upgraded:
-        source = released.unpack(lab.workdir / "released", released.LATER)
+        source = released.unpack(lab.workdir / "released", released.LAST)
         for node in (n1, n2):
             node.runs_from(released.install(source, lab.workdir / f"{node.name}-installed"))
     whole = {name: (n1.root / "etc/opensvc/hb" / name).read_text() for name in ("nodes", "monitor")}

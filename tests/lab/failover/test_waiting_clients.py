@@ -16,7 +16,6 @@ import uuid
 import pytest
 
 from opensvc_hb.linux.network.sockets import TcpState, destroy, tcp_sockets
-from tests import released
 from tests.lab.docker_node import DockerNodes, write_image
 from tests.lab.lab_config import ProbeService
 from tests.lab.machine import Machine
@@ -246,15 +245,3 @@ def test_clients_of_a_port_that_docker_publishes_are_reset_after_a_power_cut(lab
         for node in lab.nodes:
             node.kill()
         docker.close()
-
-
-def test_release_that_knows_no_list_of_clients_is_not_disturbed_by_one(lab, client, source_of):
-    n1, n2 = lab.nodes
-    n2.runs_from(released.install(source_of("7b56ebec"), lab.workdir / "installed"))
-    start_web(lab)
-    group = Waiters(lab, client, (IPV4, IPV4_PORT), count=2000)
-    lab.hold(lambda: group.process.running, LISTED_AFTER_S, "the clients wait")
-    n1.hbmgr("switch", "web").check()
-    assert greeting(client, (IPV4, IPV4_PORT)) == "n2"
-    assert [link for link in n2.status()["links"] if any(link["rejected"].values())] == []
-    assert "Traceback" not in n2.log_path.read_text()

@@ -27,22 +27,18 @@ STATES = f"{HBMGR} status | grep ^web | tr -s ' '"
 DAEMON_PID = "systemctl show --value --property MainPID opensvc-hb"
 
 
-@pytest.fixture(params=[released.PREVIOUS, *released.LAST_TWO])
-def systems(workdir, needs_root, source_of, request):
-    """Two systems with a release, installed as its own page describes; today's wheel lies ready."""
+@pytest.fixture
+def systems(workdir, needs_root, source_of):
+    """Two systems with the last release, installed as its own page describes; today's wheel lies ready."""
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {NEEDS}")
     subprocess.run([released.TOP / "packaging/copy-tree", workdir / "today"], check=True)
-    released.unpack(workdir / "release", request.param)
+    released.unpack(workdir / "release", released.LAST)
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
     for name in ("release", "today"):
         subprocess.run([*build, "--wheel-dir", first.root / name, workdir / name], check=True)
-    [page] = (source_of(request.param) / "docs").rglob("install.md")  # 0.7.0 has moved it
-    by_hand = (
-        page.read_text().partition("pip install '.[fencing]'\n")[2].partition("systemctl daemon-reload")[0]
-    )
-    if request.param != released.PREVIOUS:
-        by_hand = by_hand.partition("\n")[0]  # hbmgr install
+    page = source_of(released.LAST) / "docs/2-setup/install.md"
+    by_hand = page.read_text().partition("pip install '.[fencing]'\n")[2].partition("\n")[0]  # hbmgr install
     for name, text in {
         "by-hand": by_hand,
         "etc/opensvc/hb/nodes": "n1\nn2\n",

@@ -19,7 +19,7 @@ from tests.lab.lease_scene import assert_handed_over, guardian_log, guardian_pid
 
 pytestmark = pytest.mark.lab
 
-FIRST, LAST = released.OLDEST_AND_NEWEST
+LAST = released.LAST
 TIMEOUT_S = 3.0
 LONG_TIMEOUT_S = 8.0
 """The guardian's stop action has 0.1 T before it kills: an interpreter and a script, on a loaded machine."""
@@ -63,6 +63,10 @@ def ask_as_the_page_says(lab):
         yield node.machine.run(argv, PYTHONPATH=place).check().out
 
 
+def alarm_ids(node):
+    return [alarm["id"] for alarm in node.status()["alarms"]]
+
+
 def frozen_idle(node):
     """Who froze the service idle on this node, when, and why."""
     return node.status()["services"]["idle"]["instances"][node.name]["frozen"]
@@ -70,24 +74,18 @@ def frozen_idle(node):
 
 @pytest.mark.main_promise
 @pytest.mark.parametrize(
-    ("release", "old", "protocol"),
+    ("old", "protocol"),
     [
-        (LAST, "n2", "native"),
-        pytest.param(FIRST, "n1", "native", marks=pytest.mark.nightly),
-        pytest.param(FIRST, "n2", "native", marks=pytest.mark.nightly),
-        pytest.param(LAST, "n1", "native", marks=pytest.mark.nightly),
-        pytest.param(released.BEFORE_LAST, "n2", "native", marks=pytest.mark.nightly),
-        pytest.param(released.VERSION_0_4, "n2", "native", marks=pytest.mark.nightly),
-        pytest.param(released.FIRST_WITH_VERSION, "n2", "native", marks=pytest.mark.nightly),
-        pytest.param(released.PREVIOUS, "n2", "native", marks=pytest.mark.nightly),
-        pytest.param(FIRST, "n1", "both", marks=pytest.mark.nightly),
+        ("n2", "native"),
+        pytest.param("n1", "native", marks=pytest.mark.nightly),
+        pytest.param("n1", "both", marks=pytest.mark.nightly),
     ],
 )
 def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_other(
-    lab, source_of, release, old, protocol
+    lab, source_of, old, protocol
 ):
     n1, n2 = lab.nodes
-    lab.node(old).runs_from(released.install(source_of(release), lab.workdir / "installed"))
+    lab.node(old).runs_from(released.install(source_of(LAST), lab.workdir / "installed"))
     lab.configure(TIMEOUT_S, [ProbeService("web")], more=f"protocol = {protocol}\n")
     if protocol != "native":
         for node in lab.nodes:
@@ -97,13 +95,9 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link is up, both ways")
     assert all("'state': 'STARTED'" in answer for answer in ask_as_the_page_says(lab))
     today = lab.peer_of(old)
-    note = (
-        f"the versions differ: {today.name} runs {__version__}, {old} runs {released.shown_version(release)}"
-    )
+    note = f"the versions differ: {today.name} runs {__version__}, {old} runs {released.shown_version(LAST)}"
     lab.wait(lambda: any(text.startswith(note) for text in today.status()["notes"]), note)
-    if release not in released.REPORTED_VERSIONS:
-        refused = today.hbmgr("drill", "web", "--yes")
-        assert (refused.status, f"{old} runs 0.2.0 or older" in refused.err) == (5, True), refused
+    assert "peer-too-old" not in alarm_ids(today)
     n1.hbmgr("switch", "web").check()
     lab.wait_state("n2", "web", "STARTED")
     n2.hbmgr("switch", "web").check()
@@ -120,39 +114,23 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
 
 
 @pytest.mark.nightly
-def test_guardian_process_of_previous_release_kills_unstoppable_services_when_node_leaves(
-    lab, released_source
-):
-    n1 = lab.node("n1")
-    n1.runs_from(released.install(released_source, lab.workdir / "installed"))
-    lab.configure(LONG_TIMEOUT_S, [ProbeService("web", stubborn=True)], more="leave_within = 1\n")
+@pytest.mark.parametrize("release", [released.COMMIT[:7], released.BEFORE_LAST])
+def test_node_of_an_older_release_gets_one_alarm_and_keeps_its_service(lab, source_of, release):
+    n1, n2 = lab.nodes
+    n1.runs_from(released.install(source_of(release), lab.workdir / "installed"))
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
-    begun_at = now()
-    assert n1.hbmgr("leave").status == 1
-    done_at = now()
-    wait_for_takeover(lab, LONG_TIMEOUT_S)
-    assert_handed_over(lab, LONG_TIMEOUT_S, begun_at, done_at)
-    assert "kills" in guardian_log(n1)
+    lab.wait(lambda: alarm_ids(n2) == ["peer-too-old"], "n2 has only that alarm")
+    lab.hold(lambda: n2.status()["peers"]["n1"]["liveness"] == "alive", 2 * TIMEOUT_S, "n1 counts as alive")
+    assert [span.node for span in lab.spans("web")] == ["n1"]
 
 
-@pytest.mark.parametrize(
-    ("release", "number"),
-    [
-        (LAST, signal.SIGKILL),
-        pytest.param(FIRST, signal.SIGTERM, marks=pytest.mark.nightly),
-        pytest.param(FIRST, signal.SIGKILL, marks=pytest.mark.nightly),
-        pytest.param(released.PREVIOUS, signal.SIGKILL, marks=pytest.mark.nightly),
-        pytest.param(released.FIRST_WITH_VERSION, signal.SIGKILL, marks=pytest.mark.nightly),
-        pytest.param(released.BEFORE_LAST, signal.SIGKILL, marks=pytest.mark.nightly),
-        pytest.param(released.VERSION_0_4, signal.SIGKILL, marks=pytest.mark.nightly),
-        pytest.param(LAST, signal.SIGTERM, marks=pytest.mark.nightly),
-    ],
-)
-def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, release, number):
+@pytest.mark.parametrize("number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.nightly)])
+def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, number):
     n1, n2 = lab.nodes
     for node in lab.nodes:
-        node.runs_from(released.install(source_of(release), lab.workdir / f"{node.name}-installed"))
+        node.runs_from(released.install(source_of(LAST), lab.workdir / f"{node.name}-installed"))
     lab.configure(UPGRADE_TIMEOUT_S, [ProbeService("web"), ProbeService("idle")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -165,8 +143,7 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
 
     released.install(released.TOP, lab.workdir / "n1-installed")
     page = " ".join(n1.hbmgr("status").out.split())
-    running = released.REPORTED_VERSIONS.get(release, "an older version")
-    assert f"the daemon runs {running}" in page
+    assert f"the daemon runs {released.shown_version(LAST)}" in page
     assert "all is well" not in page
     refused = n1.hbmgr("switch", "web")
     assert (refused.status, "nothing was stopped" in refused.err) == (5, True), refused
@@ -192,12 +169,11 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", released.OLDEST_AND_NEWEST)
 @pytest.mark.parametrize("guards", ["release", "today"])
-def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, release, guards):
+def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, guards):
     n1 = lab.node("n1")
     installed = lab.workdir / "installed"
-    n1.runs_from(released.install(source_of(release), installed))
+    n1.runs_from(released.install(source_of(LAST), installed))
     lab.configure(COMPILING_TIMEOUT_S, [ProbeService("web", stubborn=guards == "today")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -216,10 +192,10 @@ def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, rele
 
 
 @pytest.mark.nightly
-def test_service_start_in_progress_continues_through_upgrade(lab, released_source):
+def test_service_start_in_progress_continues_through_upgrade(lab, source_of):
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
-    n1.runs_from(released.install(released_source, installed))
+    n1.runs_from(released.install(source_of(LAST), installed))
     lab.configure(UPGRADE_TIMEOUT_S, [ProbeService("web", start_takes_s=6.0)])
     lab.start_daemons()
     lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")
@@ -234,8 +210,7 @@ def test_service_start_in_progress_continues_through_upgrade(lab, released_sourc
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", released.OLDEST_AND_NEWEST)
-def test_downgrade_keeps_services_running(lab, source_of, release):
+def test_downgrade_keeps_services_running(lab, source_of):
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(released.TOP, installed))
@@ -243,7 +218,7 @@ def test_downgrade_keeps_services_running(lab, source_of, release):
     lab.start_daemons()
     lab.hand_over("web")
     guardian = guardian_pid(n1)
-    released.install(source_of(release), installed)
+    released.install(source_of(LAST), installed)
     assert n1.stop_daemon() == 0
     n1.start_daemon()
     lab.wait_state("n1", "web", "STARTED")

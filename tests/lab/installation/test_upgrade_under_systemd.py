@@ -49,18 +49,12 @@ PAGE_PID = "systemctl show --value --property MainPID opensvc-hb-web"
 SYNC = "systemctl start opensvc-hb-sync; journalctl --quiet --output cat --unit opensvc-hb-sync"
 
 
-@pytest.fixture(params=released.OLDEST_AND_NEWEST)
-def release(request):
-    """The commit that the nodes are upgraded from."""
-    return request.param
-
-
 @pytest.fixture
-def pair(workdir, needs_root, source_of, release):
+def pair(workdir, needs_root, source_of):
     """A release on both nodes, and a service; today's packages lie ready."""
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
-    for name, tree in (("release", source_of(release)), ("today", released.TOP)):
+    for name, tree in (("release", source_of(released.LAST)), ("today", released.TOP)):
         put_debs(first.root / name, tree)
     first.run("rm --force /release/*-openha_* && dpkg --install /release/*.deb")
     etc = first.root / "etc/opensvc"
@@ -105,7 +99,6 @@ def must_refuse_removal_without_daemon(node):
     assert node.run("/srv/web status && cat /run/web.pid") == process
 
 
-@pytest.mark.parametrize("release", [released.LAST])
 def test_package_removal_keeps_a_service_running_whose_freeze_the_peer_has_acknowledged(pair):
     n1, n2 = pair
     for node in pair:
@@ -122,7 +115,7 @@ def test_package_removal_keeps_a_service_running_whose_freeze_the_peer_has_ackno
     assert n1.run("/srv/web status && cat /run/web.pid") == process
 
 
-def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair, release):
+def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair):
     n1, n2 = pair
     n2.wait(STATES, "FROZEN_STOP   FROZEN_STOP")
     n1.run("hbmgr unfreeze web")
@@ -131,8 +124,7 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     n1.wait(STATES, "STARTED       STOPPED")
     process = n1.run("cat /run/web.pid")
     assert __version__ not in n1.run("hbmgr --version")
-    if release == released.LAST:  # the first release has no page
-        n1.run("systemctl start opensvc-hb-web")
+    n1.run("systemctl start opensvc-hb-web")
     old_page = n1.run(PAGE_PID)
 
     for node in (n1, n2):
@@ -141,14 +133,12 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
         assert node.run("cat /etc/opensvc/hb/hb.conf") == SETTINGS
         for each in (n1, n2):
             each.wait(STATES, "STARTED       STOPPED")
-        if release == released.LAST:  # the first release has no playbook
-            run_steps_after_upgrade(node)
+        run_steps_after_upgrade(node)
         assert n1.run("/srv/web status && cat /run/web.pid") == process
         if node is n1:
-            versions = f"n1 runs {__version__}, n2 runs {released.shown_version(release)}"
+            versions = f"n1 runs {__version__}, n2 runs {released.shown_version(released.LAST)}"
             n1.wait("hbmgr status", f"the versions differ: {versions}")
-    if release == released.LAST:
-        assert n1.run(PAGE_PID) not in (old_page, "0\n"), "the page's server must run the new program"
+    assert n1.run(PAGE_PID) not in (old_page, "0\n"), "the page's server must run the new program"
     assert n2.run(PAGE_PID) == "0\n", "an upgrade starts no page that was off"
     n1.wait("hbmgr status | grep -q 'versions differ' || echo same", "same")
     assert "STOPPED -> STARTING" not in n2.run("hbmgr events web --all")

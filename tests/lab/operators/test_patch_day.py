@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests import released
 from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 RING = {"a": ("n1", "n2", "n3"), "b": ("n2", "n3", "n1"), "c": ("n3", "n1")}
 TIMEOUT_S = 3.0
-BEFORE_STANDBY = "66a4db5f"
 
 
 def places(lab):
@@ -52,19 +50,3 @@ def test_rolling_maintenance_raises_no_alarm_and_returns_services_to_preferred_n
         lab.wait(lambda: places(lab) == home, "each service is on its first node", 30)
         is_quiet(lab.nodes)
     assert lab.overlaps() == [], lab.report()
-
-
-def test_node_of_previous_release_takes_over_services_but_refuses_standby_mode(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    n1, n2 = lab.nodes
-    source = released.unpack(lab.workdir / "released", BEFORE_STANDBY)
-    n2.runs_from(released.install(source, lab.workdir / "installed"))
-    lab.start_daemons()
-    lab.hand_over("web")
-    refused = n1.hbmgr("standby", "n2")
-    assert (refused.status, "knows no standby" in refused.err) == (5, True)
-    assert "the program on n2 knows no standby" in n1.hbmgr("standby").check().out
-    assert n2.state("web") == "STARTED"
-    assert "it is in standby" in n2.hbmgr("switch", "web").err
-    n1.hbmgr("online").check()
-    n2.hbmgr("switch", "web").check()

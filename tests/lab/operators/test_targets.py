@@ -8,7 +8,6 @@ import sys
 
 import pytest
 
-from tests import released
 from tests.lab.lab import LIMIT_S
 from tests.lab.lab_config import ProbeService
 from tests.lab.programs.probe_service import lock_holder, lock_path
@@ -67,27 +66,6 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
     assert asked.wait(LIMIT_S) == 0, marker.read_text()
     assert "web: FROZEN_STOP: the service's target is off: it stops here" in marker.read_text()
     assert not lab.living("web")
-
-
-@pytest.mark.nightly
-def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab, released_source):
-    n1, n2 = lab.nodes
-    n2.runs_from(released.install(released_source, lab.workdir / "installed"))
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-    output = n1.hbmgr("off", "web", "--reason", "x" * 300).check().out
-    assert "n2 has a program that knows no such word" in output
-    lab.hold(lambda: not lab.living("web"), 2 * TIMEOUT_S, "n2 leaves it alone")
-    lab.wait_states(n2, "web", {"n1": "FORCE_STOP", "n2": "STOPPED"})
-    assert not [link for link in n2.hbmgr("links", "--format", "json").json() if link["rejected"]]
-    n2.hbmgr("freeze-stop", "web").check()
-    assert "n2 has it frozen, and a program that knows no such word" in n1.hbmgr("on", "web").check().out
-    n2.hbmgr("unfreeze", "web").check()
-    lab.wait(lambda: n2.states("web")["n1"] == "STARTED", "n2 hears it")
-    n1.kill()
-    lab.wait_state("n2", "web", "STARTED")
-    assert lab.overlaps() == []
 
 
 def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab):

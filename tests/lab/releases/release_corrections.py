@@ -21,21 +21,8 @@ class Correction(NamedTuple):
     change: str
 
 
-_LOSSY_COPY = "a copy that a takeover could not use in full counted as well"
-_LOSSY_STATES = "copy is incomplete|database is copied"
-_SINCE_0_7 = (
-    Correction(_LOSSY_COPY, _LOSSY_STATES, "hbmgr health .*", ".*"),
-    # The warning is advisory, so these commands keep their exit codes.
-    Correction(_LOSSY_COPY, _LOSSY_STATES, "hbmgr (check|status|metrics).*", "(?!exit:).*"),
-    Correction(
-        "the advice was a copy to a dead node",
-        "node dead",
-        "hbmgr status .*",
-        r"json\.findings\[\]\.fix\.words\[\]: --force -s shop svcmgr syncnodes -> absent",
-    ),
-)
 CORRECTIONS: Mapping[str, Sequence[Correction]] = {  # by the release's commit
-    released.VERSION_0_6: _SINCE_0_7,
+    released.LAST: (),
 }
 
 

@@ -85,7 +85,7 @@ OTHER_QUERIES = {
 }
 
 
-@pytest.fixture(params=released.LAST_TWO)
+@pytest.fixture(params=[released.LAST])
 def clusters(request, workdir, needs_root, source_of):
     source = source_of(request.param)
     with (

@@ -60,7 +60,7 @@ ON_THE_NODE = {
 }
 
 
-@pytest.fixture(params=released.LAST_TWO)
+@pytest.fixture(params=[released.LAST])
 def clusters(request, workdir, needs_root, source_of):
     source = source_of(request.param)
     with (  # the folders name the control groups of the nodes, so no other test may have the same

@@ -93,7 +93,7 @@ def site(workdir, needs_root, request):
 
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
-@pytest.mark.parametrize("started_by", ["today", "66a4db5f"])
+@pytest.mark.parametrize("started_by", ["today", released.LAST])
 def test_process_spawned_by_external_process_manager_moves_with_its_service(site, started_by, tmp_path):
     n1, n2 = site.nodes
     site.boot(n1, n2)

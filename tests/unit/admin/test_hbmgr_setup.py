@@ -519,7 +519,7 @@ def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message,
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("releases")  # one process unpacks and compiles each, once
-@pytest.mark.parametrize("commit", released.RELEASES)
+@pytest.mark.parametrize("commit", [released.COMMIT, released.BEFORE_LAST, released.LAST])
 @pytest.mark.parametrize("step", [SurveyNode, FindParts, FindObstacles])
 def test_step_sent_to_node_of_older_release_names_both_versions(
     source_of, tmp_path, monkeypatch, commit, step
@@ -546,18 +546,10 @@ for line in sys.stdin:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("commit", "module", "function"),
-    [
-        ("47421736", "opensvc_hb.cli.hbmgr.provisioning.node_steps", "run_step"),
-        ("52bba97a", "opensvc_hb.admin.requests", "answer_other_node"),
-        ("e3b1bd80", "opensvc_hb.admin.requests", "answer_other_node"),
-    ],
-)
-def test_node_of_a_release_is_set_up_with_its_services(rebuilt, source_of, commit, module, function):
-    program = OLD_NODE.format(module=module, function=function)
+def test_node_of_the_last_release_is_set_up_with_its_services(rebuilt, source_of):
+    program = OLD_NODE.format(module="opensvc_hb.admin.requests", function="answer_other_node")
     argv = [sys.executable, "-c", program, str(rebuilt.roots["n2"].top)]
-    source = source_of(commit)
+    source = source_of(released.LAST)
     environment = {**os.environ, "PYTHONPATH": str(source)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(argv, cwd=source, env=environment, **pipes) as old:

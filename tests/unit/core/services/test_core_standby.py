@@ -7,7 +7,6 @@ import pytest
 from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
-from opensvc_hb.core.commands import standby_commands
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.stored_state import Stored
@@ -167,18 +166,6 @@ def test_service_found_running_on_standby_node_stays_with_alarm_until_it_can_mov
 
 def test_standby_of_unknown_node_is_refused():
     assert Cluster().order("deb9") == "NOT_RUNNING deb9: no such node (have deb1, deb2)"
-
-
-def test_node_of_older_release_refuses_standby_but_can_receive_services(monkeypatch):
-    """Such a node acknowledges a table, and ignores the orders in it."""
-    cluster, apply = Cluster(), standby_commands._apply
-    monkeypatch.setattr(
-        standby_commands, "_apply", lambda turn, *how: turn.config.node == "deb2" or apply(turn, *how)
-    )
-    assert "its program knows no standby" in cluster.order("deb2")
-    assert cluster.status("deb1")["standby"] == {}
-    assert "the program on deb2 knows no standby, and raises alarms" in cluster.order("deb1")
-    assert cluster.places() == ["deb2", "deb2"]
 
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
