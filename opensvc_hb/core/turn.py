@@ -233,7 +233,8 @@ class Turn:
             limit_s += 2 * copy.limit_s
         order = fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields)
         self.effects.append(order)
-        action = RunningAction(action_id, verb, purpose, ok_state, self.now, rid=order.rid)
+        is_late = verb is ActionVerb.STOP and purpose is Purpose.TARGET and not order.is_guarded
+        action = RunningAction(action_id, verb, purpose, ok_state, self.now, rid=order.rid, is_late=is_late)
         action = action if copy is None else replace(action, copies_to=copy.nodes)
         return self.put(replace(instance, action=action))
 
@@ -437,14 +438,16 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     """Return STOP; or VERIFY if the guardian's time for a stop of this instance is over."""
     # The guardian's time for a stop passes if the daemon was stalled or down. A later stop would run while
     # the peer may start the service, and might remove what belongs to the peer, such as an entry in a load
-    # balancer. The leftovers of a failed action may still be stopped on request.
+    # balancer. The leftovers of a failed action may still be stopped on request, unless the guardian
+    # waits for their disk: only the guardian's release drops the unwritten data.
     state = turn.state
     guard_orders = []
     peer_states = {peer.state_of(instance.service) for peer in turn.peers.values()}
     is_clean_failure = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
     if is_clean_failure and peer_states & {State.START_READY, State.STARTING}:
         return ActionVerb.VERIFY  # our heartbeats have already permitted the peer's start
-    is_guarded = purpose is Purpose.LEASE or instance.state in RUNS_OR_CHANGES
+    may_wait = turn.guard_order is not None and instance.service in turn.guard_order.may_wait
+    is_guarded = purpose is Purpose.LEASE or instance.state in RUNS_OR_CHANGES or may_wait
     if is_guarded and turn.guard_order is not None and instance.service in dict(turn.guard_order.services):
         guard_orders.append(turn.guard_order)
     if purpose is Purpose.LEASE and state.lease.until is not None:  # may end before the guardian's order

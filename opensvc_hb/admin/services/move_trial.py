@@ -7,7 +7,7 @@ arrive within a second.
 from __future__ import annotations
 
 import contextlib
-from typing import Callable, Collection, Optional, Sequence
+from typing import Collection, Optional, Sequence
 
 from opensvc_hb.admin.daemon import service_status
 from opensvc_hb.admin.services.move_outcome import POLL_S
@@ -17,13 +17,14 @@ from opensvc_hb.client import DaemonError
 from opensvc_hb.core.model.journal_entry import REVIVED, JournalRecord
 from opensvc_hb.core.reporting.history import UPGRADE_RULE
 from opensvc_hb.daemon.journal.reader import TAIL_BYTES, read_cluster_entries
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 
 TRIAL_S = 5.0
+_UNKNOWN_TEXT = "It is unknown whether the service has stayed up"
 
 
 class MoveTrial:
@@ -44,7 +45,7 @@ class MoveTrial:
             return f"{name} did not stay up on {node}: see hbmgr events {name}"
         return None
 
-    def watch(self, names: Optional[Sequence[str]], warn: Callable[[str], None]) -> list[str]:
+    def watch(self, names: Optional[Sequence[str]]) -> tuple[ExitCode, list[str]]:
         """Watch those of these services, or of all, that have moved and have a monitored program."""
         failures: list[str] = []
 
@@ -53,13 +54,15 @@ class MoveTrial:
             failures.extend(filter(None, (self.failure(status, name, node) for name, node in moves)))
             return bool(failures)
 
+        if not self._before:
+            return ExitCode.UNKNOWN, [f"{_UNKNOWN_TEXT}: the daemon had no status before the move"]
         try:
             moves = [(name, node) for name, node in self._moves(names) if self._monitored_programs(name)]
             if moves and wait_until(has_failed, TRIAL_S, POLL_S):
-                failures.append("To see what the cluster does about it: hbmgr status")
+                return ExitCode.FAILED, [*failures, "To see what the cluster does about it: hbmgr status"]
         except (HbError, DaemonError) as error:  # the daemon may have left after its answer
-            warn(f"It is unknown whether the service has stayed up: {error}")
-        return failures
+            return ExitCode.UNKNOWN, [f"{_UNKNOWN_TEXT}: {error}"]
+        return ExitCode.DONE, []
 
     def _moves(self, names: Optional[Sequence[str]]) -> list[tuple[str, str]]:
         """Return each service that runs on a new node, with that node."""

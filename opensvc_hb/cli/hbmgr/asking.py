@@ -6,7 +6,7 @@ import argparse
 import json
 import re
 import sys
-from typing import Callable, Mapping, Sequence, TextIO
+from typing import Callable, Mapping, Optional, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
@@ -16,6 +16,8 @@ from opensvc_hb.node.paths import Root
 COMMAND_INDENT = "    "  # a line that begins so is there to be pasted, and is never wrapped
 WIDTH = 80
 MIN_WIDTH = 50
+
+Watch = Callable[[], tuple[ExitCode, Sequence[str]]]  # returns the result, and the lines that explain it
 
 
 class NoCluster(HbError):
@@ -35,16 +37,15 @@ def send_order(
     options: argparse.Namespace,
     root: Root,
     message: Mapping[str, object],
-    find_failures: Callable[[], Sequence[str]] = tuple,
+    watch: Optional[Watch] = None,
 ) -> ExitCode:
-    """Send an order, wait for its end, and print the result; `find_failures` may still fail a done order."""
+    """Send an order, wait for its end, and print the result; `watch` may still fail a done order."""
     daemon_reply = query_daemon(root, message, COMMAND_LIMIT_S)
     exit_code = ExitCode(int(daemon_reply.get("code", 0 if daemon_reply.get("ok") else 1)))
     reply_text = str(daemon_reply.get("text") or daemon_reply.get("error") or "")
-    failures = find_failures() if exit_code is ExitCode.DONE else ()
-    if failures:
-        exit_code = ExitCode.FAILED
-        reply_text = "\n".join([reply_text.rstrip(), *failures])
+    if watch is not None and exit_code is ExitCode.DONE:
+        exit_code, lines = watch()
+        reply_text = "\n".join([reply_text, *lines])
     if options.format == "json":
         print_json({"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "text": reply_text})
     elif reply_text:

@@ -39,7 +39,7 @@ from opensvc_hb.cli.openha.view import services_view
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.model.states import State
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.managers.systemd_unit import Unit
@@ -234,7 +234,7 @@ class InitCommand(Command):
             answer = self.query({"request": "leave"}, COMMAND_LIMIT_S)
         except DaemonDown as error:
             return self.complain(error, code=0)
-        if not answer.get("ok"):
+        if not answer.get("ok") and answer.get("code") != ExitCode.UNKNOWN:  # unknown: it is already stopping
             return self.complain(answer.get("error") or answer.get("text"), code=ERROR)
         wait_until(lambda: daemon_pid(self.root) is None, ANSWER_LIMIT_S)
         return 0

@@ -342,11 +342,14 @@ def _has_just_joined_move(turn: Turn, instance: Instance) -> bool:
     return has_just_begun_stop and instance.switchover.rule_id == related_moves.GROUP_MOVE_RULE
 
 
-def _why_no_owner(turn: Turn, name: str) -> str:
-    for node, state in states_by_node(turn.current(), name).items():
+def _reply_without_owner(turn: Turn, instance: Instance) -> tuple[ExitCode, str]:
+    """Answer `giveback` of a service that no node reports as running. If it is off, nothing is to be done."""
+    states = states_by_node(turn.current(), instance.service)
+    for node, state in states.items():
         if state in TRANSITIONAL:
-            return f"it is {state.name} on {node}: try again when that has ended"
-    return "it runs on no node that is heard"
+            return ExitCode.REFUSED, f"it is {state.name} on {node}: try again when that has ended"
+    is_off = set(states.values()) == {State.FROZEN_STOP}
+    return ExitCode.DONE if is_off else ExitCode.FAILED, "it runs on no node that is heard"
 
 
 def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -359,7 +362,8 @@ def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> Non
     peer = remote_switch.running_peer(turn, name)
     owner = turn.config.node if instance.state in UP else "" if peer is None else peer.node
     if not owner:
-        turn.reply(event.command_id, ExitCode.DONE, f"{name}: {_why_no_owner(turn, name)}")
+        exit_code, text = _reply_without_owner(turn, instance)
+        turn.reply(event.command_id, exit_code, f"{name}: {text}")
         return
     state = turn.current()
     group = running_group(state, name, owner, with_leaders=False)

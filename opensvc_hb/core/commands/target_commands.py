@@ -70,7 +70,7 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
             reply_text = f"{name}: its target is {target_order.text}: hbmgr on {name} changes that"
             turn.reply(event.command_id, ExitCode.REFUSED, reply_text)
             return
-        elif not has_failed and not is_up:
+        elif not has_failed and not is_up and not node_states & TRANSITIONAL:
             turn.reply(event.command_id, ExitCode.DONE, f"{name}: nothing of it has failed")
             return
     target = TARGET_BY_VERB[event.verb]
@@ -119,7 +119,7 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         if reply is not None and _is_early_refusal(turn, name, waiter, reply):
             continue
         if reply is not None and waiter.verb is Verb.RETRY:
-            reply = _with_repeated_stop(instance, reply)
+            reply = _with_repeated_stops(turn, instance, waiter, reply)
         if reply is None and turn.now > waiter.deadline:
             hint = f"hbmgr events {name} shows why it fails"
             reply = ExitCode.TIMED_OUT, f"target {instance.target.state.value}, and still retried: {hint}"
@@ -135,14 +135,22 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         turn.put(replace(instance, pending=open_waiters))
 
 
-def _with_repeated_stop(instance: Instance, reply: _Reply) -> Optional[_Reply]:
-    """A retry is done only when its stop has succeeded here, even if the service runs on another node."""
+def _with_repeated_stops(turn: Turn, instance: Instance, waiter: Waiter, reply: _Reply) -> Optional[_Reply]:
+    """A retry is done only when its stop has succeeded on each node, even if the service runs on another."""
     exit_code, reply_text = reply
     if exit_code is not ExitCode.DONE:
         return reply
-    if instance.state is State.STOPPING:
+    name = instance.service
+    peers = rivals(turn.current(), instance)
+    states = {instance.state, *(peer.state_of(name) for peer in peers if peer.liveness is Liveness.ALIVE)}
+    if State.STOPPING in states or (State.UNKNOWN in states and turn.now < waiter.patient_until):
         return None
-    return (ExitCode.FAILED, reply_text) if instance.state is State.STOP_FAILED else reply
+    if State.STOP_FAILED in states:
+        return ExitCode.FAILED, reply_text
+    for peer in peers:
+        if peer.liveness is not Liveness.ALIVE and peer.state_of(name) in FAILED and not peer.confirmed_dead:
+            return ExitCode.UNKNOWN, f"{reply_text}; {peer.node}, where it has failed, does not answer"
+    return reply
 
 
 def _is_early_refusal(turn: Turn, name: str, waiter: Waiter, reply: _Reply) -> bool:

@@ -113,6 +113,7 @@ def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
         can_recheck,
         may_wait=replica_wait.waiting_services(state),
         starting=summary.starting_from_down,
+        ending_late=summary.ending_late,
     )
 
 

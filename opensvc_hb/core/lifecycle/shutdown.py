@@ -45,7 +45,8 @@ def on_stop(turn: Turn, event: DaemonStopping) -> None:
             turn.state,
             shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay),
         )
-        turn.reply(event.command_id, ExitCode.DONE, "already stopping")
+        text = "the daemon is already stopping, and the result is not known yet: see hbmgr status"
+        turn.reply(event.command_id, ExitCode.UNKNOWN, text)
         return
     # The last heartbeat needs all states known. After a stall, the services must first be permitted to go on.
     must_wait = turn.state.phase is Phase.VERIFYING or turn.state.lease.recheck is not None

@@ -133,6 +133,7 @@ class ArmGuardian:
     )
     may_wait: tuple[str, ...] = ()  # the services that need no reset for a suspended replica
     starting: tuple[str, ...] = ()  # the services that need no stop if their start has not begun
+    ending_late: tuple[str, ...] = ()  # the services whose stop an operator repeats after the deadlines
 
 
 @dataclass(frozen=True)

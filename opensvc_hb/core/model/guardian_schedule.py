@@ -93,6 +93,7 @@ class GuardOrder:
     can_recheck: bool = False
     may_wait: tuple[str, ...] = ()
     starting: tuple[str, ...] = ()
+    ending_late: tuple[str, ...] = ()
 
     @property
     def poll_s(self) -> float:
@@ -198,11 +199,13 @@ def can_release(remains: Observation) -> bool:
 def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observation]) -> frozenset[str]:
     """Return the services whose instances are proven to have stopped."""
     # A successful stop action is believed if nothing of the service is seen. Without a successful stop, all
-    # parts of the service must have been visible, and killed.
+    # parts of the service must have been visible, and killed. The stop of a retry does not undo that proof.
+    retried = () if memory.order is None else memory.order.ending_late
     return frozenset(
         service
         for service, remains in observations.items()
-        if not (remains.has_processes or remains.has_holdings or remains.is_stopping)
+        if not (remains.has_processes or remains.has_holdings)
+        and (not remains.is_stopping or service in retried)
         and (remains.was_stopped or (remains.is_tracked and memory.level_of(service) >= Level.KILLED))
     )
 

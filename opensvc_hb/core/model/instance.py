@@ -120,6 +120,7 @@ class RunningAction:
     checks_first: bool = False  # whether the queued stop is skipped if a resource would stay busy
     rid: str = ""  # the resource that a restart is for
     copies_to: tuple[str, ...] = ()  # the nodes to which a stop sends the service's data
+    is_late: bool = False  # whether an operator has asked for this stop outside the guardian's time for stops
 
 
 @dataclass(frozen=True)

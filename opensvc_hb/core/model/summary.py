@@ -45,6 +45,7 @@ class Summary:
     # (heartbeat name, OpenSVC name) of each instance that needs this node's lease, sorted
     guarded: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()  # instances that need the lease and are stopping
+    ending_late: tuple[str, ...] = ()  # of these, those whose stop `is_late`
     starting: tuple[str, ...] = ()  # STARTING instances
     starting_from_down: tuple[str, ...] = ()  # of these, those that need the lease only for that start
     awaiting_place: tuple[str, ...] = ()  # instances whose start waits for others, after a lost lease

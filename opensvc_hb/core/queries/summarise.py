@@ -182,6 +182,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
     is_in = {
         "guarded": requires_lease,
         "ending": requires_lease and instance.state is State.STOPPING,
+        "ending_late": requires_lease and instance.action is not None and instance.action.is_late,
         "starting": instance.state is State.STARTING,
         "starting_from_down": requires_lease and _starts_from_down(instance),
         "awaiting_place": next_start.awaits_place,

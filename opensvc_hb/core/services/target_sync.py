@@ -95,10 +95,10 @@ def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> N
     pending = instance.pending_stop
     freeze = freeze_of(target) if target is not None and target.state is TargetState.OFF else pending.freeze
     end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
-    is_clean = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
+    is_clean = instance.state in FAILED and instance.resources is Avail.DOWN
     if is_clean and not renewal.is_lease_valid(turn.state, turn.now):
         # A stop needs the lease: the guardian would kill it, and might reset the node.
-        reason = "its failed start has left nothing to stop"
+        reason = "nothing of it is left to stop"
         change_state(turn, replace(instance, freeze=freeze), end_state, reason, rule)
         return
     final_state = None if pending.final_state is None else end_state

@@ -33,6 +33,7 @@ class _Advice(NamedTuple):
 _STATUS = "svcmgr -s {svcname} print status"
 _RETRY = "hbmgr {retry} {name}"
 _CONFIRM_DEAD = "hbmgr confirm-dead {peer} --reason {reason}"
+_STOP_REST = _Advice("stop-rest", _RETRY)
 
 _ADVICE_BY_RULE: Mapping[str, _Advice] = {
     **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2", "H5"), _Advice("why", "hbmgr events {name}")),
@@ -45,7 +46,7 @@ _ADVICE_BY_RULE: Mapping[str, _Advice] = {
     "H3": _Advice("stop-one", "hbmgr freeze-stop {name}"),
     "D3": _Advice("let-stop", "{unfreeze}"),
     "O15": _Advice("at-once", _RETRY),
-    "O7": _Advice("stop-rest", _RETRY),
+    "O7": _STOP_REST,
     "O9": _Advice("restart", "hbmgr retry {name}"),
     "O17": _Advice("follow", "hbmgr switch {name}"),
     "U5": _Advice("look-there", _STATUS),
@@ -83,7 +84,7 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
             return _advised(alarm, "repair-there", fix, peer=peer.node)
     if _waits_for_reserved_disk(state, instance):  # the stop is repeated by itself, so no retry helps
         return _advised(alarm, "disk-waits", SHOW_LINKS)
-    advice = _advice(instance, rule)
+    advice = _advice(state, instance, rule)
     if advice is None:
         return alarm
     placeholders = {
@@ -111,7 +112,10 @@ def _advised(alarm: Finding, variant: str, fix: Optional[Fix], **facts: str) -> 
     return alarm._replace(variant=variant, fix=fix).with_facts(**facts)
 
 
-def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:
+def _advice(state: NodeState, instance: Instance, rule: Rule) -> Optional[_Advice]:
+    advice = _ADVICE_BY_RULE.get(rule.id)
+    if advice is _STOP_REST and state.lease.is_expired:
+        return advice._replace(variant="stop-without-lease")
     is_partly_down = rule.when.app_health is ResourceHealth.DOWN
     if is_partly_down and instance.health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
@@ -119,7 +123,7 @@ def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:
     if is_partly_down and any(report.cause in NODE_FAULTS for report in instance.health.failed_resources):
         # A restart brings no link or disk back.
         return _Advice("switch", "hbmgr switch {name}")
-    return _ADVICE_BY_RULE.get(rule.id)
+    return advice
 
 
 def _refused_proof_alarm(alarm: Finding, peer: Peer, rule: Rule) -> Optional[Finding]:

@@ -5,7 +5,7 @@ import pytest
 from opensvc_hb.admin.services import move_trial
 from opensvc_hb.core.model.journal_entry import REVIVED, Facts, JournalRecord
 from opensvc_hb.daemon.journal.format import copy_path, encode_record
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
 
 FILE = "[app#1]\nscript = /bin/true\nmonitor = true\n[app#2]\nscript = /bin/true\nrestart = 2\n"
@@ -24,7 +24,6 @@ class Switch:
             folder.mkdir(parents=True)
         (self.root.etc / "web.env").write_text(FILE)
         self.places = ["n2"]
-        self.warnings = []
         self.note("app#1", "down", "an earlier death")
         self.trial = move_trial.MoveTrial(self.root, running_on("n1"))
 
@@ -39,7 +38,9 @@ class Switch:
             journal.write(encode_record(entry))
 
     def failures(self):
-        return self.trial.watch(["web"], self.warnings.append)[:1]
+        self.exit_code, lines = self.trial.watch(["web"])
+        assert (self.exit_code is ExitCode.DONE) == (not lines)
+        return lines[:1]
 
 
 @pytest.fixture
@@ -78,9 +79,14 @@ def test_service_without_a_monitored_program_is_not_watched(switch):
     assert switch.failures() == []
 
 
-def test_watch_that_the_daemon_does_not_answer_ends_with_a_warning(switch, monkeypatch):
+def test_watch_that_the_daemon_does_not_answer_has_an_unknown_result(switch, monkeypatch):
     def refuse(_root):
         raise HbError("the daemon does not run")
 
     monkeypatch.setattr(move_trial, "query_status", refuse)
-    assert (switch.failures(), len(switch.warnings)) == ([], 1)
+    assert "the daemon does not run" in switch.failures()[0]
+    assert switch.exit_code is ExitCode.UNKNOWN
+
+
+def test_move_without_an_earlier_status_has_an_unknown_result(switch):
+    assert move_trial.MoveTrial(switch.root, {}).watch(["web"])[0] is ExitCode.UNKNOWN

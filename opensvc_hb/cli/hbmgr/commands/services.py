@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import sys
 from functools import partial
-from typing import Callable, Optional, Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import print_text, send_order, service_names
+from opensvc_hb.cli.hbmgr.asking import Watch, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
     explain_unfinished_removals,
@@ -50,9 +50,9 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         _require_unmounted(node_root, services or ())
     if options.command in ("stop", "freeze-stop"):
         warn_of_downtime(options, node_root, services)
-    find_failures = _move_trial(node_root, services) if is_move else tuple
+    watch = _move_trial(node_root, services) if is_move else None
     with order_progress(options, node_root, services):
-        exit_code = send_order(options, node_root, message, find_failures)
+        exit_code = send_order(options, node_root, message, watch)
     if is_move and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
     if options.command == "on" and exit_code != ExitCode.DONE:
@@ -66,12 +66,12 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return exit_code
 
 
-def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Callable[[], Sequence[str]]:
+def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Watch:
     # Imported late, so that other orders start fast.
     from opensvc_hb.admin.services.move_trial import MoveTrial
 
     before = query_daemon(node_root, {"request": "status"}).get("status", {})
-    return partial(MoveTrial(node_root, before).watch, services, partial(print_text, stream=sys.stderr))
+    return partial(MoveTrial(node_root, before).watch, services)
 
 
 def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:

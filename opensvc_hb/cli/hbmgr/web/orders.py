@@ -20,7 +20,7 @@ from opensvc_hb.cli.hbmgr.status.waiting import waiting_text
 from opensvc_hb.cli.hbmgr.web.buttons import preview_of
 from opensvc_hb.cli.hbmgr.web.server import Action
 from opensvc_hb.daemon.access.page_orders import Button, PageOrder
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon, query_status, require_current_daemon
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import escape_document, sanitize
@@ -79,8 +79,8 @@ class Orders:
             is_done = bool(answer.get("ok"))
             lines = [str(answer.get("text") or answer.get("error") or "Done.")]
             if is_done and given.trial is not None:
-                failures = given.trial.watch(_services_of(given.order), lines.append)
-                is_done = not failures
+                exit_code, failures = given.trial.watch(_services_of(given.order))
+                is_done = exit_code is ExitCode.DONE
                 lines += failures
             if not is_done and given.order.button in _MOVES:
                 with contextlib.suppress(HbError):  # the answer itself is known

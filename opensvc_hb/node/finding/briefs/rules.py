@@ -12,6 +12,10 @@ RULE_BRIEFS = {
         "{node} has lost its lease, and cannot release the disk of {service}.",
         "It waits for that disk. Another node may take over.",
     ),
+    "stop-without-lease": Brief(
+        "{service} failed to stop on {node}<: {detail}>.",
+        "{node} has lost its lease, so another node may run [it|them].",
+    ),
     "never-written": Brief(
         "{service} [is|are] stopped on {node}: {peer} has never written to {guard}.",
         "Nothing proves that {peer} does not run [it|them].",
@@ -168,6 +172,7 @@ RULE_STEPS = {
     "start-here": "To start it on {node}:",
     "stop-one": "To stop it on {node}:",
     "stop-rest": "End what is left, then:",
+    "stop-without-lease": "End what is left, then:",
     "switch": "To move it where clients reach it:",
     "why": "To see what has happened:",
 }

@@ -21,6 +21,7 @@ _RULE_TEXTS = {
     "let-stop": _RULE + "; to let it stop:",
     "at-once": _RULE + "; to try now:",
     "stop-rest": _RULE + "; stop what is left of it, or repair its stop, then:",
+    "stop-without-lease": _RULE + "; the lease has expired, so another node may run it; stop the rest, then:",
     "restart": _RULE + "; to restart it:",
     "start": _RULE + "; to have it started:",
     "start-here": _RULE + "; to start it here:",

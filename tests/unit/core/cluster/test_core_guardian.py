@@ -1,5 +1,7 @@
 """When has an instance gone for sure, and what does the guardian do until then?"""
 
+from dataclasses import replace
+
 import pytest
 
 from opensvc_hb.core.model.guardian_schedule import (
@@ -131,3 +133,13 @@ def test_clean_stop_is_forgotten_if_a_daemon_may_start_the_service_again():
     memory, _, _ = next_actions(memory, {}, CLEAN_STOP_AT, has_daemon=False)
     memory = apply_order(memory, ORDER, CLEAN_STOP_AT + 5.0)
     assert next_actions(memory, {}, ORDER.at(STOP_SHARE))[1] == (STOP,)
+
+
+@pytest.mark.parametrize(("ending_late", "deeds"), [((), (CUT,)), (("web",), ())])
+def test_only_the_stop_of_a_retry_may_run_after_the_deadlines(ending_late, deeds):
+    memory = apply_order(GuardianMemory(), ORDER, ORDER.at(0.0))
+    for share, sight in ((STOP_SHARE, RUNS), (KILL_SHARE, RUNS), (RESET_SHARE, DEAD)):
+        memory, _, _ = next_actions(memory, {"web": sight}, ORDER.at(share))
+    memory = apply_order(memory, replace(ORDER, ending=("web",), ending_late=ending_late), ORDER.at(5.0))
+    assert next_actions(memory, {"web": STOPS}, ORDER.at(5.0))[1] == deeds
+    assert next_actions(memory, {"web": HOLDS._replace(is_stopping=True)}, ORDER.at(5.0))[1] == (CUT,)

@@ -10,9 +10,10 @@ import pytest
 from opensvc_hb.core.lifecycle.startup import add_service
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, StoredInstance
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Freeze
-from opensvc_hb.core.model.node_state import Liveness
-from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE
 from opensvc_hb.core.step import step
@@ -31,6 +32,7 @@ from tests.core_builders import (
     make_node,
     make_peer,
     only,
+    ordered_verbs,
     receive,
     reply_code,
 )
@@ -138,6 +140,57 @@ def test_retry_reports_its_own_stop_although_the_service_runs_on_the_peer(result
     stop = state.instances["svc1"].action
     _, effects = step(state, ActionFinished("svc1", stop.action_id, stop.verb, result, avail, 0), NOW)
     assert reply_code(effects) is code
+
+
+@pytest.mark.parametrize(
+    ("result", "code"), [(State.STOPPED, ExitCode.DONE), (State.STOP_FAILED, ExitCode.FAILED)]
+)
+def test_retry_reports_the_stop_of_the_peer_although_the_service_runs_here(result, code):
+    state, _ = command(node(State.STARTED, peer_state=State.STOP_FAILED), Verb.RETRY)
+    order = state.instances["svc1"].target
+    probe = state.instances["svc1"].action
+    state, _ = step(
+        state, ActionFinished("svc1", probe.action_id, probe.verb, ActionResult.DONE, Avail.UP, 0), NOW
+    )
+    stopping = make_entry(State.STOPPING, target=order, sequence=2)
+    state, effects = receive(state, make_beat(state.config, [stopping]))
+    assert not only(effects, fx.Reply)
+    _, effects = receive(state, make_beat(state.config, [make_entry(result, target=order, sequence=3)], 61))
+    assert reply_code(effects) is code
+
+
+def without_lease(resources, may_wait=()):
+    """A node whose stop has failed, long after the guardian's deadlines."""
+    config = make_config()
+    peer = make_peer(config, [make_entry(State.STARTED)])
+    state = make_node(config, [make_instance(State.STOP_FAILED, resources=resources)], peer)
+    is_guarded = resources is not Avail.DOWN
+    services = (("svc1", "svc1"),) if is_guarded else (("other", "other"),)
+    order = GuardOrder(NOW - 60, 5.0, services, may_wait=may_wait)
+    return replace(state, lease=Lease(NOW - 60, is_expired=is_guarded), guard_order=order)
+
+
+def test_guardian_is_told_of_a_retry_after_its_deadlines():
+    state, effects = command(without_lease(Avail.MIXED), Verb.RETRY)
+    assert ordered_verbs(effects) == [ActionVerb.STOP]
+    assert state.guard_order.ending_late == ("svc1",)
+
+
+def test_retry_only_probes_while_the_guardian_waits_for_the_disk():
+    _, effects = command(without_lease(Avail.MIXED, may_wait=("svc1",)), Verb.RETRY)
+    assert ordered_verbs(effects) == [ActionVerb.VERIFY]
+
+
+@pytest.mark.parametrize(
+    ("own", "code"),
+    [
+        (State.FROZEN_STOP, ExitCode.DONE),
+        (State.STOP_FAILED, ExitCode.FAILED),
+        (State.STOPPING, ExitCode.REFUSED),
+    ],
+)
+def test_giveback_of_a_service_that_does_not_run_succeeds_only_if_it_is_off(own, code):
+    assert reply_code(command(node(own), Verb.GIVEBACK)[1]) is code
 
 
 def test_turning_service_on_suggests_thaw_when_opensvc_agent_froze_it_on_all_nodes():
