@@ -75,8 +75,9 @@ class ServiceJudge:
             return _concluded(Protection.CHOSEN, "held-unseen", nodes=" and ".join(unknown_nodes))
         if service.target is TargetState.HELD:
             return _concluded(Protection.CHOSEN, "held-stopped", command("hbmgr", "on", name))
+        may_be_taken_over = self.state.lease.is_expired and bool(unknown_nodes)
         for node, state in states.items():
-            if state in FAILED and self._has_parts_up(name, node):
+            if state in FAILED and self._has_parts_up(name, node) and not may_be_taken_over:
                 fix = command("hbmgr", "status", name)
                 return _concluded(Protection.DOWN, "in-part", fix, state=state.name, active=node)
         if unknown_nodes:

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 TIMEOUT_S = 6.0
 PLACE = "/srv/thing"  # the guardian does not see it, and the driver's stop cannot remove a directory
-SLOW_DRIVER = f"{DRIVER}        __import__('time').sleep(0.5)\n"
+SLOW_DRIVER = f"{DRIVER}        import time\n        time.sleep(0.5)\n"
 
 
 @pytest.fixture
@@ -37,7 +37,8 @@ def test_retry_repeats_the_stop_after_the_guardian_has_ended_the_programs(lab, n
     lab.isolate("n1")
     lab.wait_state("n2", "web", "STARTED")
     lab.wait_state("n1", "web", "STOP_FAILED")
-    assert "another node may run it" in " ".join(n1.hbmgr("status").out.split())
+    assert n1.hbmgr("status").out.startswith("web is not known to run")
+    assert "another node may run it" in " ".join(n1.hbmgr("status", "web").out.split())
     lab.reunite("n1")
     lab.wait_states(n2, "web", {"n1": "STOP_FAILED", "n2": "STARTED"})
     assert n2.hbmgr("retry", "web").status == 1, "the stop has failed again on the other node"
