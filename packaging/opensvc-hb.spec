@@ -59,6 +59,7 @@ Requires: iproute
 Requires: opensvc-hb = %{version}-%{release}
 Requires: python(abi) = %{python_abi}
 Requires: util-linux
+Recommends: nftables
 Recommends: openssh-clients
 Recommends: rsync
 Recommends: sg3_utils

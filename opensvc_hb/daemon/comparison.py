@@ -13,6 +13,7 @@ import json
 import logging
 import os
 from dataclasses import replace
+from itertools import chain
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
@@ -178,6 +179,10 @@ class NodeComparer(Worker):
         """Return the answer to the request `compare`, with the keys of `encode_differences`."""
         lines = {"warnings": [ReplyLine(use.service, "", use.cause) for use in self._own_document.observed]}
         documents = self._live_node_documents(state)
+        for document in documents.values():
+            for finding in chain.from_iterable(document.checked.values()):
+                if finding.id == "port-unreached":
+                    lines.setdefault("unreached", []).append(ReplyLine(finding.service, "", finding.cause))
         remedy = (
             "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import ContextManager, Iterator, Optional, Sequence
+from typing import Any, ContextManager, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.disk import DataDisk
@@ -66,9 +66,10 @@ def report_old_files(
             session.report(f"a shell that stood in {places} is now among the old files: cd again")
 
 
-def report_differences(session: Session, service: str) -> None:
-    """Have the daemons compare the nodes, and tell how they differ for a service."""
+def report_differences(session: Session, service: str) -> Mapping[str, Any]:
+    """Have the daemons compare the nodes, tell how they differ for a service, and return their answer."""
     comparison = compare_nodes(session.root)
     for name, _node, text in (*comparison.get("errors", ()), *comparison["warnings"]):
         if name == service:
             session.report(f"warning: {name}: {text}")
+    return comparison

@@ -6,7 +6,7 @@ import os
 import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Container, Mapping, Optional, Sequence
+from typing import Any, Container, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.change import Bystanders, ServiceChange, new_suffix
 from opensvc_hb.admin.daemon import is_at_rest, nodes_running, wait_for_first_reports
@@ -195,13 +195,12 @@ class AddCommand:
         if change.restarts and not will_start:
             raise Refused("an application is stopped only with --start: nothing was written")
         results = self._run(change, steps, will_start)
-        if will_start:
-            report_differences(session, name)
+        comparison = report_differences(session, name) if will_start else {}
         if not self._draft.own_facts.dialect:
             self._review_mount_points()
         report_old_files(session, change, survey, results)
         report_surroundings(session, name, session.node, session.nodes.names[1:])
-        self._report_result(change, will_start)
+        self._report_result(change, will_start, comparison)
         _require_all_back(change, results)
 
     def _review_mount_points(self) -> None:
@@ -253,7 +252,7 @@ class AddCommand:
                 forget_local_data(root, self._name)
             raise
 
-    def _report_result(self, change: ServiceChange, has_started: bool) -> None:
+    def _report_result(self, change: ServiceChange, has_started: bool, comparison: Mapping[str, Any]) -> None:
         name = self._name
         report = self._session.report
         has_peers = len(self._session.nodes.names) > 1
@@ -279,7 +278,7 @@ class AddCommand:
             report(f"warning: a paused node can destroy the data on its disk: hbmgr protect {name}")
         for node in nodes_running(self._session.root, name) if has_started else ():
             report(f"\n{name} runs on {node}. To see its file: svcmgr -s {name} print config")
-        report(clients_text(name, change.text, self._draft.ports))
+        report(clients_text(name, change.text, self._draft.ports, comparison))
         if not has_started:
             report(f"written; the service starts with: hbmgr on {name}")
         elif has_peers:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from functools import partial
-from typing import Mapping, Optional, Sequence
+from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.host.network import FindRoutes
 from opensvc_hb.admin.service_text import sections_of
@@ -89,17 +89,23 @@ class AddressPlacer:
         return self._by_route[node, address]
 
 
-def clients_text(service: str, config_text: str, ports: Sequence[str]) -> str:
-    """Say how clients reach a service whose application listens on these ports."""
+def clients_text(service: str, config_text: str, ports: Sequence[str], comparison: Mapping[str, Any]) -> str:
+    """Say how clients reach a service that listened on these ports; `comparison` has followed its start."""
+    for name, _node, text in comparison.get("unreached", ()):
+        if name == service:
+            return f"warning: {service}: {text}"
     file = parse(config_text, "", KEYS)
     entries = [file.own(section, "ipname") for section in sections_of(config_text, "ip")]
     addresses = " or ".join(entry.value if entry else "the address in its file" for entry in entries)
-    port_text = f"port {', '.join(ports)}"
+    if addresses and not comparison:
+        return f"The address of {service} is {addresses}"
     if addresses:
-        return f"Clients reach {service} at {addresses}" + (f", {port_text}" if ports else "")
+        reached = {port for port, _address in comparison.get("ports", {}).get(service, ())}
+        ports = [port for port in ports if port in reached or port.endswith("/udp")]
+        return f"Clients reach {service} at {addresses}" + (f", port {', '.join(ports)}" if ports else "")
     if not ports:
         return f"The cluster moves no address with {service}"
     return (
-        f"warning: {service} listens on {port_text}, and no address moves with it. After a move, its clients "
-        f"must use the other node's address. To add an [ip#N]: svcmgr -s {service} edit config"
+        f"warning: {service} listens on port {', '.join(ports)}, and no address moves with it. After a move, "
+        f"its clients must use the other node's address. To add an [ip#N]: svcmgr -s {service} edit config"
     )

@@ -75,6 +75,9 @@ def run_comparisons(
     checked = this_round.run_each(findings_of, tasks.to_check)
     for svcname in checked.keys() & troubles.keys():
         checked[svcname] = [*checked[svcname], *troubles[svcname]]
+    for finding in this_round.unreached_ports:
+        if finding.service in checked:
+            checked[finding.service] = [*checked[finding.service], finding]
     observed += this_round.local_data
     observed += this_round.data_left_behind()
     times = os.times()
@@ -96,6 +99,7 @@ class _Round:
             for svcname, holdings in tasks.holdings.items()
         }
         self.local_data: list[Finding] = []  # the data that `describe` has found not to move
+        self.unreached_ports: list[Finding] = []  # also found by `describe`
 
     def run_each(self, task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
         results: dict[str, Result] = {}
@@ -157,6 +161,7 @@ class _Round:
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
                 self.local_data.append(undeclared_use(svcname, text, is_data=True))
             self.local_data += named_data_findings(self._root, config, holdings, comparison.section)
+            self.unreached_ports += comparison.unreached_ports()
             return replace(comparison.describe(), disks=_note_own_disks(comparison.service))
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))

@@ -1,4 +1,4 @@
-"""Which ports of this node are a service's own, and which does another program keep from it?
+"""Finds a service's own ports, those that another program keeps from it, and those that no client reaches.
 
 Its processes, its socket units and its containers' published ports count. Changes nothing.
 Runs in: a worker of the daemon's runner, with each comparison.
@@ -10,14 +10,18 @@ import re
 from functools import cached_property
 from typing import Iterator, Mapping, Sequence
 
+from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.local_data import service_pids
 from opensvc_hb.linux.containers.declared import Containers, processes_of
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.kernel_files import open_files
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.network import udp_replies
 from opensvc_hb.linux.network.listeners import ANY_ADDRESS, FIRST_RANDOM_PORT, TCP, UDP, Listener
+from opensvc_hb.linux.network.node_address import parse_ip
 from opensvc_hb.node.comparison_records import Endpoint
+from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, addresses_of
 from opensvc_hb.node.paths import Root
 
@@ -70,6 +74,48 @@ class ServicePorts:
                     endpoints.add(Endpoint(listener.name, address))
         return sorted(endpoints)
 
+    def unreached(self, accepted: Sequence[str], section: str) -> Iterator[Finding]:
+        """Yield why clients get no answer at the service's addresses; `section` takes `accepted`."""
+        addresses = sorted(filter(parse_ip, addresses_of(self._holdings)))  # without the host names
+        if not addresses or self._published:
+            return
+        servers = []
+        for listener in sorted(self._sockets.values()):
+            if listener.port < FIRST_RANDOM_PORT and not is_accepted(listener.name, accepted):
+                servers.append(listener)
+        if servers and not any(map(self._is_served, addresses)):
+            yield Finding.of(
+                "port-unreached/elsewhere",
+                WARNING,
+                service=self._svcname,
+                subject=" or ".join(addresses),
+                bound=" and ".join(dict.fromkeys(listener.address for listener in servers)),
+                ports=_names_text(servers),
+                section=section,
+            )
+        datagram_sockets = [listener for listener in self._sockets.values() if listener.protocol == UDP]
+        for address in addresses:
+            # A program that binds one port to the address knows that address, and chooses its sources.
+            if any(listener.address == address for listener in datagram_sockets):
+                continue
+            unbound = [each for each in servers if each.protocol == UDP and each.serves(address)]
+            if unbound and not udp_replies.are_corrected(address):
+                yield Finding.of(
+                    "port-unreached/udp-source",
+                    WARNING,
+                    service=self._svcname,
+                    subject=address,
+                    ports=_names_text(unbound),
+                    section=section,
+                )
+
+    def _is_served(self, address: str) -> bool:
+        """A UDP socket with a random port may only send. A port that is bound to the address is a proxy's."""
+        for listener in self._sockets.values():
+            if listener.serves(address) and (listener.protocol == TCP or listener.port < FIRST_RANDOM_PORT):
+                return True
+        return any(listener.address == address for listener in self._listeners.values())
+
     @cached_property
     def containers(self) -> Sequence[Container]:
         kinds = (*CONTAINER_KINDS, HoldingKind.ENGINE)
@@ -108,3 +154,7 @@ class ServicePorts:
             if "ActiveState=active" in shown.splitlines():
                 for address, port, kind in _LISTEN_PROPERTY.findall(shown):
                     yield Listener(TCP if kind == "Stream" else UDP, int(port), address)
+
+
+def _names_text(listeners: Sequence[Listener]) -> str:
+    return " ".join(dict.fromkeys(listener.name for listener in listeners))

@@ -19,13 +19,11 @@ from opensvc_hb.linux.network.connections import Connection
 from opensvc_hb.linux.network.netlink import attributes, pack_attribute
 from opensvc_hb.linux.network.sockets import IPV4_BYTES
 
-_NETLINK_NETFILTER = 12
 _GET = 0x101
 _DELETE = 0x102
 _HEADER = struct.Struct("B3x")  # struct nfgenmsg: family
 _PORT = struct.Struct("!H")
 _STATUS_BITS = struct.Struct("!I")
-_NESTED = 0x8000
 # The attributes of an entry.
 _FIRST_PACKET = 1
 _STATUS = 3
@@ -56,7 +54,7 @@ def translated_connections() -> Iterator[Connection]:
     wanted_status = _STATUS_BITS.pack(_DESTINATION_NAT)
     request = _HEADER.pack(socket.AF_UNSPEC)
     request += pack_attribute(_STATUS, wanted_status) + pack_attribute(_STATUS_MASK, wanted_status)
-    with _open() as channel:
+    with netlink.open_netfilter() as channel:
         for reply in netlink.replies(channel, _GET, netlink.REQUEST | netlink.DUMP, request):
             entry = attributes(reply[_HEADER.size :])
             # An old kernel ignores the wanted status, and lists all entries.
@@ -71,7 +69,7 @@ def forget_outgoing(connections: Iterable[Connection]) -> None:
     """
     if not _is_tracking():
         return
-    with _open() as channel:
+    with netlink.open_netfilter() as channel:
         channel.setblocking(False)  # the kernel answers during the request, so a wait would only cost time
         for connection in connections:
             request = _entry_request(connection)
@@ -86,7 +84,7 @@ def forget_connections(connections: Iterable[Connection]) -> None:
     """Delete the entries that match a packet of these connections, in either direction; raises OSError."""
     if not _is_tracking():
         return
-    with _open() as channel:
+    with netlink.open_netfilter() as channel:
         for outgoing in connections:
             incoming = Connection(
                 outgoing.client_address, outgoing.client_port, outgoing.address, outgoing.port
@@ -99,17 +97,11 @@ def forget_connections(connections: Iterable[Connection]) -> None:
 def _entry_request(connection: Connection) -> bytes:
     """Return the request that names the entry of a packet from the connection's address to its client."""
     family = socket.AF_INET if len(connection.address) == IPV4_BYTES else socket.AF_INET6
-    return _HEADER.pack(family) + pack_attribute(_NESTED | _FIRST_PACKET, _outgoing_packet(connection))
+    return _HEADER.pack(family) + pack_attribute(netlink.NESTED | _FIRST_PACKET, _outgoing_packet(connection))
 
 
 def _is_tracking() -> bool:
     return text_of("/proc/sys/net/netfilter/nf_conntrack_count") not in ("", "0")
-
-
-def _open() -> socket.socket:
-    channel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
-    channel.settimeout(netlink.REPLY_LIMIT_S)
-    return channel
 
 
 def _is_open(entry: netlink.Attributes) -> bool:
@@ -139,4 +131,6 @@ def _outgoing_packet(connection: Connection) -> bytes:
     ports = pack_attribute(_PROTOCOL, bytes([socket.IPPROTO_TCP]))
     ports += pack_attribute(_SOURCE_PORT, _PORT.pack(connection.port))
     ports += pack_attribute(_DESTINATION_PORT, _PORT.pack(connection.client_port))
-    return pack_attribute(_NESTED | _ADDRESSES, addresses) + pack_attribute(_NESTED | _PORTS, ports)
+    return pack_attribute(netlink.NESTED | _ADDRESSES, addresses) + pack_attribute(
+        netlink.NESTED | _PORTS, ports
+    )

@@ -26,6 +26,7 @@ EXCLUSIVE = 0x200
 CREATE = 0x400
 DUMP = 0x300
 DUMP_INTERRUPTED = 0x10
+NESTED = 0x8000
 IFLA_ADDRESS = 1
 IFLA_IFNAME = 3
 IFLA_MASTER = 10
@@ -45,6 +46,7 @@ _ERROR_CODE = struct.Struct("=i")
 _ADDRESS_FLAGS = struct.Struct("=I")
 # struct ifa_cacheinfo: preferred and valid lifetimes, and two timestamps that the kernel sets.
 _ADDRESS_LIFETIMES = struct.Struct("=IIII")
+_NETLINK_NETFILTER = 12
 _INFINITE_LIFETIME = 0xFFFFFFFF
 _RECEIVE_BYTES = 1 << 16  # more than the kernel puts into one datagram of a listing
 _TYPE_MASK = 0x3FFF  # masks out the flag bits (nested, byte order) of an attribute's type
@@ -87,6 +89,12 @@ def open_events() -> socket.socket:
         events.close()
         raise
     return events
+
+
+def open_netfilter() -> socket.socket:
+    channel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+    channel.settimeout(REPLY_LIMIT_S)
+    return channel
 
 
 def read_changes(events: socket.socket) -> Optional[Changes]:

@@ -34,8 +34,12 @@ def test_enter_does_not_skip_the_address_of_an_application_that_listens(monkeypa
 
 
 def test_address_and_ports_for_the_clients_are_named():
-    text = clients_text("web", "[ip#1]\nipname = 192.0.2.10\n", ["80", "53/udp"])
-    assert text == "Clients reach web at 192.0.2.10, port 80, 53/udp"
+    def text(**comparison):
+        return clients_text("web", "[ip#1]\nipname = 192.0.2.10\n", ["80", "6379", "53/udp"], comparison)
+
+    assert text(ports={"web": [("80", "192.0.2.10")]}) == "Clients reach web at 192.0.2.10, port 80, 53/udp"
+    assert text(unreached=[("web", "", "it listens elsewhere")]) == "warning: web: it listens elsewhere"
+    assert text() == "The address of web is 192.0.2.10"
 
 
 def test_script_is_only_warned_of_a_missing_address_and_of_each_database_that_stays(cluster):

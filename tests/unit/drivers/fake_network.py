@@ -71,6 +71,9 @@ class FakeNetwork:
     def has_link(self, name):
         return self.read().interface(name).has_carrier
 
+    def correct_udp_replies(self, address):
+        """The kernel of the test's machine gets no table."""
+
     def reannounce(self, records):
         self.did.append(" ".join(["remind", *(str(taken.address) for taken in records)]))
 

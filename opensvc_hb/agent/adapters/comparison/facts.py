@@ -60,6 +60,7 @@ from opensvc_hb.node.comparison_records import (
     DescribedFact,
     Description,
 )
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 # Older releases do not know these origins, and so skip their facts.
@@ -349,6 +350,9 @@ class ServiceFacts:
             )
             if listener.protocol == TCP:  # the form that older releases compare
                 yield DescribedFact("", "port", listener.name, "free")
+
+    def unreached_ports(self) -> list[Finding]:
+        return list(self._ports.unreached(self._accepted, self.section))
 
     def describe(self) -> Description:
         general = self._general_facts()

@@ -111,6 +111,30 @@ ALARMS = {
             "To see its process:",
         ),
     ),
+    "port-unreached": Alarm(
+        Level([WARNING], remark="the service runs, but clients get no answer at the address in `subject`"),
+        # A program may open its ports one after the other.
+        Traits(Urgency.RISK, Basis.CHECK, Topic.OTHER, Obstacle.NONE, lasts_s=120),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "elsewhere",
+            "it listens only on {bound} (port {ports}), so no client reaches it at {subject}: let it listen "
+            "there, or on all addresses. If that is intended, add {ports} to accept_differences in "
+            "[{section}]",
+            "{service} listens only on {bound}, port {ports}.",
+            "No client reaches it at {subject}.",
+            "Let it listen on that address, or on all addresses.",
+        ),
+        Case(
+            "udp-source",
+            "it listens for UDP on all addresses (port {ports}), and nothing makes its answers leave "
+            "from {subject}: install nftables on each node, or let it listen on {subject}. If its clients "
+            "are served, add {ports} to accept_differences in [{section}]",
+            "{service} listens for UDP on all addresses, port {ports}.",
+            "Clients drop its answers unless they leave from {subject}.",
+            "Install nftables on each node, or let it listen on that address.",
+        ),
+    ),
     "resource-danger": Alarm(
         Level([ERROR], remark=""),
         Traits(Urgency.DANGER, Basis.CHECK, Topic.OTHER, Obstacle.NONE, lasts_s=0),
