@@ -14,6 +14,7 @@ import re
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import PROSE, Keyword, node_list, value_kind_of
+from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.values import SIMPLE, Kind, Parsed, parse_value, value_error
 
@@ -27,10 +28,15 @@ _REFERENCE = re.compile(r"\{(?P<name>#?[A-Za-z_][\w#.-]*)(\[(?P<item>\d+)\])?\}"
 _MAX_NESTING = 10
 _EXPANDED_CHARS_MAX = 4096  # a value that references expand beyond this length is taken to be recursive
 # The most characters that the references of one file may expand to, nested ones included: about a second's
-# work.
+# work. A validation reads the file for each node, so more than two nodes share twice that amount.
 _FILE_EXPANSION_CHARS_MAX = 2 << 20
 _REFERENCE_COST = 100  # the characters that each reference is charged against the budget above
+NODES_MAX = 128  # in `nodes` and `drpnodes` together
+# The most characters that a validation may read: for each node, each section with all that it inherits.
+READ_CHARS_MAX = 16 << 20
+_LINE_COST = 100  # the characters that each header and keyword is charged against that limit
 MAX_VALUE_CHARS = 128 << 10  # the longest argument that the kernel gives a program: execve(2)
+_TOO_LONG_TEXT = f"is longer than {MAX_VALUE_CHARS >> 10} KiB, which no program takes"
 
 
 class UnresolvedError(ValueError):
@@ -95,6 +101,24 @@ class ResolvedConfig:
         except (UnresolvedError, TooManyReferencesError):
             return ()  # the validation of [DEFAULT] reports this error
 
+    def require_bounded(self) -> None:
+        """Refuse a file whose nodes, sections and inherited values multiply to minutes of work."""
+        node_count = len(self.nodes) + len(self.drpnodes)
+        if node_count > NODES_MAX:
+            problem = f"nodes and drpnodes name {node_count} nodes: at most {NODES_MAX} are allowed"
+            raise ConfigurationError(self.file.path, self.file.section_lines[DEFAULT], DEFAULT, problem)
+        read_chars = 0
+        for section in self.file.sections:
+            read_chars += _LINE_COST
+            for entry in self.file.entries(section):
+                readers = len(self.file.sections) if section == DEFAULT else 1
+                read_chars += _LINE_COST + readers * len(entry.value)
+        if node_count * read_chars > READ_CHARS_MAX:
+            problem = f"is too large with {len(self.file.sections)} sections for {node_count} nodes"
+            raise ConfigurationError(
+                self.file.path, 0, "", f"{problem}: split the service, or shorten [DEFAULT]"
+            )
+
     def value(self, section: str, keyword: Keyword) -> Optional[str]:
         """Return a keyword's text on this node, None if unset; raises ValueError if it is invalid."""
         config_entry = self.entry(section, keyword)
@@ -114,7 +138,7 @@ class ResolvedConfig:
         if SIMPLE.match(entry.value) and not entry.value.startswith("-"):
             return Parsed(entry.value)
         if len(entry.value) > MAX_VALUE_CHARS:
-            raise ValueError(f"is longer than {MAX_VALUE_CHARS >> 10} KiB, which no program takes")
+            raise ValueError(_TOO_LONG_TEXT)
         value_kind = value_kind_of(keyword)
         parsed = parse_value(entry.value, value_kind)
         text = parsed.text
@@ -122,6 +146,8 @@ class ResolvedConfig:
             return Parsed(" ".join(self.nodes))
         if "{" in text or "$(" in text:
             text = self._expand_references(text, entry.section, value_kind, self.scopes, 0)
+            if len(text) > MAX_VALUE_CHARS:
+                raise ValueError(_TOO_LONG_TEXT)
         error_text = value_error(text, value_kind, parsed.is_quoted) or _leading_dash_error(text, value_kind)
         if error_text:
             raise ValueError(error_text)
@@ -133,7 +159,7 @@ class ResolvedConfig:
         is_free_text = value_kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
 
         def substitute(match: re.Match[str]) -> str:
-            if not is_free_text and text[: match.start()].endswith("$"):
+            if not is_free_text and text.endswith("$", 0, match.start()):
                 raise _NamedReferenceError(f"${match[0]} is written without $ here: {match[0]}")
             try:
                 value = self._resolve_reference(match["name"], section, value_kind, scopes, nesting_depth)
@@ -168,6 +194,7 @@ class ResolvedConfig:
         if not ref_section:
             builtin_text = self._builtin_value(key)
             if builtin_text is not None:
+                self._charge(builtin_text, scopes)
                 return str(len(builtin_text.split())) if wants_count else builtin_text
         sections = (ref_section,) if ref_section else (DEFAULT, section)
         entries = (self.file.lookup(section_name, key.lower(), scopes) for section_name in sections)
@@ -177,15 +204,20 @@ class ResolvedConfig:
         if conf_entry is None or (ref_section == ENV_SECTION and conf_entry.section != ENV_SECTION):
             section_label = f"[{ref_section}]" if ref_section else f"[{DEFAULT}]"
             raise UnresolvedError(f"cannot be put in: {section_label} has no keyword '{key}'")
-        self._expanded_chars += _REFERENCE_COST + len(conf_entry.value)
-        if self._expanded_chars > _FILE_EXPANSION_CHARS_MAX:
-            raise TooManyReferencesError("this file has too many references to references")
+        self._charge(conf_entry.value, scopes)
         value_kind = kind if conf_entry.section == ENV_SECTION or conf_entry.keyword in PROSE else Kind.WORD
         if conf_entry.keyword in ("nodes", "drpnodes", "encapnodes"):
             value_kind = Kind.NODES
         raw_text = parse_value(conf_entry.value, value_kind).text
         value = self._expand_references(raw_text, conf_entry.section, value_kind, scopes, nesting_depth + 1)
         return str(len(value.split())) if wants_count else value
+
+    def _charge(self, text: str, scopes: tuple[str, ...]) -> None:
+        """Count a reference against the file's budget. Without `scopes`, the nodes are not known yet."""
+        node_pairs = max(1, (len(self.nodes) + len(self.drpnodes)) // 2) if scopes else 1
+        self._expanded_chars += node_pairs * (_REFERENCE_COST + len(text))
+        if self._expanded_chars > _FILE_EXPANSION_CHARS_MAX:
+            raise TooManyReferencesError("this file has too many references to references")
 
     def _builtin_value(self, name: str) -> Optional[str]:
         builtin_values = {

@@ -201,6 +201,7 @@ class Loader:
         builder = self._make_builder(svcname, read(path, known=KEYS), self.node, cluster, force)
         if self.node not in (*builder.nodes, *builder.drpnodes):
             raise NotManagedHereError(f"service {svcname} not managed here")
+        builder.config.require_bounded()
         service = builder.build()
         self._require_environment(service)
         return service
@@ -253,6 +254,7 @@ class Loader:
         notices: dict[str, ConfigurationError] = {}
         nodes_by_error: dict[str, list[str]] = {}
         config = ResolvedConfig(file, svcname, self.node, self.cluster_nodes)
+        config.require_bounded()
         for node in (*config.nodes, *config.drpnodes) or (self.node,):
             builder = self._make_builder(svcname, file, node, cluster=False, force=False)
             service = builder.assemble()
