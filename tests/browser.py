@@ -58,6 +58,15 @@ class Browser:
     def click(self, selector):
         self.send(f"{self._element(selector)}/click")
 
+    def double_click(self, selector):
+        """Click twice at one place, whatever is there after the first click."""
+        box = self.value(f"one({selector!r}).getBoundingClientRect()")
+        place = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2, "button": "left"}
+        for count in (1, 2):
+            for kind in ("mousePressed", "mouseReleased"):
+                event = {**place, "type": kind, "clickCount": count}
+                self.send("/goog/cdp/execute", cmd="Input.dispatchMouseEvent", params=event)
+
     def type(self, selector, text):
         self.send(f"{self._element(selector)}/value", text=text)
 

@@ -84,7 +84,7 @@ from opensvc_hb.links.etcd.identity import EtcdIdentities
 from opensvc_hb.links.host_check import write_veto_reason
 from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carriers
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.kernel_files import is_run_by_systemd, text_of
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.linux.tracking.main_processes import MainProcesses, run_query
@@ -633,6 +633,7 @@ class Components:
             stale_mounts=self._stale_mounts.found,
             without_systemd=self._systemd.blocked,
             unplugged=self._interfaces.unplugged,
+            page_url=text_of(self._root.page_url),
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,
             acknowledged_at=self._acknowledged_at,

@@ -108,6 +108,11 @@ class Root:
         return self.top / "var/tmp/opensvc"
 
     @property
+    def page_url(self) -> Path:
+        """The file in which `hbmgr web` states its address."""
+        return self.run / "web/url"
+
+    @property
     def socket(self) -> Path:
         """The daemon's control socket."""
         return self.run / "hb.sock"

@@ -151,6 +151,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     remarks: list[str]  # the `notes` that are no findings
     guards: list[str]  # the subset of `notes` that describes the fencing methods
     takeovers: int
+    page_urls: dict[str, str]  # of the peers that are heard, and serve `hbmgr web` to other machines
     standby: dict[str, Order]  # the standby order of each node in standby; these have no `word` key
     notify: Optional[NotifyStatus]
     other_alarms: int  # added by `hbmgr status SVC`: the number of alarms that it leaves out

@@ -85,6 +85,7 @@ class DaemonProblems:
     workers: Sequence[WorkerHealth] = ()  # the daemon's threads
     # for each interface without a link, the svcnames that have an address on it
     unplugged: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    page_url: str = ""  # the address of `hbmgr web`; "" if no other machine reaches it
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none
     conf_services: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 

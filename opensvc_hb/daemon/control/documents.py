@@ -98,6 +98,7 @@ def status_document(
             for node, fence in problems.fences.items()
         },
         "peers": peers,
+        "page_urls": {node: report.page_url for node, report in evidence.reports.items() if report.page_url},
         "links": [
             link_document(state, link, link_counters.get(link.id), now, problems.pid)
             for link in state.config.links

@@ -114,7 +114,7 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
                 "needs-repair", Severity.WARNING, "", name, fix=fix, variant="unknown-accepted", node=node
             )
         )
-    return NodeReport(findings, services, inputs.problems.unplugged)
+    return NodeReport(findings, services, inputs.problems.unplugged, inputs.problems.page_url)
 
 
 def _unknown_accepted_names(state: NodeState, evidence: Evidence) -> list[str]:

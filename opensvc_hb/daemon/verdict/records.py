@@ -35,6 +35,7 @@ class NodeReport:
     services: Mapping[str, ServiceReport]
     # For each used interface without a link, the svcnames that have an address on it.
     unplugged: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    page_url: str = ""
 
 
 @dataclass(frozen=True)
@@ -84,7 +85,7 @@ def encode_report(report: NodeReport) -> dict[str, Any]:
             "answer": {**vars(service.answer), "readiness": service.answer.readiness.value},
         }
     findings = [encode_reported(finding) for finding in report.findings]
-    return {"findings": findings, "services": services, "unplugged": dict(report.unplugged)}
+    return {**vars(report), "findings": findings, "services": services, "unplugged": dict(report.unplugged)}
 
 
 def decode_report(node: str, document: Any) -> Optional[NodeReport]:
@@ -95,7 +96,7 @@ def decode_report(node: str, document: Any) -> Optional[NodeReport]:
         unplugged = {name: list(map(str, users)) for name, users in document.get("unplugged", {}).items()}
     except (LookupError, TypeError, ValueError, AttributeError):
         return None
-    return NodeReport(findings, services, unplugged)
+    return NodeReport(findings, services, unplugged, str(document.get("page_url", "")))
 
 
 def _decode_service(fields: Any) -> ServiceReport:

@@ -51,9 +51,11 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def page_of_this_node(root: Root, status: NodeStatus, period_s: float) -> str:
     """Return the report page, of the last `period_s` seconds."""
+    flush_journal(root)
     now_s = wall_clock_s()
     entries, missing = read_journals(root.log / "hb.journal", (), status)
-    return page_text(build(entries, _running_on(status), _read_links(root), now_s - period_s, now_s, missing))
+    report = build(entries, _running_on(status), _read_links(root), now_s - period_s, now_s, missing)
+    return page_text(report, is_served=True)
 
 
 def _running_on(status: NodeStatus) -> dict[str, str]:

@@ -29,9 +29,9 @@ _COLOUR_COUNT = 4
 _BAR_WIDTH_CHARS = 100
 
 
-def page_text(report: Report, time_zone: Optional[tzinfo] = None) -> str:
-    """Return the report as HTML; the default time zone is the local one."""
-    return _ReportPage(report, time_zone).text()
+def page_text(report: Report, time_zone: Optional[tzinfo] = None, is_served: bool = False) -> str:
+    """Return the report as HTML; the default time zone is the local one. `hbmgr web` gets a link back."""
+    return _ReportPage(report, time_zone).text(is_served)
 
 
 def _service_sort_key(history: History) -> tuple[bool, bool]:
@@ -55,7 +55,7 @@ class _ReportPage:
         self._zone = time_zone
         self._period_s = max(report.end_s - report.begin_s, 1e-3)
 
-    def text(self) -> str:
+    def text(self, is_served: bool) -> str:
         """Return the whole page."""
         report = self._report
         nodes = _escape(" and ".join(report.nodes)) or "no node"
@@ -66,6 +66,7 @@ class _ReportPage:
             f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_SECURITY_POLICY}">',
             '<meta name="viewport" content="width=device-width, initial-scale=1">',
             f"<title>Services of {nodes}</title>\n<style>\n{PAGE_CSS}</style>\n</head>\n<body>",
+            *(['<nav><a href=".">Back to the current state</a></nav>'] if is_served else []),
             f'<h1>Services of {nodes}</h1>\n<p class="faint">{dates}</p>\n{self._verdict_html()}',
             *map(self._service_html, sorted(report.services, key=_service_sort_key)),
             *self._silences_html(report.silences),

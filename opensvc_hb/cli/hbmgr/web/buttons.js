@@ -4,7 +4,8 @@
 const PROGRESS_MS = 1000;
 const POST_LIMIT_MS = 14000;
 const dialog = find("#order");
-let shownOrder = null; // the order that the dialog is about; answers about another one are dropped
+const unseenFailures = []; // orders that have failed while the dialog was closed, or about another order
+let shownOrder = null;
 
 class Refusal extends Error {}
 
@@ -25,64 +26,69 @@ function paragraph(text, className = "") {
   return Object.assign(document.createElement("p"), { textContent: text, className });
 }
 
-function showState(order, text, className = "") {
-  if (order === shownOrder) Object.assign(find("#order-state"), { textContent: text, className });
+// An order is its button's fields, and all that the dialog shows of it. Without a label, nothing is left to agree to.
+function change(order, view) {
+  Object.assign(order, view);
+  if (order !== shownOrder) return;
+  find("#order-title").textContent = order.title;
+  find("#order-lines").replaceChildren(...order.lines);
+  Object.assign(find("#order-state"), { textContent: order.text, className: order.level });
+  Object.assign(find("#order-confirm"), { textContent: order.label, hidden: !order.label });
+  find("#order-close").textContent = order.label ? "Cancel" : "Close";
 }
 
-// Without a label, nothing is left to agree to.
-function offer(label) {
-  Object.assign(find("#order-confirm"), { textContent: label, hidden: !label });
-  find("#order-close").textContent = label ? "Cancel" : "Close";
+function showOrder(order) {
+  change((shownOrder = order), {});
+  dialog.showModal();
+}
+
+function showUnseenFailure() {
+  if (!dialog.open && unseenFailures.length) showOrder(unseenFailures.shift());
+}
+
+function fail(order, text) {
+  change(order, { text, level: "bad" });
+  if (order !== shownOrder || !dialog.open) unseenFailures.push(order);
+  showUnseenFailure();
 }
 
 async function ask(button) {
-  const order = (shownOrder = { ...button.dataset });
-  find("#order-title").textContent = button.textContent;
-  find("#order-lines").replaceChildren();
-  showState(order, "Asking the cluster…");
-  offer("");
-  dialog.showModal();
+  const order = { fields: { ...button.dataset }, title: button.textContent, lines: [], label: "" };
+  change(order, { text: "Asking the cluster…", level: "" });
+  showOrder(order);
   try {
-    const preview = await post("preview", order);
-    if (order !== shownOrder) return;
-    find("#order-title").textContent = preview.question;
+    const preview = await post("preview", order.fields);
     const effects = preview.effects.map((text) => paragraph(text));
     const warnings = preview.warnings.map((text) => paragraph(`Warning: ${text}`, "warn"));
-    find("#order-lines").replaceChildren(...effects, ...warnings);
-    showState(order, "");
-    offer(preview.label);
+    change(order, { title: preview.question, lines: [...effects, ...warnings], text: "", label: preview.label });
   } catch (error) {
-    showState(order, `Nothing was ordered. ${error instanceof Refusal ? error.message : "No answer."}`, "bad");
+    const reason = error instanceof Refusal ? error.message : "No answer.";
+    change(order, { text: `Nothing was ordered. ${reason}`, level: "bad" });
   }
 }
 
 async function give(order) {
-  offer("");
-  find("#order-title").textContent = find("#order-title").textContent.replace(/\?$/, "");
-  find("#order-lines").replaceChildren();
-  showState(order, "Sending the order…");
+  change(order, { title: order.title.replace(/\?$/, ""), lines: [], text: "Sending the order…", label: "" });
+  find("#order-close").focus();
   try {
-    follow(order, await post("order", order));
+    follow(order, await post("order", order.fields));
   } catch (error) {
     const unknown = "No answer. The order may have arrived: see the state on the page.";
-    showState(order, error instanceof Refusal ? `Nothing was ordered. ${error.message}` : unknown, "bad");
+    fail(order, error instanceof Refusal ? `Nothing was ordered. ${error.message}` : unknown);
   }
 }
 
-// An order goes on if its dialog is closed. A failure opens the dialog again, unless another one has its place.
+// An order goes on if its dialog is closed, so each one is followed to its end.
 async function follow(order, ticket) {
   try {
     const progress = await post("progress", ticket);
-    if (progress.has_ended) {
-      showState(order, progress.text, progress.ok ? "good" : "bad");
-      if (!progress.ok && order === shownOrder && !dialog.open) dialog.showModal();
-      return;
-    }
-    showState(order, `In progress. ${progress.text}`);
+    if (progress.ok) return change(order, { text: progress.text, level: "good" });
+    if (progress.has_ended) return fail(order, progress.text);
+    change(order, { text: `In progress. ${progress.text}`, level: "" });
   } catch {
-    showState(order, "No answer from this node. The order may go on; trying again.", "warn");
+    change(order, { text: "No answer from the page's node. The order may go on; trying again.", level: "warn" });
   }
-  if (order === shownOrder) setTimeout(follow, PROGRESS_MS, order, ticket);
+  setTimeout(follow, PROGRESS_MS, order, ticket);
 }
 
 document.addEventListener("click", (event) => {
@@ -91,6 +97,7 @@ document.addEventListener("click", (event) => {
   event.preventDefault(); // the row stays closed
   ask(button);
 });
-// The second click of a double click on a button must not answer the question.
+// The second click of a double click meets a button that has just appeared, and must not press it.
 find("#order-confirm").addEventListener("click", (event) => event.detail < 2 && give(shownOrder));
-find("#order-close").addEventListener("click", () => dialog.close());
+find("#order-close").addEventListener("click", (event) => event.detail < 2 && dialog.close());
+dialog.addEventListener("close", showUnseenFailure);

@@ -57,8 +57,15 @@ def alarm_buttons(status: NodeStatus, entry: Entry) -> str:
         if node == status["node"]:
             buttons.append(_button("Dismiss", Button.DISMISS))
         else:
-            buttons.append(f'<a data-node="{escape(node)}">Dismiss it on the page of {escape(node)}</a>')
+            buttons.append(page_link(status, node, f"Dismiss it on the page of {node}"))
     return "".join(dict.fromkeys(buttons))
+
+
+def page_link(status: NodeStatus, node: str, label: str) -> str:
+    """Return a link to another node's page. If that node has stated no address, `page.js` derives one."""
+    url = status.get("page_urls", {}).get(node)
+    address = f' href="{escape(url)}"' if url else ""
+    return f'<a data-node="{escape(node)}"{address}>{escape(label)}</a>'
 
 
 def _nodes_to_dismiss(entry: Entry) -> list[str]:

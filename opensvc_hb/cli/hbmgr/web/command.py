@@ -39,8 +39,8 @@ from opensvc_hb.node.paths import Root, node_name
 PASSWORD_LENGTH_MAX = 1000
 JOURNAL_TAIL_BYTES = 4 << 20  # only this much of each journal's end is read, so that the page loads quickly
 STATUS_CACHE_S = 2.0
-REPORT_CACHE_S = 300.0
 REPORT_PERIOD_S = 30 * 86400.0
+ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104 - only compared
 _ADDRESS_PATTERN = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
 
 
@@ -120,14 +120,22 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
         )
     except OSError as error:
         raise CannotServe(f"web --listen {listen}: {error.strerror or error}") from error
+    if not is_loopback(address[0]):
+        _announce(root, server.url(node_name() if address[0] in ALL_ADDRESSES else address[0]))
     _drop_root(options.buttons)
-    host = f"[{address[0]}]" if ":" in address[0] else address[0]
-    print(f"http{'s' if tls_context else ''}://{host}:{server.server_address[1]}/", flush=True)
+    print(server.url(address[0]), flush=True)
     if password and tls_context is None and not is_loopback(address[0]):
         print("the network can read the password: --certificate FILE turns TLS on", flush=True)
     with contextlib.suppress(KeyboardInterrupt), server:
         server.serve_forever()
     return ExitCode.DONE
+
+
+def _announce(root: Root, url: str) -> None:
+    """Leave this page's address for the daemon, so that the other nodes' pages can link to it."""
+    with contextlib.suppress(OSError):  # without the rights of root; the links then assume equal ports
+        root.page_url.parent.mkdir(exist_ok=True)
+        root.page_url.write_text(url, encoding="utf-8")
 
 
 def build_pages(root: Root, has_buttons: bool = False) -> dict[str, Page]:
@@ -141,7 +149,7 @@ def build_pages(root: Root, has_buttons: bool = False) -> dict[str, Page]:
         "/page.css": Page(lambda: style, 0.0, "text/css"),
         "/page.js": Page(lambda: js_text, 0.0, "text/javascript"),
         "/buttons.js": Page(lambda: buttons_text, 0.0, "text/javascript"),
-        "/report": Page(lambda: page_of_this_node(root, query_status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
+        "/report": Page(lambda: page_of_this_node(root, query_status(root), REPORT_PERIOD_S), STATUS_CACHE_S),
         "/status.json": Page(lambda: json.dumps(query_status(root)), STATUS_CACHE_S, "application/json"),
         "/metrics": Page(lambda: _metrics_text(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
     }

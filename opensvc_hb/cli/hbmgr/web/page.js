@@ -7,6 +7,7 @@ const find = (selector, below = document) => below.querySelector(selector);
 const findAll = (selector) => [...document.querySelectorAll(selector)];
 const hasState = (page) => !find("#verdict.unknown", page);
 let answeredAt = Date.now();
+let focusPlaceId = null; // the row or the section that had the focus last
 
 // Changes only the nodes that differ, so that a selection and the focus survive.
 function update(shown, fresh) {
@@ -24,13 +25,21 @@ function update(shown, fresh) {
   }
 }
 
-// Another node's page has this page's address, with that node's name.
+// A node that has stated no address, for example behind a proxy, gets this page's address with its own name.
 function linkNodes() {
-  for (const link of findAll("a[data-node]")) {
+  for (const link of findAll("a[data-node]:not([href])")) {
     const address = new URL(location.origin + location.pathname);
     address.hostname = link.dataset.node;
     link.href = address;
   }
+}
+
+// An order often removes its own button. The keyboard then goes on from the same row, not from the top.
+function keepFocus() {
+  if (!focusPlaceId || find("dialog[open]") || document.activeElement.closest("#page, #lost")) return;
+  const places = [document.getElementById(focusPlaceId), find("#services")];
+  const controls = places.flatMap((place) => [...(place?.querySelectorAll("summary, button") ?? [])]);
+  controls.find((control) => control.offsetParent)?.focus({ preventScroll: true });
 }
 
 function filterServices() {
@@ -52,6 +61,7 @@ function fitWindow() {
 
 function show(page) {
   for (const row of findAll("details[open]")) page.getElementById(row.id)?.setAttribute("open", "");
+  const hadFocus = document.activeElement !== document.body;
   update(find("#page"), find("#page", page));
   document.title = page.title;
   find("#lost").hidden = true;
@@ -59,6 +69,7 @@ function show(page) {
   linkNodes();
   filterServices();
   fitWindow();
+  if (hadFocus) keepFocus();
 }
 
 function showLost(reason) {
@@ -92,6 +103,8 @@ async function refresh() {
 }
 
 document.addEventListener("input", filterServices);
+find("#page").addEventListener("focusin", (event) => (focusPlaceId = event.target.closest("details, section")?.id));
+find("#order").addEventListener("close", keepFocus);
 window.addEventListener("resize", fitWindow);
 linkNodes();
 fitWindow();

@@ -13,7 +13,7 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button
+from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button, page_link
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
@@ -61,7 +61,7 @@ def status_page(
         "no alarm" if verdict["level"] == WELL else f'<a href="#alarms">{escape(verdict["text"])}</a>'
     )
     return _LAYOUT.substitute(
-        _template_fields(document["node"], nodes, now_s),
+        _template_fields(document, nodes, now_s),
         level=_colour(verdict["level"], conditions),
         headline=escape(_headline(document, conditions)),
         summary=f"{running_count} of {len(services)} services run, {verdict_html}",
@@ -75,13 +75,14 @@ def status_page(
 
 def failure_page(node: str, nodes: Sequence[str], text: str, now_s: float) -> str:
     """Return the page for a node whose daemon does not answer."""
-    fields = _template_fields(node, nodes, now_s)
+    fields = _template_fields({"node": node}, nodes, now_s)
     return _LAYOUT.substitute(fields, level="unknown", headline="The state is unknown", summary=escape(text))
 
 
-def _template_fields(node: str, nodes: Sequence[str], now_s: float) -> Mapping[str, str]:
+def _template_fields(document: NodeStatus, nodes: Sequence[str], now_s: float) -> Mapping[str, str]:
     """Return the fields that every page has; any other field is empty by default."""
-    links = [f'<a data-node="{escape(name)}">Page of {escape(name)}</a>' for name in nodes if name != node]
+    node = document["node"]
+    links = [page_link(document, name, f"Page of {name}") for name in nodes if name != node]
     now = f"{local_moment(now_s):%Y-%m-%d %H:%M:%S %Z}"
     return defaultdict(str, node=escape(node), now=now, others="".join(links))
 

@@ -87,6 +87,10 @@ class WebServer(ThreadingHTTPServer):
         """Bind the socket, but skip the DNS lookup of this machine's name that http.server makes."""
         socketserver.TCPServer.server_bind(self)
 
+    def url(self, host: str) -> str:
+        place = f"[{host}]" if ":" in host else host
+        return f"http{'s' if self.context else ''}://{place}:{self.server_address[1]}/"
+
     def answer(self, path: str) -> Answer:
         page = self._pages.get(path)
         return page.answer() if page else Answer(HTTPStatus.NOT_FOUND, "There is no such page.\n")

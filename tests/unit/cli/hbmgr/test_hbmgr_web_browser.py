@@ -1,12 +1,13 @@
 """The page of `hbmgr web` in Chromium, for a simulated cluster. WEB_PICTURES=FOLDER keeps the pictures."""
 
 import os
+import queue
 import threading
 from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.web import command
+from opensvc_hb.cli.hbmgr.web import command, orders
 from opensvc_hb.cli.hbmgr.web.server import WebServer
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.errors import HbError
@@ -18,6 +19,7 @@ from tests.web_cluster import TEN, WebCluster
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(300)]
 
 GREEN, AMBER, RED = "rgb(20, 120, 63)", "rgb(247, 185, 40)", "rgb(200, 30, 30)"
+ENTER = "\ue007"
 FITS_WIDTH = "document.documentElement.scrollWidth <= innerWidth"
 FITS_HEIGHT = "document.documentElement.scrollHeight <= innerHeight"
 
@@ -29,16 +31,21 @@ class Site:
         self.root = Root(folder)
         self.cluster = self.server = None
         self.port, self.is_daemon_up = 0, True
+        self.page_urls = {}
+        self.answers = queue.Queue()  # the daemon's answers to orders; an order runs until it gets one
         self.lock = threading.Lock()  # held while the cluster changes
 
     def query(self, _root, _message, _timeout_s=10.0):
         if not self.is_daemon_up:
             raise HbError("the daemon is not running")
         with self.lock:
-            return {"status": self.cluster.status("n1"), "services": self.cluster.evaluations("n1")}
+            status = {**self.cluster.status("n1"), "page_urls": self.page_urls}
+            return {"status": status, "services": self.cluster.evaluations("n1")}
 
-    def start(self):
-        self.server = WebServer(("127.0.0.1", self.port), command.build_pages(self.root), "sesame")
+    def start(self, has_buttons=False):
+        pages = command.build_pages(self.root, has_buttons)
+        actions = orders.Orders(self.root).actions if has_buttons else None
+        self.server = WebServer(("127.0.0.1", self.port), pages, "sesame", None, actions)
         self.port = self.server.server_address[1]
         threading.Thread(target=self.server.serve_forever).start()
         return f"http://wall:sesame@n1:{self.port}/"
@@ -59,6 +66,11 @@ def site(tmp_path, monkeypatch, browser):
     site = Site(tmp_path)
     monkeypatch.setattr("opensvc_hb.node.daemon_queries.query", site.query)
     monkeypatch.setattr(command, "query_daemon", site.query)
+    monkeypatch.setattr(orders, "query_daemon", lambda *_: site.answers.get(timeout=120))
+    monkeypatch.setattr(
+        "opensvc_hb.cli.hbmgr.report.command.read_journals",
+        lambda *_: (list(site.cluster.journals.values()), []),
+    )
     monkeypatch.setattr(command, "local_histories", lambda *_: site.cluster.histories("n1"))
     yield site
     browser.open("about:blank")
@@ -207,3 +219,73 @@ def test_failing_service_is_listed_first_among_200_services(browser, site, pictu
     shown_at = browser.text("#verdict time")
     wait_for(lambda: browser.text("#verdict time") != shown_at, "a refresh")
     assert browser.value("document.querySelectorAll('details:not([hidden])').length") == 10
+
+
+def ask(browser, selector):
+    browser.click(selector)
+    wait_for(lambda: browser.text("#order-confirm"), "the page asks")
+
+
+def test_failure_of_an_order_is_shown_after_the_dialog_of_another_one(browser, site):
+    site.cluster = WebCluster(["web"])
+    browser.open(site.start(has_buttons=True))
+    ask(browser, "[data-button=switch]")
+    browser.double_click("#order-confirm")
+    wait_for_text(browser, "#order-state", "In progress")
+    browser.click("#order-close")
+    ask(browser, "[data-button=standby]")
+    site.answers.put({"ok": False, "error": "web: its start has failed"})
+    wait_for(lambda: browser.value("unseenFailures.length"), "the page knows of the failure")
+    assert browser.text("#order-title") == "Put n1 into standby?"
+    browser.click("#order-close")
+    wait_for_text(browser, "#order", "Switch web to n2 web: its start has failed")
+    browser.click("#order-close")
+    assert not browser.text("#order")
+
+
+@pytest.mark.parametrize("closes_early", [False, True])
+def test_focus_stays_in_the_row_after_a_switch_by_keyboard(browser, site, closes_early):
+    site.cluster = WebCluster(["db", "web"])
+    browser.open(site.start(has_buttons=True))
+    browser.type("#service-web button", ENTER)
+    wait_for(lambda: browser.text("#order-confirm"), "the page asks")
+    browser.type("#order-confirm", ENTER)
+    assert browser.value("document.activeElement.id") == "order-close"
+    if closes_early:
+        browser.type("#order-close", ENTER)
+    with site.lock:
+        site.cluster.world.command("n2", "web", Verb.SWITCH)
+        site.cluster.world.run(10)
+    site.answers.put({"ok": True})
+    wait_for(lambda: browser.text("#service-web button[data-node=n2]"), "the row has its new button")
+    if not closes_early:
+        browser.type("#order-close", ENTER)
+    wait_for(lambda: browser.value("document.activeElement.closest('#service-web')"), "the row has the focus")
+
+
+def test_phone_has_room_for_a_finger_and_the_link_has_the_other_nodes_port(browser, site, picture):
+    site.cluster, site.page_urls = WebCluster(["web"]), {"n2": "https://n2:8443/"}
+    browser.open(site.start(has_buttons=True), 360, 740)
+    picture("phone-buttons")
+    ask(browser, "[data-button=switch]")
+    heights = browser.value("[...document.querySelectorAll('button')].map((each) => each.offsetHeight)")
+    assert (len(heights), min(heights)) == (5, 44)
+    assert browser.value("one('#others a').href") == "https://n2:8443/"
+
+
+def test_report_has_a_new_outage_and_a_link_back(browser, site, picture):
+    site.cluster = WebCluster(["db", "web"])
+    browser.open(f"{site.start()}report")
+    assert "unplanned event" not in browser.text("body")
+    with site.lock:
+        site.cluster.world.kill("n2")
+        site.cluster.world.run(20)
+
+    def reloaded_text():
+        browser.send("/refresh")
+        return browser.text("body")
+
+    wait_for(lambda: "1 unplanned event" in reloaded_text(), "the report has the power cut")
+    picture("report")
+    browser.click("nav a")
+    wait_for_text(browser, "#verdict h1", "n2 is ")
