@@ -67,6 +67,7 @@ _FSTAB_BLANK_ESCAPE = re.compile(r"\\0(?:40|11)")
 TIMEOUT_MAX_S = 1e6
 _SECONDS_PER_UNIT = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _DURATION_TEXT = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([smhd])(?:ec|ecs|econds?|in|ins|inutes?|ours?|ays?)?")
+_SHELL_PART = r"""[^ \t\r\n'"\\]+|\\.|'[^']*'|"[^"\\]*(?:\\.[^"\\]*)*["]"""  # plain, escaped or quoted
 _SECOND_PATH = re.compile(r"[\s,;]/")
 
 
@@ -281,14 +282,29 @@ def _command_or_number(value_text: str) -> Kind:
     return Kind.COMMAND if "/" in _without_comment(value_text) else Kind.NUMBER
 
 
+def shell_words(line: str) -> list[str]:
+    """Split a line as `shlex.split` does, whose time grows with the square of a word's length."""
+    words = []
+    for match in re.finditer(rf"((?:{_SHELL_PART})+)|([\\'\"])", line, re.DOTALL):
+        word, unclosed = match.groups()
+        if unclosed:
+            raise ValueError("No escaped character" if unclosed == "\\" else "No closing quotation")
+        words.append("".join(map(_shell_text, re.findall(_SHELL_PART, word, re.DOTALL))))
+    return words
+
+
+def _shell_text(part: str) -> str:
+    if part[0] == '"':
+        return re.sub(r'\\([\\"])', r"\1", part[1:-1])
+    return part[1:-1] if part[0] == "'" else part.removeprefix("\\")
+
+
 def _quotes_are_closed(command: str) -> bool:
     """Tell whether all quotes in a command line are closed, by the shell's rules."""
     if '"' not in command and "'" not in command:
         return True
-    import shlex
-
     try:
-        shlex.split(command)
+        shell_words(command)
     except ValueError:
         return False
     return True

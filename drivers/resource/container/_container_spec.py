@@ -9,12 +9,12 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import shlex
 from dataclasses import dataclass
 from typing import Mapping, Optional
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.linux.containers.docker_engine import Container, Snapshot
+from opensvc_hb.parsing.values import shell_words
 
 from ._run_options import RunOptions, split_env_values
 
@@ -73,7 +73,7 @@ class ContainerSpec:
         if not self.command or not self.is_conf:
             return (self.command,) if self.command else ()
         try:
-            return tuple(shlex.split(self.command))
+            return tuple(shell_words(self.command))
         except ValueError as error:
             reason = str(error).lower()
             raise ActionError(f"run_command is not words of a shell: {reason}: {self.command}") from None

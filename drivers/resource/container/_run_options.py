@@ -10,11 +10,11 @@ Source: docker-run(1), docker-create(1), clients 20.10 to 28.
 from __future__ import annotations
 
 import re
-import shlex
 from dataclasses import dataclass
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.resource import Named, Names
+from opensvc_hb.parsing.values import shell_words
 
 _FLAG_OPTION_NAMES = """
     --disable-content-trust --help --init --interactive --no-healthcheck --oom-kill-disable --privileged
@@ -120,7 +120,7 @@ def commas_to_blanks(text: str, before: str = r"\s+-|\Z") -> str:
 
 def split_options(text: str) -> list[str]:
     try:
-        return shlex.split(commas_to_blanks(text))
+        return shell_words(commas_to_blanks(text))
     except ValueError as error:
         raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
 

@@ -8,10 +8,9 @@ from __future__ import annotations
 import enum
 import functools
 import re
-import shlex
 from typing import Any, Callable, NamedTuple, Optional
 
-from opensvc_hb.parsing.values import Kind, parse_value, seconds
+from opensvc_hb.parsing.values import Kind, parse_value, seconds, shell_words
 
 PROSE = frozenset({"comment", "app"})  # keywords whose value is free text
 
@@ -107,7 +106,7 @@ def words(text: str) -> tuple[str, ...]:
 def arguments(text: str) -> tuple[str, ...]:
     """Split a command line as a shell does; if a quote is not closed, split at white space."""
     try:
-        return tuple(shlex.split(text))
+        return tuple(shell_words(text))
     except ValueError:
         return tuple(text.split())
 

@@ -10,9 +10,10 @@ from tests.lab.lease_scene import guardian_log
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-TIMEOUT_S = 6.0
+TIMEOUT_S = 10.0
 PLACE = "/srv/thing"  # the guardian does not see it, and the driver's stop cannot remove a directory
-SLOW_DRIVER = f"{DRIVER}        import time\n        time.sleep(0.5)\n"
+# Only a stop that removes the file is slow: the guardian's own stop must end before its deadline.
+SLOW_DRIVER = f"{DRIVER}            import time\n            time.sleep(1)\n"
 
 
 @pytest.fixture

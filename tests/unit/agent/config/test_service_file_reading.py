@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.agent.config.keywords import Keyword
-from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError
+from opensvc_hb.agent.config.resolve import NODES_MAX, ResolvedConfig, UnresolvedError
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.errors import ConfigurationErrors
+from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import Kind
 from tests.unit.agent_site import BASE, Site
@@ -265,3 +265,38 @@ def test_pathological_service_file_is_refused_within_time_limit():
         parse("x\n" * 30_000, "f", KEYS)
     with pytest.raises(ValueError, match="# # #"):
         value("[a#1]\nk = ' " + "# " * 60_000, "a#1", "k", Kind.WORD)
+
+
+def drp_nodes(count):
+    return "drpnodes = " + " ".join(f"d{at}" for at in range(count)) + "\n"
+
+
+def programs(count, arguments=""):
+    return "".join(f"[app#{at}]\ntype = simple\nstart = /bin/true {arguments}\n" for at in range(count))
+
+
+LONG_VARIABLE = f"[env]\na = {'x' * 1000}\n"
+PRODUCTS = {
+    "nodes": (drp_nodes(5000) + programs(1), "at most 128 are allowed"),
+    "nodes by sections": (drp_nodes(100) + programs(400), "is too large with 401 sections"),
+    "sections by inherited value": (f"comment = {'x' * 90_000}\n" + programs(400), "is too large with 401"),
+    "references by length": (LONG_VARIABLE + programs(1, "{env.a}" * 1000), "is longer than 128 KiB"),
+    "references by sections": (LONG_VARIABLE + programs(21, "{env.a}" * 100), "too many references"),
+    "references by nodes": (drp_nodes(40) + LONG_VARIABLE + programs(1, "{env.a}" * 120), "too many refer"),
+}
+
+
+@pytest.mark.parametrize("product", PRODUCTS)
+def test_small_file_that_multiplies_to_minutes_of_work_is_refused_by_name(site, product):
+    text, reason = PRODUCTS[product]
+    site.service("web", BASE + text)
+    errors, _ = site.loader.validate("web")
+    assert reason in str(errors[0])
+    assert errors[0].path == str(site.loader.path_of("web"))
+    with pytest.raises(HbError, match=reason):
+        site.loader.service("web")
+
+
+def test_file_with_as_many_nodes_as_the_limit_permits_is_valid(site):
+    site.service("web", BASE + drp_nodes(NODES_MAX - 2) + programs(1))
+    assert site.loader.validate("web")[0] == []
