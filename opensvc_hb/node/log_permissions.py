@@ -1,7 +1,7 @@
 """Permissions of logs and script output: only root and the file's group may read, as passwords may be there.
 
 Every log of a service, and every file with the output of what it runs, is opened by `open_output`. Files that
-an earlier release left open to everybody are closed by the first who writes to them, and all at once
+an OpenSVC agent left open to everybody are closed by the first who writes to them, and all at once
 (`restrict_files`) as the daemon begins.
 
 `own_folder` is for a folder where everybody may make one, such as /var/tmp/opensvc: one that somebody else
@@ -87,7 +87,7 @@ def restrict_files(paths: Iterable[Path]) -> None:
 
 
 def restrict_old_outputs(root: Root) -> None:
-    """Remove other users' permissions from the logs that an earlier release left world-readable."""
+    """Remove other users' permissions from the logs that an OpenSVC agent left world-readable."""
     restrict_files(root.log.glob("*.log*"))
     restrict_files(root.outputs.glob("svc_*.log*"))
 

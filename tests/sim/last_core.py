@@ -1,6 +1,6 @@
-"""Nodes of today's simulated world that decide by the core of release 0.7.0, 0.6.0 or 0.5.0.
+"""Nodes of today's simulated world that decide by the core of the last release.
 
-Those cores have today's names, so records are translated by them. A field that the other side lacks is left
+That core has today's names, so records are translated by them. A field that the other side lacks is left
 out, as on the wire and in the files.
 """
 
@@ -12,37 +12,21 @@ import enum
 import importlib
 import sys
 from functools import cache
-from typing import NamedTuple
 
 from opensvc_hb.core.model import events, node_state
-from opensvc_hb.core.model.guardian_schedule import RECHECK_S
 from opensvc_hb.sim.cluster import inboxes
-from tests.released import LAST as LAST_COMMIT
 
 TODAY = "opensvc_hb"
+PACKAGE = "last_hb"  # where the fixture `released_cores` puts the last core
 
 
-class Release(NamedTuple):
-    commit: str
-    package: str  # where the fixture `released_cores` puts its core
-    heeds_promises: bool  # whether its slot says that it obeys each restart promise
-
-
-LAST = Release(LAST_COMMIT, "last_hb", heeds_promises=True)
-RELEASE_0_6 = Release("52bba97a", "hb_0_6", heeds_promises=True)
-RELEASE_0_5 = Release("47421736", "hb_0_5", heeds_promises=False)
-RELEASES = (LAST, RELEASE_0_6, RELEASE_0_5)
-# Today's records need these fields, which 0.6.0 lacks. The world only asks whether a recheck is under way.
-_NEW_FIELDS = {node_state.Recheck: {"limit_s": RECHECK_S, "peers": {}, "waived": frozenset()}}
-
-
-def lay_out(source, folder, package):
+def lay_out(source, folder):
     """Put the core of a release into a package of its own below a folder, which is then imported from."""
     for path in [*(source / "opensvc_hb/core").rglob("*.py"), source / "opensvc_hb/errors.py"]:
-        made = folder / package / path.relative_to(source / "opensvc_hb")
+        made = folder / PACKAGE / path.relative_to(source / "opensvc_hb")
         made.parent.mkdir(parents=True, exist_ok=True)
-        made.write_text(path.read_text(encoding="utf-8").replace("opensvc_hb", package), encoding="utf-8")
-    (folder / package / "__init__.py").touch()
+        made.write_text(path.read_text(encoding="utf-8").replace(TODAY, PACKAGE), encoding="utf-8")
+    (folder / PACKAGE / "__init__.py").touch()
     sys.path.insert(0, str(folder))
 
 
@@ -50,7 +34,7 @@ def lay_out(source, folder, package):
 def _partner(kind, package):
     """Return the class of the same name in a package; None for a class of Python's."""
     home, _, module = kind.__module__.partition(".")
-    if home not in (TODAY, *(release.package for release in RELEASES)):
+    if home not in (TODAY, PACKAGE):
         return None
     return getattr(importlib.import_module(f"{package}.{module}"), kind.__name__)
 
@@ -76,7 +60,7 @@ def _translate(thing, package):
         return partner(*(_translate(part, package) for part in thing))
     names = _common_fields(kind, partner)
     fields = {name: _translate(getattr(thing, name), package) for name in names}
-    return partner(**{**_NEW_FIELDS.get(partner, {}), **fields})
+    return partner(**fields)
 
 
 class _ReleasedState:
@@ -94,30 +78,37 @@ class _ReleasedState:
         return value
 
 
-def as_written_by(nodes, config, event):
-    """Return an event as it is if these nodes write their slots like 0.5.0, or an earlier release."""
-    if isinstance(event, events.BeatReceived) and event.beat.sender in nodes:
-        return dataclasses.replace(event, heeds_promises=False)
-    if not isinstance(event, events.LinkDrained) or event.slot is None:
-        return event
-    if not any(link.id == event.link_id and link.node in nodes for link in config.links):
-        return event
-    return dataclasses.replace(event, slot=dataclasses.replace(event.slot, heeds_promises=False))
+def _without_flags(event):
+    if isinstance(event, events.BeatReceived):
+        beat = dataclasses.replace(event.beat, heeds_waived_acks=False)
+        return dataclasses.replace(event, beat=beat, heeds_promises=False)
+    if isinstance(event, events.LinkDrained) and event.slot is not None:
+        return dataclasses.replace(event, slot=dataclasses.replace(event.slot, heeds_promises=False))
+    return event
 
 
 @contextlib.contextmanager
-def decides_on(nodes, release=LAST):
-    """Have these nodes decide by a released core; the test needs the fixture `released_cores`."""
-    package = release.package
-    released_steps = importlib.import_module(f"{package}.core.step").steps
+def peers_are_too_old():
+    """Have each node miss the flags by which its peers say that they obey promises and waivers."""
     steps = inboxes.steps
-    old_writers = () if release.heeds_promises else nodes
+    inboxes.steps = lambda core, happened, now: steps(core, list(map(_without_flags, happened)), now)
+    try:
+        yield
+    finally:
+        inboxes.steps = steps
+
+
+@contextlib.contextmanager
+def decides_on(nodes):
+    """Have these nodes decide by the last core; the test needs the fixture `released_cores`."""
+    released_steps = importlib.import_module(f"{PACKAGE}.core.step").steps
+    steps = inboxes.steps
 
     def steps_there(core, happened, now):
         if core.config.node not in nodes:
-            return steps(core, [as_written_by(old_writers, core.config, event) for event in happened], now)
-        state = core.released if isinstance(core, _ReleasedState) else _translate(core, package)
-        state, effects = released_steps(state, _translate(tuple(happened), package), now)
+            return steps(core, happened, now)
+        state = core.released if isinstance(core, _ReleasedState) else _translate(core, PACKAGE)
+        state, effects = released_steps(state, _translate(tuple(happened), PACKAGE), now)
         return _ReleasedState(state), _translate(effects, TODAY)
 
     inboxes.steps = steps_there

@@ -16,7 +16,7 @@ def require(holds, text, _invariant):
     assert holds, text
 
 
-def play(spec, schedule, released=(), rest_s=0.0, release=last_core.LAST):
+def play(spec, schedule, released=(), rest_s=0.0):
     """Return the world after a schedule, and for each start the nodes on which the service was then up.
 
     A stalled node is left out. If the service goes on there later, the test fails.
@@ -33,7 +33,7 @@ def play(spec, schedule, released=(), rest_s=0.0, release=last_core.LAST):
     world.on_occupied = on_occupied
     world.on_step = lambda node, _effects, was_performed: was_performed and stalls.check(node)
     script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
-    with last_core.decides_on(released, release) if released else contextlib.nullcontext():
+    with last_core.decides_on(released) if released else contextlib.nullcontext():
         for script_line in schedule:
             world.timeline.run_until(script_line.at)
             script.do(script_line.line)
@@ -41,7 +41,7 @@ def play(spec, schedule, released=(), rest_s=0.0, release=last_core.LAST):
     return world, starts
 
 
-def owners(text, nodes=2, released=(), scene="", release=last_core.LAST):
+def owners(text, nodes=2, released=(), scene=""):
     """Return the nodes on which svc1 was up at each start, and at the end."""
     spec = parse_spec(f"{SCENE} nodes={nodes} {scene}".split())
     begin = "0 boot deb1 \n 0 boot SPARE \n 2 unfreeze svc1 on deb1 \n 4 unfreeze svc1 on SPARE \n"
@@ -50,7 +50,7 @@ def owners(text, nodes=2, released=(), scene="", release=last_core.LAST):
         lines = dict.fromkeys(line.strip().replace("SPARE", spare) for spare in spec.node_names[1:])
         schedule += [ScriptLine(float(at), each) for each in lines]
     schedule.sort(key=lambda script_line: script_line.at)
-    world, starts = play(spec, schedule, released, rest_s=20, release=release)
+    world, starts = play(spec, schedule, released, rest_s=20)
     return [*starts, world.nodes_running("svc1")]
 
 

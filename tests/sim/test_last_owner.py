@@ -11,7 +11,6 @@ from opensvc_hb.core.storage import last_owner
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from tests.conversation import parse_spec
-from tests.sim.last_core import RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import SCENE, play
 
@@ -41,11 +40,11 @@ NEEDED = {
 }
 
 
-def outcome(text, released=()):
+def outcome(text):
     """Return the nodes that write at the end, and the lost or diverging writes."""
     rows = (row.split(maxsplit=1) for row in f"{BEGIN}; {text}".split(";"))
     schedule = sorted((ScriptLine(float(at), line) for at, line in rows), key=lambda line: line.at)
-    world, _starts = play(parse_spec(f"{SCENE} copies_s=0.1".split()), schedule, released, 15, RELEASE_0_6)
+    world, _starts = play(parse_spec(f"{SCENE} copies_s=0.1".split()), schedule, rest_s=15)
     writers = [node for node in world.nodes_running("svc1") if not world.replicas.may_be_old(node, "svc1")]
     return writers, world.replicas.errors
 
@@ -63,12 +62,6 @@ def outcome(text, released=()):
 )
 def test_only_the_last_owner_starts_alone_and_only_with_the_witness(afterwards, writers):
     assert outcome(f"{BLACKOUT}; {afterwards}") == (writers, [])
-
-
-@pytest.mark.usefixtures("released_cores")
-@pytest.mark.parametrize("history", [f"{BLACKOUT}; 12 boot deb1", LOST_WITNESS])
-def test_slot_of_0_6_proves_nothing(history):
-    assert outcome(history, released=("deb2",)) == ([], [])
 
 
 @pytest.mark.parametrize("part", NEEDED)

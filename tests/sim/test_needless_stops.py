@@ -12,16 +12,12 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
-from tests.sim.last_core import LAST, RELEASE_0_5, RELEASE_0_6
+from tests.sim.last_core import peers_are_too_old
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners, play
 
 RELEASED_STEPS = 8_000
-SPARE_0_5 = {"released": ("deb2",), "release": RELEASE_0_5}
-SPARE_0_6 = {"released": ("deb2",), "release": RELEASE_0_6}
-EACH_RELEASE = pytest.mark.parametrize(
-    "release", [RELEASE_0_5, RELEASE_0_6, LAST], ids=["0.5.0", "0.6.0", "0.7.0"]
-)
+LAST_SPARE = {"released": ("deb2",)}
 
 RESTART = """
     30  daemon-stop deb1
@@ -34,7 +30,7 @@ BOOTS_UNHEARD = """
     35  cut net deb1<>SPARE
     36  boot SPARE
     """
-# svc1 stays up in each of these, with a peer of 0.5.0 too.
+# svc1 stays up in each of these.
 WAIVED = {
     "the disk fails just after the spare has left in standby": f"{AWAY} 13 disk deb1 fails",
     "the daemon restarts while the spare is away in standby, and then the disk fails": (
@@ -128,30 +124,19 @@ def test_lease_is_needed_while_one_of_two_spares_can_claim():
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("case", WAIVED)
-@EACH_RELEASE
-def test_spare_of_the_last_release_obeys_the_waiver(released_cores, case, release):
-    assert is_undisturbed(owners(WAIVED[case], released=("deb2",), release=release))
-
-
-@pytest.mark.nightly
-def test_promise_needs_the_acknowledgement_of_0_5_which_may_overlook_it(released_cores):
-    text = PROMISED["the spare has an old promise, and reads the new one late"]
-    assert all(len(nodes) == 1 for nodes in owners(text, **SPARE_0_5))
-    trusting = Edit(claimants.awaits_restart, "return peer.heeds_promises and", "return")
-    with applied(Mutant("each release is trusted", "", Profile.CONFIRMED, (trusting,))):
-        assert ["deb1", "deb2"] in owners(text, **SPARE_0_5)
+def test_spare_of_the_last_release_obeys_the_waiver(released_cores, case):
+    assert is_undisturbed(owners(WAIVED[case], released=("deb2",)))
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
 @pytest.mark.parametrize("profile", [Profile.CONFIRMED, Profile.LEVELS, Profile.CRASHES])
-@EACH_RELEASE
-def test_last_and_current_release_never_run_a_service_twice(released_cores, profile, nodes, release):
+def test_last_and_current_release_never_run_a_service_twice(released_cores, profile, nodes):
     number = steps = 0
     while steps < RELEASED_STEPS:
         spec, schedule = trial.draw_trial(profile, 1, number, nodes=nodes)
         released = (spec.node_names[number % nodes],)
-        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s, release)
+        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s)
         assert starts
         assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
         steps += world.steps_count
@@ -187,16 +172,6 @@ def test_lease_permits_the_takeover_if_the_device_fails(fault, nodes):
 @pytest.mark.parametrize("fallback", ["", "deb1", "deb2"])
 def test_lease_stands_in_for_no_device_unless_both_nodes_say_so(fallback):
     assert owners(CORDS_PULLED, scene=f"{FENCED} fallback={fallback}")[-1] == []
-
-
-@pytest.mark.nightly
-def test_node_that_was_powered_off_does_not_trust_the_lease_of_0_5(released_cores):
-    """0.5.0 needs no lease after a power-off, even if it cannot write its waiver."""
-    scene = f"{FENCED} fallback=deb1"
-    assert is_taken_over(owners(FENCED_AND_BACK, scene=scene, **SPARE_0_5))
-    trusting = Edit(fencing._may_fall_back, " and peer.slot.has_lease_level", "")
-    with applied(Mutant("each lease is trusted", "", Profile.LEVELS, (trusting,))):
-        assert ["deb1", "deb2"] in owners(FENCED_AND_BACK, scene=scene, **SPARE_0_5)
 
 
 @pytest.mark.slow
@@ -296,16 +271,21 @@ def test_daemon_that_stops_must_leave_its_notice_with_the_guardian():
 
 
 @pytest.mark.nightly
-def test_0_7_waits_for_a_daemon_that_was_killed_as_it_stopped(released_cores):
+def test_last_release_waits_for_a_daemon_that_was_killed_as_it_stopped(released_cores):
     spare = {"scene": SUPERVISED, "released": ("deb2",)}
     assert is_undisturbed(owners(f"{KILLED_IN_STOP} 60 daemon-start deb1", **spare))
     assert is_taken_over(owners(f"{KILLED_IN_STOP} 90 heal", **spare))
 
 
 @pytest.mark.nightly
-def test_crash_is_announced_to_0_6_but_not_to_0_5(released_cores):
-    assert is_undisturbed(owners(CRASH, scene=SUPERVISED, **SPARE_0_6))
-    assert is_taken_over(owners(CRASH, scene=SUPERVISED, **SPARE_0_5))
+def test_crash_is_announced_to_the_last_release(released_cores):
+    assert is_undisturbed(owners(CRASH, scene=SUPERVISED, **LAST_SPARE))
+
+
+@pytest.mark.slow
+def test_nothing_is_promised_to_a_peer_that_is_too_old():
+    with peers_are_too_old():
+        assert is_taken_over(owners(CRASH, scene=SUPERVISED))
 
 
 # -- a stall of the machine ----------------------------------------------------------------------
@@ -333,8 +313,7 @@ LOST_IN_A_STALL = {
 }
 RELEASED = [
     pytest.param({}, id="today"),
-    pytest.param(SPARE_0_5, marks=pytest.mark.nightly, id="0.5.0"),
-    pytest.param(SPARE_0_6, marks=pytest.mark.nightly, id="0.6.0"),
+    pytest.param(LAST_SPARE, marks=pytest.mark.nightly, id="last"),
 ]
 
 
@@ -397,13 +376,12 @@ def test_recheck_delays_no_reset_that_can_precede_the_takeover():
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
-@EACH_RELEASE
-def test_no_service_goes_on_that_the_last_release_has_taken_over_in_a_stall(released_cores, nodes, release):
+def test_no_service_goes_on_that_the_last_release_has_taken_over_in_a_stall(released_cores, nodes):
     number = steps = 0
     while steps < 2 * RELEASED_STEPS:
         spec, schedule = trial.draw_trial(Profile.STALLS, 1, number, nodes=nodes)
         released = (spec.node_names[number % nodes],)
-        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s, release)
+        world, starts = play(spec, schedule, released, 5 * spec.longest_timeout_s)
         assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
         steps += world.steps_count
         number += 1

@@ -5,7 +5,6 @@ import pytest
 from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from tests.conversation import parse_spec
-from tests.sim.last_core import LAST, RELEASE_0_6
 from tests.sim.schedules import owners, play
 
 SCENE = "copy_limit_s=600 wait_for_peer_s=60"
@@ -86,8 +85,5 @@ def test_nobody_waits_for_a_node_that_gives_the_service_away(order):
 @pytest.mark.slow
 @pytest.mark.usefixtures("released_cores")
 @pytest.mark.parametrize("old_node", ["deb1", "deb2"])
-@pytest.mark.parametrize("release", [RELEASE_0_6, LAST], ids=["0.6.0", "0.7.0"])
-def test_switch_beside_a_release_does_not_wait(old_node, release):
-    assert owners("10 switch svc1 on deb1", released=(old_node,), scene=SCENE, release=release)[-1] == [
-        "deb2"
-    ]
+def test_switch_beside_a_release_does_not_wait(old_node):
+    assert owners("10 switch svc1 on deb1", released=(old_node,), scene=SCENE)[-1] == ["deb2"]

@@ -11,7 +11,6 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from tests.conversation import parse_spec
-from tests.sim.last_core import LAST, RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import play
 
@@ -79,22 +78,21 @@ GIVEN_UP = {
 
 @pytest.fixture(
     params=[
-        pytest.param(None, id="today"),
-        pytest.param(RELEASE_0_6, marks=pytest.mark.nightly, id="0.6.0"),
-        pytest.param(LAST, marks=pytest.mark.nightly, id="0.7.0"),
+        pytest.param((), id="today"),
+        pytest.param(("deb2",), marks=pytest.mark.nightly, id="last"),
     ]
 )
 def released(request):
-    """The release of deb2; None for today's."""
+    """The nodes that run the last release."""
     if request.param:
         request.getfixturevalue("released_cores")
     return request.param
 
 
-def world_after(text, release=None, scene=SCENE):
+def world_after(text, released=(), scene=SCENE):
     rows = (row.strip().split(maxsplit=1) for row in (BEGIN + text).splitlines() if row.strip())
     schedule = sorted((ScriptLine(float(at), line) for at, line in rows), key=lambda each: each.at)
-    world, starts = play(parse_spec(scene.split()), schedule, ("deb2",) if release else (), 15, release)
+    world, starts = play(parse_spec(scene.split()), schedule, released, 15)
     assert {len(nodes) for nodes in starts} == {1}
     return world
 
@@ -166,9 +164,8 @@ def test_weaker_proof_loses_the_writes_of_the_peer(function, old, new, text):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("number", range(6))
-@pytest.mark.parametrize("release", [RELEASE_0_6, LAST], ids=["0.6.0", "0.7.0"])
-def test_no_write_is_lost_in_random_outages_next_to_a_release(released_cores, number, release):
+def test_no_write_is_lost_in_random_outages_next_to_a_release(released_cores, number):
     spec, schedule = trial.draw_trial(Profile.COPIES, 1, number, ["network_away"])
-    world, starts = play(spec, schedule, (spec.node_names[number % 2],), 5 * spec.longest_timeout_s, release)
+    world, starts = play(spec, schedule, (spec.node_names[number % 2],), 5 * spec.longest_timeout_s)
     assert {len(nodes) for nodes in starts} == {1}
     assert world.replicas.errors == []

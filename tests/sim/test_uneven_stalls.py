@@ -7,7 +7,6 @@ import pytest
 from opensvc_hb.core.lease import stall
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
-from tests.sim.last_core import RELEASE_0_6
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners
 
@@ -28,8 +27,8 @@ def test_service_outlasts_stalls_that_begin_a_moment_apart(at, delay_s):
 
 
 @pytest.mark.nightly
-def test_clock_of_0_6_dates_its_write_too(released_cores):
-    assert is_undisturbed(owners(uneven(10, 0.6), released=("deb2",), release=RELEASE_0_6))
+def test_clock_of_the_last_release_dates_its_write_too(released_cores):
+    assert is_undisturbed(owners(uneven(10, 0.6), released=("deb2",)))
 
 
 def test_write_that_may_have_served_a_claim_is_no_proof():

@@ -6,12 +6,11 @@ import pytest
 
 from opensvc_hb.core.lease import pledge, waiver
 from opensvc_hb.core.peers import duplicate_node
-from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim import schedules
-from tests.sim.last_core import RELEASE_0_6
+from tests.sim.last_core import peers_are_too_old
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed
 
@@ -22,7 +21,7 @@ NODE_COUNTS = [2, pytest.param(3, marks=pytest.mark.nightly)]
 
 
 def owners(text, nodes=2, released=(), scene=""):
-    return schedules.owners(text, nodes, released, f"{RENTED} {scene}", RELEASE_0_6)
+    return schedules.owners(text, nodes, released, f"{RENTED} {scene}")
 
 
 def broken(rule):
@@ -44,7 +43,7 @@ def test_crash_is_a_restart(nodes):
 
 
 @pytest.mark.nightly
-def test_spare_of_0_6_waits_after_a_crash(released_cores):
+def test_spare_of_the_last_release_waits_after_a_crash(released_cores):
     assert is_undisturbed(owners(CRASH, released=("deb2",)))
 
 
@@ -78,12 +77,12 @@ def test_nodes_that_hear_each_other_serve_without_the_witness(text, nodes):
 
 
 @pytest.mark.nightly
-def test_node_of_0_6_listens_for_a_spare_that_boots(released_cores):
+def test_node_of_the_last_release_listens_for_a_spare_that_boots(released_cores):
     assert owners(SPARE_IS_BACK, released=("deb1",), scene=NAMES_CHECKED) == [["deb1"]] * 5
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("released", [(), ("deb2",)], ids=["today", "0.6.0"])
+@pytest.mark.parametrize("released", [(), ("deb2",)], ids=["today", "last"])
 def test_clone_without_the_witness_stays_silent_while_a_peer_hears_the_original(released_cores, released):
     assert is_undisturbed(owners(CLONE_MEETS_A_BOOTING_SPARE, released=released, scene=NAMES_CHECKED))
     with broken(Edit(duplicate_node.on_duplicate, "event.hears_nobody", "True")):
@@ -159,18 +158,10 @@ def test_service_runs_twice_if_a_rule_of_the_pledge_is_broken(case):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("released", ["deb1", "deb2"])
-def test_no_pledge_is_given_or_assumed_next_to_0_6(released_cores, released):
-    assert is_taken_over(owners(KEPT["it boots unheard"], released=(released,)))
-
-
-@pytest.mark.nightly
-def test_pledges_next_to_a_third_node_of_0_6_run_no_service_twice(released_cores):
+def test_pledges_next_to_a_third_node_of_the_last_release_run_no_service_twice(released_cores):
     for number in range(3):
         spec, schedule = trial.draw_trial(Profile.CONFIRMED, 1, number, ("reboots_without_witness",), nodes=3)
-        _, starts = schedules.play(
-            spec, schedule, (spec.node_names[number],), spec.longest_timeout_s, RELEASE_0_6
-        )
+        _, starts = schedules.play(spec, schedule, (spec.node_names[number],), spec.longest_timeout_s)
         assert starts
         assert not runs_twice(starts), f"trial {number}: {spec.line()}"
 
@@ -215,8 +206,13 @@ def test_outdated_replica_alone_is_no_proof():
 
 
 @pytest.mark.nightly
-def test_outdated_spare_of_0_6_gets_a_waiver_only_after_its_exit(released_cores):
+def test_outdated_spare_of_the_last_release_obeys_its_waiver(released_cores):
     assert is_undisturbed(owners(SHUT_DOWN, released=("deb2",), scene=REPLICATED))
     assert not runs_twice(owners(UPDATED_UNHEARD, released=("deb2",), scene=REPLICATED))
-    with broken(Edit(claimants._is_dead_or_away, " and peer.heeds_waived_acks", "")):
-        assert runs_twice(owners(UPDATED_UNHEARD, released=("deb2",), scene=REPLICATED))
+
+
+@pytest.mark.slow
+def test_spare_that_is_too_old_gets_a_waiver_only_after_its_exit():
+    with peers_are_too_old():
+        assert is_undisturbed(owners(SHUT_DOWN, scene=REPLICATED))
+        assert not is_undisturbed(owners(CRASHED, scene=REPLICATED))

@@ -34,9 +34,7 @@ class DiskMemory(NamedTuple):
         """Remember the running node's disk; `find_own_disk` returns what `dev` means here, if it exists."""
         former = last_disks.read_last_disk(self._path)
         if former is None:
-            last_disks.write_last_disk(
-                self._path, LastDisk(used, self.dev, self._former_uuid(used, find_own_disk))
-            )
+            last_disks.write_last_disk(self._path, LastDisk(used, self.dev, ""))
             return
         if (former.disk, former.own_dev) == (used, self.dev):
             return
@@ -47,18 +45,6 @@ class DiskMemory(NamedTuple):
                 return
         own_uuid = former.own_uuid if former.own_dev == self.dev else ""
         last_disks.write_last_disk(self._path, LastDisk(used, self.dev, own_uuid))
-
-    def _former_uuid(self, used: UsedDisk, find_own_disk: Callable[[], Optional[Disk]]) -> str:
-        """Return the file system of this node's own disk, if the service ran here before there were records.
-
-        Release 0.4.0 moved a service between a disk of each node, and an upgrade must not end that.
-        """
-        context = self.context
-        instance = context.ask_daemon({"request": "instance", "service": context.svcname})
-        own_disk = find_own_disk() if instance.get("epochs", {}).get(context.node) else None
-        other = None if own_disk is None else self._other_disk(used, own_disk)
-        # If the running node's disk is here too, the nodes do share it, and only the name is wrong.
-        return "" if other is None or other.right_path else other.fs_uuid
 
     def is_own_disk(self, fs_uuid: str) -> bool:
         """Tell whether a file system is the one on which an older release ran the service here."""

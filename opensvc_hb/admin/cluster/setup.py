@@ -145,7 +145,7 @@ class Setup:
                 continue
             try:
                 remedy = self._session.nodes.send(node, TryLogin(other)).remedy
-            except Refused:  # an older release cannot try it
+            except Refused:
                 remedy = f"see whether this works for root: ssh {other} true"
                 self._report(f"warning: the login of {node} to {other} is untested: on {node}, {remedy}")
                 continue

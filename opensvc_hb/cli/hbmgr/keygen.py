@@ -48,8 +48,7 @@ def _refuse_if_node_lags(root: Root, path: Path, keyring: keys.Keyring) -> None:
         status = query_status(root)
     except DaemonDown:
         return  # no daemon runs, so no heartbeat uses the key now
-    new_sealing_id = keyring.sealing_key.id if keyring.rotation is keys.RotationStage.NEW_SEALS else None
-    refusal = rotation_refusal(status, path, list(keyring.key_ids), new_sealing_id)
+    refusal = rotation_refusal(status, path, list(keyring.key_ids))
     if refusal:
         raise KeyRefused(refusal)
 

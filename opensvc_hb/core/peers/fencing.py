@@ -115,7 +115,7 @@ def wait_reason(state: NodeState, peer: Peer) -> str:
     """Return why this node does not power a silent peer off at once."""
     risk = f"if {peer.node} lives, it may be powering this node off"
     if peer.fence_turn is None:
-        return f"{risk}, and it announces no turns (an older release?)"
+        return f"{risk}, and it announces no turns"
     length_s = fence_turns.agreed_length_s(state, peer)
     first = state.config.node if fence_turns.goes_first(state, peer) else peer.node
     return f"{risk}: the two take turns of {length_s:g} s, and {first} had the first"

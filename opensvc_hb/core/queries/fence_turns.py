@@ -33,8 +33,8 @@ BEGIN_S = 2.5
 # A turn is this much longer than the devices' limit: `BEGIN_S` twice, and a second to start the worker.
 MARGIN_S = 2 * BEGIN_S + 1.0
 
-# A peer of an older release takes no turns. It gives its order at most this many `fence_delay` after its
-# timeout. Its `fence_delay` is not announced, so ours is assumed, or that release's default if it is longer.
+# A peer that announces no turns is assumed to give its order within this many `fence_delay` after its
+# timeout. Its `fence_delay` is unknown, so ours is assumed, or this delay if it is longer.
 OLDER_RELEASE_DELAYS = 3
 OLDER_RELEASE_DELAY_S = 5.0
 
@@ -63,7 +63,7 @@ def agreed_length_s(state: NodeState, peer: Peer) -> float:
 
 
 def goes_first(state: NodeState, peer: Peer) -> bool:
-    """Tell whether this node has the first turn; a peer of an older release always has it."""
+    """Tell whether this node has the first turn; a peer that announces no turns always has it."""
     if peer.fence_turn is None:
         return False
     own_position = configured_turn(state.config).position

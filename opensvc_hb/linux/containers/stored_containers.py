@@ -53,11 +53,6 @@ class StoredContainer:
         return PROJECT in self.container.labels and not self.is_temporary
 
     @property
-    def has_lasting_policy(self) -> bool:
-        """Whether docker starts it with the engine, however it has ended."""
-        return self.container.restart_policy in _LASTING_POLICIES
-
-    @property
     def is_deployed(self) -> bool:
         """Whether it is meant to stay, unlike an experiment that has ended."""
         is_kept = self.container.restart_policy != "no" or self.is_of_stack or self.container.is_alive

@@ -15,7 +15,6 @@ import re
 import ssl
 import sys
 import time
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from functools import partial
 from pathlib import Path
 from typing import Optional
@@ -35,6 +34,7 @@ from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvoca
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.daemon_queries import query_daemon, query_status
 from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.parsing import text_file
 
 PASSWORD_LENGTH_MAX = 1000
 JOURNAL_TAIL_BYTES = 4 << 20  # only this much of each journal's end is read, so that the page loads quickly
@@ -173,11 +173,10 @@ def _read_password(path: Path) -> str:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
     if file_mode & 0o077:
         raise ConfigurationError(str(path), 0, "", f"others may read the password: chmod 600 {path}")
-    encoding = "utf-16" if file_bytes.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
-    password = file_bytes.decode(encoding, "replace").partition("\n")[0].rstrip()
+    password = text_file.decode(file_bytes, str(path)).partition("\n")[0].rstrip()
     if not password or len(password) > PASSWORD_LENGTH_MAX:
         raise ConfigurationError(str(path), 1, "", "the password is missing, or too long")
-    if "\N{REPLACEMENT CHARACTER}" in password:
+    if re.search("[\udc80-\udcff]", password):
         raise ConfigurationError(str(path), 1, "", "the password is not UTF-8: save the file as UTF-8")
     return password
 

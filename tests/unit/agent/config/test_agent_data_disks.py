@@ -69,10 +69,7 @@ def test_node_starts_on_its_own_disk_if_the_file_declares_a_copy_or_accepts_the_
     assert (member.resource.may_start() is not None) is is_refused
 
 
-@pytest.mark.parametrize(("epoch", "is_refused"), [(0, True), (2, False)])
-def test_own_disk_is_refused_with_the_line_unless_the_service_ran_there_before_the_records(
-    tmp_path, monkeypatch, epoch, is_refused
-):
+def test_own_disk_of_a_node_is_refused_with_the_line_that_accepts_it(tmp_path, monkeypatch):
     sysfs = RecordedSysfs(tmp_path, monkeypatch)
     sysfs.numbers["/dev/sdx"] = sysfs.numbers["/dev/mapper/mpatha"]
     loader = loader_with(tmp_path, "accept_differences = /etc/motd\n" + DISK)
@@ -82,13 +79,12 @@ def test_own_disk_is_refused_with_the_line_unless_the_service_ran_there_before_t
         member.resource.sys_path = sysfs.top
         member.resource.context = member.resource.context._replace(
             run=lambda argv, _limit_s: CommandResult(tuple(argv), 0, fs_uuid, ""),
-            ask_daemon=lambda _request: {"epochs": {"n1": epoch}},
         )
         return member.resource
 
     for attachment in ("first boot", "second boot"):
         file_system("aaaa").note_used_disk(UsedDisk("/dev/sdx", "of n2", "bbbb", attachment))
-    assert (file_system("aaaa").may_start() is not None) is is_refused
+    assert file_system("aaaa").may_start() is not None
     assert "accept_differences = /etc/motd fs#1  into [DEFAULT]" in file_system("cccc").may_start()
 
 

@@ -244,13 +244,14 @@ def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, mess
 def test_password_file_with_byte_order_mark_is_read_or_refused_with_remedy(tmp_path):
     path = tmp_path / "password"
     path.touch(0o600)
-    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+    for encoding in ("utf-8", "utf-8-sig"):
         for end in ("", "\r\n", " \n", "\t \r\nsecond line\n"):
             path.write_bytes(f"sé cret{end}".encode(encoding))
             assert _read_password(path) == "sé cret"
     for data, why in (
         (b"\xef\xbb\xbf\r\n", "is missing"),
         ("sécret".encode("latin-1"), "save the file as UTF-8"),
+        ("secret".encode("utf-16"), "iconv -f UTF-16"),
     ):
         path.write_bytes(data)
         with pytest.raises(ConfigurationError, match=why):
