@@ -76,7 +76,7 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
         _reply_error(turn, event, ExitCode.NOT_RUNNING, f"no such service on this node (have {known_names})")
         return
     requester = event.who or "operator"
-    facts = Facts(part=event.verb.value, who=requester)
+    facts = Facts(part=event.verb.value, who=requester, order=event.wall)
     turn.journal(event.service, "operator", f"{event.verb.value} by {requester}", event.reason, facts=facts)
     if turn.is_stopping:
         _reply_error(turn, event, ExitCode.REFUSED, "this daemon is stopping")

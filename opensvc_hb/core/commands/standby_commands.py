@@ -12,6 +12,7 @@ from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.lease.self_fencing import KILLED_STOP_TEXT
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
+from opensvc_hb.core.model.journal_entry import ONLINE, STANDBY, Facts
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, StandbyOrder, StandbyOrders, order_for
@@ -65,7 +66,10 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
     if standby_order.node == turn.config.node and standby_order.number > old_order.number:
         turn.state = replace(turn.state, standby_at=turn.now)
     if standby_order.text != old_order.text:
-        turn.journal("", "node", standby_order.text, PLACEMENT_RULES.get(rule, ""), rule)
+        who = "" if standby_order.stage is Stage.REFUSED else standby_order.who
+        after = STANDBY if standby_order.is_standby else ONLINE
+        facts = Facts(standby_order.node, after=after, who=who, order=standby_order.wall)
+        turn.journal("", "node", standby_order.text, PLACEMENT_RULES.get(rule, ""), rule, facts=facts)
     turn.persist()
     turn.send()
     turn.mark_all_dirty()

@@ -17,10 +17,13 @@ RESTARTED = "restarted"
 HEARD = "heard"
 REMOVED = "removed"  # a service has left the configuration of a node
 REVIVED = "revived"  # the manager of a resource has restarted it between two probes
+MOVE_FAILED = "move failed"  # a move has not brought the service to the node that it was meant for
+STANDBY = "standby"  # a node is in standby, or enters it
+ONLINE = "online"
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 FIRST_COPY = "copy"  # the kind of the entry at the end of a planned stop's first copy
 HANG = "hang"  # the kind of the entry about a server that hangs; its clients have waited for up to `seconds`
-_STRING_FIELDS = ("node", "part", "before", "after", "who")
+_STRING_FIELDS = ("node", "part", "before", "after", "who", "order")
 
 
 @dataclass(frozen=True)
@@ -36,6 +39,7 @@ class Facts:
     life: int = 0  # the incarnation of the daemon of `node`
     sent_at_s: Optional[float] = None  # the clock of `node` when it sent the heartbeat with this news
     who: str = ""  # who gave the order
+    order: str = ""  # when the order was given; the same in all its entries, so it also identifies the order
 
     def as_json(self) -> dict[str, Any]:
         """Return the fields that differ from their defaults, as the journal stores them."""

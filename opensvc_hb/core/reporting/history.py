@@ -9,6 +9,7 @@ Used by commands, reports, notifications and the simulator. Pure.
 
 from __future__ import annotations
 
+import enum
 from collections import deque
 from dataclasses import dataclass
 from typing import Mapping, NamedTuple, Optional, Sequence
@@ -19,10 +20,13 @@ from opensvc_hb.core.model.journal_entry import (
     FIRST_COPY,
     HANG,
     HEARD,
+    MOVE_FAILED,
+    ONLINE,
     REMOVED,
     RESTARTED,
     REVIVED,
     SILENT,
+    STANDBY,
     Facts,
     JournalRecord,
 )
@@ -43,6 +47,7 @@ _UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", "restar
 # A journal of any release stores only the ID of a rule, so the history knows these by their IDs.
 _TARGET_OFF_RULE = "D1"  # the rule of a stop because the target is off
 _REFUSING_RULES = ("B1", "B5")  # the rules by which a stop is refused
+_GROUP_MOVE_RULE = "R11"  # the rule by which a service follows another one
 UPGRADE_RULE = "M19"  # the rule for a resource that is down during its package's upgrade
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
@@ -76,6 +81,7 @@ class Cause(NamedTuple):
     rule: str = ""
     is_planned: bool = False  # an operator or a target ordered the stop
     is_node_loss: bool = False  # the node fell silent or went down
+    order: str = ""  # identifies the operator's order, if the journals know one
 
 
 class UpPeriod(NamedTuple):
@@ -92,7 +98,7 @@ class UpPeriod(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """A start or stop failed on a node, or a resource was still down after its restart."""
+    """A start, a stop or a move failed on a node, or a resource was still down after its restart."""
 
     at_s: float
     node: str
@@ -100,7 +106,21 @@ class Failure(NamedTuple):
     why: str
 
     def __str__(self) -> str:
-        return f"{self.state} on {self.node}{f': {self.why}' if self.why else ''}"
+        what = "the move failed" if self.state == MOVE_FAILED else f"{self.state} on {self.node}"
+        return f"{what}: {self.why}" if self.why else what
+
+
+class OutageKind(enum.Enum):
+    """What became of a service in an outage, in the words that people read."""
+
+    ORDERED = "by order"
+    PLANNED = "planned"  # by a rule, such as failback, or by a node that leaves
+    RESTART = "restart"
+    TAKEOVER = "takeover"
+    FAILED_MOVE = "failed move"
+    FAILED_TAKEOVER = "failed takeover"
+    FAILURE = "failure"  # the service is still down
+    UNKNOWN = ""
 
 
 class Outage(NamedTuple):
@@ -118,8 +138,28 @@ class Outage(NamedTuple):
 
     @property
     def is_takeover(self) -> bool:
-        """Tell whether the outage ended with a takeover from a silent node."""
+        """Tell whether the last start was a takeover from a silent node; it may have failed."""
         return self.start.taken_from == self.source
+
+    @property
+    def is_measured(self) -> bool:
+        """Tell whether the length is known. A silent node may have served its clients for a part of it."""
+        has_exact_end = self.end is None or self.end.is_exact
+        return self.begin.is_exact and has_exact_end and not self.cause.is_node_loss
+
+    @property
+    def kind(self) -> OutageKind:
+        if self.cause.is_planned:
+            return OutageKind.ORDERED if self.cause.order else OutageKind.PLANNED
+        has_moved = self.end is not None and self.target != self.source
+        has_failed = any(each.node != self.source or each.state == MOVE_FAILED for each in self.failures)
+        if has_failed and (self.cause.order or not has_moved):
+            return OutageKind.FAILED_TAKEOVER if self.cause.is_node_loss else OutageKind.FAILED_MOVE
+        if not self.cause.why:
+            return OutageKind.UNKNOWN
+        if self.end is None:
+            return OutageKind.FAILURE
+        return OutageKind.TAKEOVER if has_moved else OutageKind.RESTART
 
     def away_s(self, now_s: float) -> float:
         """Return the estimated length of the outage; an open outage counts until `now_s`."""
@@ -172,13 +212,16 @@ def last_outages(by_name: Mapping[str, History], count: Optional[int] = 10) -> l
 
 
 def group_by_event(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
-    """Group the result of `last_outages`: services that left a node together, and alike, share an event."""
+    """Group the result of `last_outages`: the outages of one order, or of one failure, share an event."""
     outage_groups: list[list[tuple[str, Outage]]] = []
-    group_by_cause: dict[tuple[str, bool, bool], list[tuple[str, Outage]]] = {}
+    group_by_cause: dict[tuple[object, ...], list[tuple[str, Outage]]] = {}
     for service, outage in outages:
-        cause_key = outage.source, outage.cause.is_planned, outage.cause.is_node_loss
-        event = group_by_cause.get(cause_key)
-        if not event or service in dict(event) or event[-1][1].begin.at_s - outage.begin.at_s > _SAME_EVENT_S:
+        cause = outage.cause
+        why = cause.why if cause.is_planned and not cause.order else ""
+        cause_key = outage.source, cause.is_planned, cause.is_node_loss, cause.order, why
+        event = group_by_cause.get(cause_key, [])
+        is_near = event and (cause.order or event[-1][1].begin.at_s - outage.begin.at_s <= _SAME_EVENT_S)
+        if not is_near or service in dict(event):
             event = group_by_cause[cause_key] = []
             outage_groups.append(event)
         event.append((service, outage))
@@ -198,6 +241,8 @@ class _NodeHistory:
     restarted: bool = False  # a new daemon was heard, which has not reported its services yet
     heard: Optional[set[str]] = None  # the peers that the present daemon has heard; None if that is unknown
     old_seen_s: float = 0.0  # the time of the latest information before the new daemon was heard
+    standby_order: str = ""  # the order by which the node is in standby
+    last_order: str = ""  # the order behind the node's last change of a service's state
 
 
 class _ServiceTrack:
@@ -212,13 +257,13 @@ class _ServiceTrack:
         self.rid_outages: deque[Outage] = deque(maxlen=max_entries)  # finished outages of single resources
         self.ongoing: dict[str, dict[str, Outage]] = {}  # open outages of resources, by node and resource
         self.hangs: dict[str, Moment] = {}  # from the first waiting client to the finding of the last hang
-        self.last_order = ""  # the text of the last operator's order
+        self.last_order = Cause()  # the last operator's order
         self.incarnations: dict[str, int] = {}  # the incarnation of the daemon that last reported the state
         self.is_off = False  # whether the service's target is off
         self.states: dict[str, str] = {}  # the service's last known state on each node
         self.removed_on: set[str] = set()  # the nodes that dropped the service since it last came up
-        self.reasons: dict[str, tuple[float, str]] = {}  # when the last order was typed, and its reason
-        self.remote_reason = ""  # the reason of the last order, if that order was typed on another node
+        self.order_text = ""  # the reason that a stop by the last order has in its node's journal
+        self.switches: dict[str, TimedRecord] = {}  # the last switch that was typed on each node
 
     def open_run(self, node: str, begin_time: Moment) -> None:
         """Record that the service is up on a node; a new run begins unless one is open there."""
@@ -248,6 +293,12 @@ class _ServiceTrack:
         """Record that a stop has only copied data so far, while the service still served."""
         if self.closed and self.closed[-1].node == node and self.states.get(node) == "STOPPING":
             self.closed[-1] = self.closed[-1]._replace(end=_exact_time(until_s))
+
+    def note_failed_move(self, failure: Failure) -> None:
+        """Record that a move has failed, unless an earlier failure since the stop already says why."""
+        stopped = self.closed[-1].end if self.closed else None
+        if stopped is not None and not (self.failures and self.failures[-1].at_s >= stopped.earliest_s):
+            self.failures.append(failure)
 
     def failed_at(self, node: str, found_at_s: float) -> Moment:
         """Return when a resource that was found down has failed. If it hung, that was long before."""
@@ -350,6 +401,8 @@ class HistoryBuilder:
             if facts.after == HEARD and node_track.heard is not None:
                 node_track.heard.add(facts.node)
             self._on_peer_entry(at_s, facts)
+        elif facts.after in (STANDBY, ONLINE):
+            self._node_track(facts.node, at_s).standby_order = facts.order if facts.after == STANDBY else ""
         node_track.seen_s = at_s
         node_track.writes_alive = node_track.writes_alive or record.kind == ALIVE
 
@@ -441,6 +494,8 @@ class HistoryBuilder:
                 self._on_peer_state(service, node, at_s, facts)
         elif facts.after == REMOVED:
             service.removed_on.add(node)
+        elif facts.after == MOVE_FAILED:
+            service.note_failed_move(Failure(at_s, node, MOVE_FAILED, record.reason))
         elif record.kind == FIRST_COPY:
             service.prolong_run(node, at_s)
         elif record.kind == HANG and facts.seconds is not None:
@@ -457,26 +512,37 @@ class HistoryBuilder:
     def _on_order(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
         """Remember an operator's order, as the cause of the changes that follow."""
         facts = record.facts
-        service.last_order = record.text
-        if record.kind == "wish":
-            service.last_order = record.reason
-            service.is_off = facts.part == "off"
+        why = service.order_text = ": ".join(filter(None, (record.text, record.reason)))
+        order = facts.order or record.wall[:19]  # an earlier release names none
         # If a switch was typed on another node, only that node's journal has the operator's reason.
-        ordered_at_s, reason = service.reasons.pop(facts.node, (0.0, ""))
-        service.remote_reason = f": {reason}" if reason and at_s - ordered_at_s < _SAME_EVENT_S else ""
-        is_switch_typed_here = facts.part == "switch" and not facts.node
-        service.reasons[record.node] = (at_s, record.reason if is_switch_typed_here else "")
+        typed = service.switches.pop(facts.node, None)
+        if record.kind == "wish":
+            why = record.reason
+            service.is_off = facts.part == "off"
+        elif typed is not None and at_s - typed.at_s < _SAME_EVENT_S:
+            why = ": ".join(filter(None, (record.text, typed.record.reason)))
+            order = typed.record.facts.order or order
+        elif facts.part == "switch" and not facts.node:
+            service.switches[record.node] = TimedRecord(at_s, record)
+        service.last_order = Cause(why, is_planned=True, order=order)
+
+    def _cause_of(self, service: _ServiceTrack, record: JournalRecord) -> Cause:
+        """Return the cause of a change of state that a node reports, with the order that has led to it."""
+        node_track = self._nodes[record.node]
+        cause = Cause(with_writer_named(record.reason, record.node), record.rule, record.kind != "alarm")
+        if record.rule == _GROUP_MOVE_RULE:  # the entry of the service that it follows comes just before
+            return cause._replace(order=node_track.last_order)
+        is_ordered = record.rule == _TARGET_OFF_RULE or record.reason == service.order_text
+        if cause.is_planned and is_ordered and service.last_order.why:
+            return service.last_order._replace(rule=record.rule)
+        return cause._replace(order=node_track.standby_order) if cause.is_planned else cause
 
     def _on_own_state(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
         """Process an entry in which a node reports a new state of its own instance."""
         facts = record.facts
         node = record.node
-        is_planned = record.kind != "alarm"
-        why = with_writer_named(record.reason, node)
-        if is_planned and record.rule == _TARGET_OFF_RULE and service.last_order:
-            why = service.last_order
-        if why == service.last_order:
-            why += service.remote_reason
+        cause = self._cause_of(service, record)
+        self._nodes[node].last_order = cause.order
         if facts.after == "STARTING":
             if facts.seconds is not None:
                 self._on_takeover(service, facts.node, at_s - facts.seconds)
@@ -484,8 +550,8 @@ class HistoryBuilder:
             service.starts[node] = Start(at_s, record.reason, record.rule, facts.node or unheard_node)
         elif record.rule in _REFUSING_RULES and service.closed:  # the service stays up
             service.unsure_runs[node] = service.closed.pop()
-        self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
-        if facts.after == "STOPPING" and facts.seconds is not None and not is_planned:
+        self._on_state_change(service, node, at_s, facts, cause, at_s)
+        if facts.after == "STOPPING" and facts.seconds is not None and not cause.is_planned:
             service.note_isolation(node, at_s - facts.seconds, at_s)
 
     def _on_peer_state(self, service: _ServiceTrack, observer: str, at_s: float, facts: Facts) -> None:
@@ -496,7 +562,7 @@ class HistoryBuilder:
         heard_s = max(track.old_seen_s if has_restarted else track.seen_s, self._nodes[observer].offline_at)
         if facts.before != "UNKNOWN":
             track.seen_s = at_s
-            cause = Cause(service.last_order, is_planned=True) if service.is_off else Cause()
+            cause = service.last_order if service.is_off else Cause()
         else:  # the node was not heard before, and may have been off
             service.on_node_return(facts.node, has_restarted)
             cause = Cause(f"{facts.node} came back without it", is_node_loss=True)

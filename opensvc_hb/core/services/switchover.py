@@ -25,6 +25,7 @@ from opensvc_hb.core.model.instance import (
     has_released,
     is_switching,
 )
+from opensvc_hb.core.model.journal_entry import MOVE_FAILED, Facts
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
@@ -172,6 +173,8 @@ def track_switchover(turn: Turn, name: str) -> None:
     target_peer = turn.peers.get(instance.switchover.to)
     if target_peer is None or not _reports_service(target_peer, name):
         switchover = replace(instance.switchover, to=_next_node(turn, name))
+        if switchover.to and target_peer is not None and target_peer.liveness is not Liveness.ALIVE:
+            _journal_failure(turn, name, f"{target_peer.node} was to start it, and is not heard")
         instance = turn.put(replace(instance, switchover=switchover))
         target_peer = turn.peers.get(instance.switchover.to)
     member_failure = group_failure(turn.current(), instance)
@@ -289,6 +292,10 @@ def group_failure(state: NodeState, instance: Instance) -> str:
     return ""
 
 
+def _journal_failure(turn: Turn, name: str, reason: str) -> None:
+    turn.journal(name, "move", "the move has failed", reason, facts=Facts(after=MOVE_FAILED))
+
+
 def _end_move(
     turn: Turn,
     instance: Instance,
@@ -308,6 +315,8 @@ def _end_move(
     others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
     failure = "" if code is ExitCode.DONE else text
+    if failure:
+        _journal_failure(turn, instance.service, failure)
     group = instance.switchover.group
     leaders = turn.config.relations.named(instance.service, RelationKind.WITH)
     returns_with_leader = any(leader.other in group for leader in leaders)

@@ -54,7 +54,7 @@ def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance
         suffix = ""
         if previous is not None:
             suffix = ", again" if previous.state is order.state else f", was {previous.state.value}"
-        facts = Facts(part=order.state.value, who=order.who)
+        facts = Facts(part=order.state.value, who=order.who, order=order.wall)
         turn.journal(instance.service, "wish", f"target {order.state.value}{suffix}", order.text, facts=facts)
     return instance
 

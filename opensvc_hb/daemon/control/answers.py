@@ -389,6 +389,7 @@ class RequestHandler:
         if not names:
             reply_collector.close()
         requests = []
+        wall = format_wall_time()  # the history knows an order by this time
         for name in names:
             event = ev.CommandGiven(
                 command_id=next(self._ids),
@@ -397,7 +398,7 @@ class RequestHandler:
                 force=bool(request.get("force")),
                 who=client.name,
                 reason=printable(str(request.get("reason") or "")),
-                wall=format_wall_time(),
+                wall=wall,
                 waits=request.get("wait") is not False,
                 to=printable(str(request.get("to") or "")).lower(),
                 gives_consent=request.get("consent") is not False,

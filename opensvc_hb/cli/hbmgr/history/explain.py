@@ -73,13 +73,14 @@ def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
     outage = story.outage
     target = story.outage.target
     (reason, rule) = story.why
-    away = away_text(outage, 0.0)
-    results = {"STARTED": f"away for {away}" if away else "and is up", "STARTING": "still being started"}
+    results = {"STARTED": f"away for {away_text(outage, 0.0)}", "STARTING": "still being started"}
     verb = "taken over" if outage.is_takeover else "moved"
+    if story.state not in results:
+        verb = "failed takeover" if outage.is_takeover else "failed move"
     path = f"came back to {target}" if outage.source == target else f"{verb} from {outage.source} to {target}"
     lines = [
         _wrap_line(
-            "", f"{story.service}: {path}, {results.get(story.state, f'and did not come up: {story.state}')}"
+            "", f"{story.service}: {path}, {results.get(story.state, f'it did not come up: {story.state}')}"
         ),
         _wrap_line("    ", f"{reason}{f' [{rule}]' if rule else ''}"),
     ]

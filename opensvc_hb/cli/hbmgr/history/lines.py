@@ -5,13 +5,16 @@ Shown by `hbmgr events SVC` and `hbmgr status SVC`; the report uses the same tex
 
 from __future__ import annotations
 
+import math
 import textwrap
 from datetime import datetime, timezone, tzinfo
-from typing import Iterator, NamedTuple, Optional
+from typing import Callable, Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.hbmgr.text import MAX_COLS
 from opensvc_hb.core.reporting.history import History, Moment, Outage
 from opensvc_hb.parsing.printable import duration_text, sanitize
+
+_UNITS = (("s", 1, 100), ("min", 60, 6000), ("h", 3600, 48 * 3600), ("d", 86400, math.inf))
 
 
 class _Row(NamedTuple):
@@ -40,17 +43,31 @@ def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     """Return why a service stopped, "" if no journal has the reason."""
     text = outage.cause.why
     if outage.is_takeover:
-        text = f"{text}: taken over" if text else "taken over"
+        result = (
+            "taken over" if outage.end else "the takeover failed" if outage.failures else "being taken over"
+        )
+        text = f"{text}: {result}" if text else result
     is_unseen_loss = outage.cause.is_node_loss and not outage.begin.is_exact
     return f"{text} {clock_text(outage.begin, time_zone)}" if text and is_unseen_loss else text
 
 
 def away_text(outage: Outage, now_s: float) -> str:
-    """Return how long a service was down, "" if that is unknown."""
-    min_s, max_s = outage.duration_range(now_s)
-    if max_s - min_s <= 1:
-        return duration_text(outage.away_s(now_s))
-    return f"{duration_text(min_s)} to {duration_text(max_s)}" if min_s else ""
+    """Return how long a service was down."""
+    return length_text(*outage.duration_range(now_s), outage.is_measured)
+
+
+def length_text(shortest_s: float, longest_s: float, is_measured: bool) -> str:
+    """Return a measured length, or else its bounds, rounded outward."""
+    if is_measured:
+        return duration_text(longest_s)
+    longest = _rounded_text(longest_s, math.ceil)
+    has_range = shortest_s >= 1 and longest_s - shortest_s > 1
+    return f"{_rounded_text(shortest_s, math.floor)} to {longest}" if has_range else f"up to {longest}"
+
+
+def _rounded_text(seconds: float, rounded: Callable[[float], int]) -> str:
+    unit, unit_s = next((unit, unit_s) for unit, unit_s, below_s in _UNITS if seconds < below_s)
+    return f"{rounded(round(seconds, 3) / unit_s)} {unit}"
 
 
 def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -> list[str]:
@@ -84,9 +101,7 @@ def _outage_rows(outage: Outage, zone: Optional[tzinfo]) -> Iterator[_Row]:
     text = cause_text(outage, zone)
     if outage.end is not None:
         route = outage.source if outage.source == outage.target else f"{outage.source} -> {outage.target}"
-        duration = away_text(outage, 0.0)
-        away = f"{duration} away" if duration else ""
-        yield _Row(outage.end.latest_s, route, away, text)
+        yield _Row(outage.end.latest_s, route, f"{away_text(outage, 0.0)} away", text)
     elif not outage.failures:
         if outage.resource:
             word = "down"

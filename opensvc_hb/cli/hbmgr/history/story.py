@@ -12,7 +12,7 @@ from typing import Iterable, NamedTuple, Optional, Sequence
 from opensvc_hb.cli.hbmgr.peer_text import readable_record
 from opensvc_hb.core.model.edge import reports_no_change, without_outcome
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
-from opensvc_hb.core.reporting.history import Moment, Outage, build_histories
+from opensvc_hb.core.reporting.history import FAILED_STATES, Moment, Outage, build_histories
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 from opensvc_hb.core.rules.related import RELATION_RULE_IDS
 
@@ -51,7 +51,8 @@ class Story(NamedTuple):
     def state(self) -> str:
         """Return the result of the last start: STARTED, START_FAILED, or STARTING if it still runs."""
         outage = self.outage
-        failed_states = [failure.state for failure in outage.failures if failure.at_s >= outage.start.at_s]
+        failed_states = [each.state for each in outage.failures if each.at_s >= outage.start.at_s]
+        failed_states = [state for state in failed_states if state in FAILED_STATES]
         return "STARTED" if outage.end is not None else failed_states[-1] if failed_states else "STARTING"
 
     @property

@@ -5,7 +5,7 @@ Pure: journals in, facts out. `core.reporting.history` knows what became of the 
 
 from __future__ import annotations
 
-from typing import Mapping, NamedTuple, Optional, Sequence
+from typing import Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import cause_text
 from opensvc_hb.core.model.config import Link
@@ -111,14 +111,27 @@ def build(
             for name in sorted({*services, *(name for name in histories if not histories[name].is_removed)})
         ),
         tuple(_SilenceFinder(links, begin_s).silences(records, now_s)),
-        tuple(timed for timed in records if timed.at_s >= begin_s and _is_operator_order(timed.record)),
+        tuple(timed for timed in _orders(records) if timed.at_s >= begin_s),
         (*clock_remarks, *remarks),
     )
 
 
-def _is_operator_order(record: JournalRecord) -> bool:
-    """Tell whether an entry is an operator's command: for a service, or for a node, as `confirm-dead` is."""
-    return record.kind == "operator" and bool(record.facts.who or not record.service)
+def _orders(records: Sequence[TimedRecord]) -> Iterator[TimedRecord]:
+    """Yield the first entry of each operator's command, for a service or for a node."""
+    standby_texts = set()  # each node journals a standby
+    typed_switches: set[tuple[str, str]] = set()  # the node that runs the service journals a switch again
+    for timed in records:
+        record = timed.record
+        facts = record.facts
+        if record.kind == "node" and facts.who and (facts.order, record.text) not in standby_texts:
+            standby_texts.add((facts.order, record.text))
+            yield timed
+        elif (facts.node, record.service) in typed_switches and facts.part == "switch":
+            typed_switches.remove((facts.node, record.service))
+        elif record.kind == "operator" and (facts.who or not record.service):
+            if facts.part == "switch" and not facts.node:
+                typed_switches.add((record.node, record.service))
+            yield timed
 
 
 def _clip_history(history: History, begin_s: float, now_s: float, running_node: str) -> History:
@@ -144,6 +157,10 @@ def _outage_as_json(outage: Outage) -> dict[str, object]:
         "begin_s": outage.begin.at_s,
         "begin_between": outage.begin[1:],
         "end_s": None if outage.end is None else outage.end.at_s,
+        "away_between": None
+        if outage.end is None
+        else [round(each, 1) for each in outage.duration_range(0.0)],
+        "kind": outage.kind.value,
         "source": outage.source,
         "target": outage.target,
         "part": outage.resource,

@@ -5,12 +5,13 @@ Pure: facts in, HTML out.
 
 from __future__ import annotations
 
+import math
 from datetime import timedelta, tzinfo
 from html import escape
 from pathlib import Path
 from typing import Iterable, Optional, Sequence, Union
 
-from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
+from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, length_text, local_moment
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
 from opensvc_hb.core.reporting.history import History, Outage, UpPeriod
 from opensvc_hb.core.reporting.journal_merge import TimedRecord
@@ -81,9 +82,26 @@ class _ReportPage:
     def _date(self, at_s: float) -> str:
         return f"{local_moment(at_s, self._zone):%Y-%m-%d %H:%M:%S}"
 
-    def _outage_s(self, outage: Outage) -> float:
-        """Return the duration of an outage, counting only the part within the report's period."""
-        return min(outage.away_s(self._report.end_s), self._end_s(outage) - self._report.begin_s)
+    def _total_s(self, outages: Sequence[Outage]) -> tuple[float, float]:
+        """Return the shortest and the longest possible sum of outages, within the report's period."""
+        shortest_s = longest_s = 0.0
+        for outage in outages:
+            within_s = self._end_s(outage) - self._report.begin_s
+            least_s, most_s = outage.duration_range(self._report.end_s)
+            shortest_s += min(least_s, within_s) if outage.is_measured or most_s > least_s else 0.0
+            longest_s += min(most_s, within_s)
+        return shortest_s, longest_s
+
+    def _total_text(self, outages: Sequence[Outage]) -> str:
+        return length_text(*self._total_s(outages), all(outage.is_measured for outage in outages))
+
+    def _availability_text(self, outages: Sequence[Outage]) -> str:
+        """Round down, to the last digit that is known. No outage is known better than to a second."""
+        shortest_s, longest_s = self._total_s(outages)
+        doubt_percent = max(longest_s - shortest_s, len(outages)) / self._period_s * 100
+        scale = 10 ** min(max(math.floor(-math.log10(doubt_percent)), 0), 3)
+        percent = math.floor((1 - max(longest_s, 0.1) / self._period_s) * 100 * scale) / scale
+        return f"at least {max(percent, 0):g} % available"
 
     def _end_s(self, run_or_outage: Union[UpPeriod, Outage]) -> float:
         return self._report.end_s if run_or_outage.end is None else run_or_outage.end.at_s
@@ -95,7 +113,7 @@ class _ReportPage:
         split_brain_count = sum(len(service.split_brains) for service in self._report.services)
         text = f"{_plural(len(self._report.services), 'service')}: "
         if outages:
-            downtime_text = duration_text(sum(map(self._outage_s, outages)))
+            downtime_text = self._total_text(outages)
             text += f"{_plural(len(self._report.unplanned_events), 'unplanned event')}; "
             text += f"away {_plural(len(outages), 'time')} without an order, for {downtime_text} in all."
         else:
@@ -122,13 +140,11 @@ class _ReportPage:
         if not history.runs:
             return "The journals know of no run."
         is_down = any(outage.end is None and not outage.resource for outage in history.outages)
-        planned_s = sum(self._outage_s(outage) for outage in history.outages if outage.cause.is_planned)
-        unplanned_s = sum(self._outage_s(gap) for gap in history.outages if not gap.cause.is_planned)
+        planned = [outage for outage in history.outages if outage.cause.is_planned]
+        unplanned = [outage for outage in history.outages if not outage.cause.is_planned]
         phrases = ["Runs nowhere" if is_down else f"On {_escape(max(history.runs, key=self._end_s).node)}"]
-        # Round down, so that only a service that was never down shows 100 %.
-        uptime_percent = int((1 - unplanned_s / self._period_s) * 100_000) / 1000
-        phrases.append(f"{uptime_percent:g} % available" if unplanned_s else "never away without an order")
-        phrases += [f"away by order for {duration_text(planned_s)}"] if planned_s else []
+        phrases.append(self._availability_text(unplanned) if unplanned else "never away without an order")
+        phrases += [f"away by order for {self._total_text(planned)}"] if planned else []
         return ", ".join(phrases)
 
     def _style(self, begin_s: float, end_s: float) -> str:
@@ -170,7 +186,7 @@ class _ReportPage:
     def _outages_html(self, history: History) -> Iterable[str]:
         rows = []
         for outage in history.outages:
-            duration_str = away_text(outage, self._report.end_s) or "not known"
+            duration_str = away_text(outage, self._report.end_s)
             nodes = [_escape(node) for node in (outage.source, outage.target) if node]
             route_html = f"{nodes[0]}, again" if len(set(nodes)) < len(nodes) else " → ".join(nodes)
             cause_texts = [cause_text(outage, self._zone), *map(str, outage.failures[:1])]
@@ -181,9 +197,10 @@ class _ReportPage:
             rows.append(
                 f'<tr><td class="n">{self._date(outage.begin.at_s)}</td>'
                 f'<td class="n{css_class}">{duration_str}{" so far" if outage.end is None else ""}</td>'
-                f'<td class="n">{route_html}</td><td>{"<br>".join(cause_texts) or "not known"}</td></tr>'
+                f'<td class="n">{route_html}</td><td class="n">{outage.kind.value}</td>'
+                f"<td>{'<br>'.join(cause_texts) or 'not known'}</td></tr>"
             )
-        return self._table(("away from", "for", "nodes", "why"), rows)
+        return self._table(("away from", "for", "nodes", "kind", "why"), rows)
 
     # -- heartbeat paths and operators' commands --------------------------------------------
 

@@ -16,7 +16,7 @@ from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button, page_link
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.model.config import LinkType
-from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
+from opensvc_hb.core.reporting.history import History, Outage, OutageKind, group_by_event, last_outages
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.headline import caveat_text
@@ -27,6 +27,7 @@ from opensvc_hb.parsing.printable import escape_document, sanitize
 MOVES_SHOWN_MAX = 4
 MOVES_READ_MAX = 1000
 NAMES_SHOWN_MAX = 4
+_FAILED_KINDS = (OutageKind.FAILED_MOVE, OutageKind.FAILED_TAKEOVER, OutageKind.FAILURE)
 
 
 def read_asset(name: str) -> str:
@@ -158,24 +159,17 @@ def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
     moves = sorted(moves, key=lambda move: -move[1].away_s(now_s))
     longest = moves[0][1]
     downtimes = [
-        f"{name} {away_text(outage, now_s) or 'for an unknown time'}{'' if outage.end else ' so far'}"
+        f"{name} {away_text(outage, now_s)}{'' if outage.end else ' so far'}"
         for name, outage in moves[:NAMES_SHOWN_MAX]
     ]
     more_text = f" and {len(moves) - NAMES_SHOWN_MAX} more" if len(moves) > NAMES_SHOWN_MAX else ""
     target_nodes = ", ".join(sorted({outage.target for _, outage in moves} - {"", longest.source}))
     route = f"{longest.source} → {target_nodes}" if target_nodes else longest.source
-    cause = cause_text(longest)
-    css = ""
-    label = ""
-    if longest.cause.is_planned:
-        label = "by order"
-    elif cause and any(outage.end is None for _, outage in moves):
-        css = "bad"
-        label = "failure"
-    elif cause:
-        label = "takeover" if target_nodes else "restart"
-    details = (cause or "the reason is not known here", f"away: {', '.join(downtimes)}{more_text}")
-    return _list_item(css, f"{moment_text(longest.begin, now_s)}, {route}", label, details)
+    worst = next((outage for _, outage in moves if outage.kind in _FAILED_KINDS), longest)
+    details = [cause_text(worst) or "the reason is not known", *map(str, worst.failures[:1])]
+    details.append(f"away: {', '.join(downtimes)}{more_text}")
+    css = "bad" if worst.kind in _FAILED_KINDS else ""
+    return _list_item(css, f"{moment_text(longest.begin, now_s)}, {route}", worst.kind.value, details)
 
 
 def _list_item(level: str, name: str, state: str, details: Sequence[str] = ()) -> str:

@@ -114,9 +114,13 @@ def test_services_moved_together_share_one_line():
 @pytest.mark.parametrize(
     ("cause", "shown"),
     [
-        (Cause(), "n2 → n1 the reason is not known here"),
-        (Cause("switch by root", is_planned=True), "n2 → n1 by order switch by root"),
-        (Cause("n2 was silent", is_node_loss=True), "n2 → n1 takeover n2 was silent"),
+        (Cause(), "n2 → n1 the reason is not known away: db 8.0 s, web 1.0 s"),
+        (Cause("switch", is_planned=True, order="1"), "n2 → n1 by order switch away: db 8.0 s, web 1.0 s"),
+        (Cause("failback", is_planned=True), "n2 → n1 planned failback away: db 8.0 s, web 1.0 s"),
+        (
+            Cause("n2 was silent", is_node_loss=True),
+            "takeover n2 was silent away: db up to 8 s, web up to 1 s",
+        ),
     ],
 )
 def test_service_move_is_shown_as_takeover_only_if_its_cause_is_a_known_fault(cause, shown):
@@ -124,9 +128,7 @@ def test_service_move_is_shown_as_takeover_only_if_its_cause_is_a_known_fault(ca
         name: History(name, (), (Outage(at(1.0), at(end_s), "n2", "n1", cause),))
         for name, end_s in (("web", 2.0), ("db", 9.0), ("removed", 20.0))
     }
-    assert f"{shown} away: db 8.0 s, web 1.0 s " in words(
-        document(db=service(), web=service()), {}, histories
-    )
+    assert shown in words(document(db=service(), web=service()), {}, histories)
 
 
 def test_service_names_and_reasons_are_html_escaped():

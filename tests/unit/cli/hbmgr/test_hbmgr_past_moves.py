@@ -1,0 +1,88 @@
+"""The page's past moves and the report, for orders and failures in a simulated cluster."""
+
+import re
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.report.facts import build
+from opensvc_hb.cli.hbmgr.report.page import page_text
+from opensvc_hb.core.model.events import CommandGiven, StandbyGiven
+from opensvc_hb.core.model.standby import Stage, StandbyOrder
+from opensvc_hb.core.model.states import ActionVerb, Verb
+from tests.web_cluster import WebCluster
+
+
+def switch(cluster, node, names, who, to="", reason=""):
+    world = cluster.world
+    fields = {"who": who, "reason": reason, "wall": str(world.now), "to": to}
+    for name in names:
+        world.post(node, CommandGiven(world.timeline.next_id(), name, Verb.SWITCH, **fields))
+    world.run(5)
+
+
+def set_standby(cluster, stage):
+    world = cluster.world
+    order = StandbyOrder("n1", 0, stage, who="root", wall=str(world.now))
+    world.post("n2", StandbyGiven(world.timeline.next_id(), order))
+    world.run(8)
+
+
+def moves(cluster):
+    """Return the kind, the cause and the services of each row, the oldest first."""
+    section = cluster.page("n1").partition('id="moves"')[2]
+    rows = re.findall(r"<b>(.*?)</b><small>(.*?)</small>.*?away: (.*?)</small>", section)
+    return [(kind, why, sorted(re.findall(r"svc\d", away))) for kind, why, away in reversed(rows)]
+
+
+def report_of(cluster):
+    return build(list(cluster.journals.values()), {}, (), 0.0, cluster.began_s + cluster.world.now)
+
+
+@pytest.mark.slow
+def test_each_order_has_its_own_row_and_is_listed_once():
+    cluster = WebCluster([f"svc{number}" for number in range(9)])
+    switch(cluster, "n1", ["svc0"], "root")
+    switch(cluster, "n1", ["svc2"], "root")
+    switch(cluster, "n2", ["svc4", "svc6"], "eve", to="n2", reason="new disk")
+    set_standby(cluster, Stage.ENTERING)
+    set_standby(cluster, Stage.ONLINE)
+    assert moves(cluster) == [
+        ("by order", "switch by root", ["svc0"]),
+        ("by order", "switch by root", ["svc2"]),
+        ("by order", "switch by eve on n2: new disk", ["svc4", "svc6"]),
+        ("by order", "standby of n1 by root on n2: switch to n2", ["svc8"]),
+    ]
+    orders = [(record.node, record.service, record.text) for _, record in report_of(cluster).orders]
+    assert orders[9:] == [
+        ("n1", "svc0", "switch by root"),
+        ("n1", "svc2", "switch by root"),
+        ("n2", "svc4", "switch by eve"),
+        ("n2", "svc6", "switch by eve"),
+        ("n2", "", "standby of n1 by root on n2"),
+        ("n2", "", "end of the standby of n1 by root on n2"),
+    ]
+
+
+@pytest.mark.parametrize(("nodes", "fault"), [("n1 n2", "start"), ("n1 n2", "power"), ("n1 n2 n3", "power")])
+def test_switch_that_does_not_reach_its_node_is_failed_and_unplanned(nodes, fault):
+    cluster = WebCluster(["svc0"], tuple(nodes.split()))
+    if fault == "start":
+        cluster.world.faults.failing.add(("n2", "svc0", ActionVerb.START))
+    else:
+        cluster.world.kill("n2")
+    switch(cluster, "n1", ["svc0"], "root", to="n2")
+    cluster.world.run(20)
+    assert moves(cluster) == [("failed move", "switch by root", ["svc0"])]
+    assert len(report_of(cluster).unplanned_events) == 1
+
+
+def test_takeover_is_failed_until_a_start_succeeds():
+    cluster = WebCluster(["web", "svc1"])
+    cluster.world.faults.failing.add(("n1", "svc1", ActionVerb.START))
+    cluster.world.kill("n2")
+    cluster.world.run(15)
+    assert moves(cluster) == [("failed takeover", "n2 was silent: the takeover failed", ["svc1"])]
+    cluster.world.faults.failing.clear()
+    cluster.world.run(40)
+    assert moves(cluster) == [("takeover", "n2 was silent: taken over", ["svc1"])]
+    assert re.search(r"at least \d+ % available", page_text(report_of(cluster)))
