@@ -162,8 +162,9 @@ class Play:
         """Take the options of the resource monitor out; None when nothing is watched."""
         if "monitor" not in options:
             return None
+        is_wary = options.pop("must_be_seen_up", "") == "yes"
         return Monitoring(
-            resources=(Monitored("app#1", int(options.pop("restarts", 0))),),
+            resources=(Monitored("app#1", int(options.pop("restarts", 0)), must_be_seen_up=is_wary),),
             action=MonitorAction(options.pop("monitor")),
             restart_window_s=float(options.pop("restart_window", 600)),
             moves_max=int(options.pop("max_moves", 2)),
@@ -211,6 +212,11 @@ class Play:
         host = self.world.hosts[node]
         assert host.core is None, f"the daemon of {node} runs"
         kept = replace(host.stored.instances[name], state=State[state])
+        host.stored = replace(host.stored, instances={**host.stored.instances, name: kept})
+
+    def _do_unseen(self, name, _on, node):
+        host = self.world.hosts[node]
+        kept = replace(host.stored.instances[name], seen_up=())
         host.stored = replace(host.stored, instances={**host.stored.instances, name: kept})
 
     def _do_at(self, moment):

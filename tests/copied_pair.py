@@ -17,7 +17,7 @@ from tests.unit.agent.rsync_pair import FS, SSH
 from tests.unit.agent_site import Site
 
 NODES = ("deb1", "deb2")
-POLICY = "set_aside = true\noptions = --acls --xattrs --no-x\nschedule = @1\n"
+POLICY = "options = --no-x\nschedule = @1\n"
 MERGE = POLICY.replace("set_aside", "merge")
 
 

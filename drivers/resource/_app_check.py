@@ -8,29 +8,31 @@ from __future__ import annotations
 import os
 from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Names, Resource, Status, TimedOutError
-from opensvc_hb.agent.support.log import keep_output
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    Names,
+    Resource,
+    Status,
+    TimedOutError,
+    keep_output,
+)
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
 
 from ._keywords import CHECK
 
 CHECK_LIMIT_S = 30.0
-MANAGED_LIMIT_S = 10.0  # for a unit or a container without `patient_check`
 CANNOT_RUN_CODES = (126, 127)  # a shell reports so that a program cannot be run
 _UNAVAILABLE_TEXT = "returned error: 503"  # curl's words for the answer of a server that is not ready
 _REJECTING_CODE = 1  # of pg_isready: the database is starting
-
-
-def managed_limit_s(resource: Resource) -> float:
-    return CHECK_LIMIT_S if resource.has_patient_check else MANAGED_LIMIT_S
 
 
 def checked_status(resource: Resource, status: Status) -> Status:
     """Return the status; a resource that is up but fails its check counts as down."""
     if resource.options.get("check") is None or status is not Status.UP or resource.is_elsewhere:
         return status
-    return run_check(resource, managed_limit_s(resource), "it runs, and ")
+    return run_check(resource, CHECK_LIMIT_S, "it runs, and ")
 
 
 def run_check(

@@ -16,7 +16,7 @@ from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
 from opensvc_hb.linux.managers.unit_stop import UnprovenStopError
 
-from ._app_check import check_programs, checked_status, managed_limit_s
+from ._app_check import CHECK_LIMIT_S, check_programs, checked_status
 
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
 _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, ReportedState.UNKNOWN: Status.WARN}
@@ -38,7 +38,7 @@ class ExternallyManagedResource(Resource):
 
     @property
     def status_limit_s(self) -> float:
-        return self.query_limit_s + (managed_limit_s(self) if self.programs() else 0.0)
+        return self.query_limit_s + (CHECK_LIMIT_S if self.programs() else 0.0)
 
     @property
     def managed(self) -> ExternallyManaged:

@@ -13,7 +13,6 @@ from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import SIMPLE
 
-MONITOR_KEYWORDS = {"monitor": "true", "restart": "2"}
 # For a side tool: it is restarted in place with an alarm, and neither fails nor moves its service.
 SIDE_KEYWORDS = {"optional": "true", "restart": "2"}
 
@@ -35,7 +34,7 @@ def sections_of(text: str, *families: str) -> list[str]:
 
 def bind_section(number: int, mount: str, folder: str) -> str:
     keywords = {"type": "bind", "dev": quoted(bind_source(mount, folder)), "mnt": quoted(folder)}
-    return section_text(f"fs#{number}", {**keywords, "monitor": "true"})
+    return section_text(f"fs#{number}", keywords)
 
 
 def with_directories(text: str, mount: str, folders: Sequence[str]) -> str:

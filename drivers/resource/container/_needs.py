@@ -19,7 +19,7 @@ from opensvc_hb.linux.containers.stored_containers import Bind, StoredContainer
 from opensvc_hb.linux.network.addresses import all_records, read_network
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
 from opensvc_hb.linux.tracking.file_trees import holds_settings
-from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts, may_be_the_nodes
+from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts
 from opensvc_hb.linux.tracking.settings import small_text
 
 from .._path_mounts import fs_mounts, locate
@@ -67,8 +67,6 @@ def path_facts(context: ResourceContext, containers: Sequence[StoredContainer]) 
     def has_other_check(bind: Bind, container_name: str) -> bool:
         path = os.path.realpath(bind.source)
         is_data = any(paths.places_of(bind, container_name))
-        if may_be_the_nodes(path, is_data) and not context.default("find_settings"):
-            return False
         return is_data or (comparable_parts(bind.source, finder) == [bind.source] and holds_settings(path))
 
     for stored in containers:

@@ -65,6 +65,7 @@ class DockerHost(ExternallyManagedResource):
 
     group = "container"
     type_name = "container.dockerd"
+    hosts_programs = True
     types = ("dockerd",)
     sections = ("container",)
     keeps_process = False
@@ -232,8 +233,7 @@ class DockerHost(ExternallyManagedResource):
             containers = stored_containers(self.managed.folders.data)
             facts += path_facts(self.context, containers)
             facts += hardware_facts(self.context, containers)
-            if self.context.default("find_settings"):
-                facts += compose_facts(self.context, containers)
+            facts += compose_facts(self.context, containers)
             for network, parent in self._lan_parents().items():
                 advice = f"the network {network} needs it: give the interface this name"
                 facts.append(Fact("interface", parent.partition(".")[0], fix=advice))

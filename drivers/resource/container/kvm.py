@@ -169,6 +169,7 @@ class KvmMachine(ExternallyManagedResource):
 
     group = "container"
     type_name = "container.kvm"
+    hosts_programs = True
     types = ("kvm",)
     sections = ("container",)
     query_limit_s = 4 * QUERY_LIMIT_S + 2.5

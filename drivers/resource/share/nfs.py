@@ -1,7 +1,7 @@
 """A directory exported to NFS clients: `[share#N] type = nfs`.
 
 Up when every client of the section has the directory, with the options asked for at least. The kernel's NFS
-server belongs to the node; a service brings its exports and takes them away. With `keep_locks`, it also
+server belongs to the node; a service brings its exports and takes them away. It also
 brings the server's record of its clients (`_client_record`).
 
 The server forgets at each start what no file names, so the exports have one in /etc/exports.d while the
@@ -32,6 +32,7 @@ from opensvc_hb.agent.resource import (
     read_mounts,
     scoped,
 )
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 
 from .._installed_programs import is_installed
@@ -41,6 +42,7 @@ from ._client_record import PLAIN_PATH, ClientRecord
 
 RESOLVE_TIMEOUT_S = 5.0
 _LOCKS_LOST = "NFS clients lose their locks at a move"
+_SHARE_SECTION = re.compile(r"^\s*\[share#", re.MULTILINE)
 _CLIENT_SPEC = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
 # A line of our exports file, with the client's name in etab and its name in the section.
 _EXPORTS_FILE_LINE = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
@@ -96,9 +98,9 @@ class ShareNfs(Resource):
         scoped(
             "keep_locks",
             "Let the clients of all shares of the service reclaim their locks after a move. Each start and "
-            "stop then restarts the node's NFS server.",
+            "stop then restarts the node's NFS server. Without this line, that holds for the cluster's only "
+            "service with shares.",
             convert=boolean,
-            default=False,
         ),
     )
 
@@ -175,10 +177,14 @@ class ShareNfs(Resource):
                 yield Finding(cause, "", Severity.UNKNOWN, "opts")
         if self._is_lock_keeper():
             obstacle = self._lock_obstacle()
+            # A service that never could keep its locks has no fault, unless its file asks for them.
+            severity = (
+                Severity.ADVICE if obstacle and not self.options.get("keep_locks") else Severity.WARNING
+            )
             if not obstacle and self._is_serving() and not self._record.is_attached:
                 obstacle = "the server has not got the service's record of them: restart the service"
             if obstacle:
-                yield Finding(f"{_LOCKS_LOST}: {obstacle}", "", Severity.WARNING, "keep_locks")
+                yield Finding(f"{_LOCKS_LOST}: {obstacle}", "", severity, "keep_locks")
 
     def start(self) -> None:
         path_mounts = self._path_mounts()
@@ -242,9 +248,25 @@ class ShareNfs(Resource):
             self._record.detach()
 
     def _is_lock_keeper(self) -> bool:
-        """Tell whether this is the first share of the service with `keep_locks`."""
-        keepers = (share.rid for share in self._shares() if share.options.get("keep_locks"))
-        return bool(self.options.get("keep_locks")) and next(keepers, self.rid) == self.rid
+        """Tell whether this share brings the record: the first that says so, else the first on a disk."""
+        shares = self._shares() or [self]
+        stated = [share for share in shares if share.options.get("keep_locks") is not None]
+        if stated:
+            return next((share.rid for share in stated if share.options["keep_locks"]), None) == self.rid
+        has_heartbeat = any(resource.group == "hb" for resource in self.context.service_resources())
+        if not has_heartbeat or len(self.context.nodes) < 2:
+            return False
+        for share in shares:
+            if locate(self.context, str(share.options["path"]), self.proc_path).mount_points:
+                return share.rid == self.rid
+        return shares[0].rid == self.rid
+
+    def _other_service_with_shares(self) -> Optional[str]:
+        for file in sorted(Path(self.context.etc).glob("*")):
+            is_other = file.suffix in (".env", ".conf") and file.stem != self.context.svcname
+            if is_other and _SHARE_SECTION.search(text_of(file)):
+                return file.stem
+        return None
 
     def _lock_obstacle(self) -> str:
         """Return why this node's server cannot take the service's record; "" if it can."""
@@ -259,6 +281,10 @@ class ShareNfs(Resource):
             return "this node has no systemd"
         if self._has_server_unit():
             return "the service starts the NFS server as its own unit: remove that section"
+        # Each start and stop would restart the server under the other service's clients.
+        other = None if self.options.get("keep_locks") else self._other_service_with_shares()
+        if other is not None:
+            return f"{other} has shares too: put all exports into one service"
         own_paths = [*mount_points]
         for share in self._shares():
             own_paths.append(locate(self.context, str(share.options["path"]), self.proc_path).path)

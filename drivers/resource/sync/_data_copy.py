@@ -50,7 +50,7 @@ from ._rsync import (
 from ._set_aside import AsideRecord, Change, read_records
 from ._snapshots import Snapshots
 from ._stores import Stores
-from ._survey import Sources, Survey, has_option
+from ._survey import Sources, Survey
 
 KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
 PASSES_MAX = 5
@@ -61,7 +61,7 @@ _FETCHING_ACTIONS = (AsideAction.ADD, AsideAction.RESTORE, AsideAction.REPLACE)
 _CROSSES_MOUNTS = ("--no-x", "--no-one-file-system")
 # The section's options that also apply to a list of files.
 _GENERAL_OPTIONS = ("--numeric-ids", "--rsync-path=", "--bwlimit=", "--compress", "-z")
-_LACKED = {"--acls": "the ACL of", "--xattrs": "the extended attributes of", "--no-x": "the mount"}
+_ATTRIBUTE_OPTIONS = ("--acls", "--xattrs", "--no-acls", "--no-xattrs")
 
 
 class DataCopy:
@@ -79,7 +79,6 @@ class DataCopy:
         self._name = f"{context.svcname}.{resource.rid.replace('#', '.')}"
         self._moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(resource.wall_clock()))
         self._peer_backups = f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{self._name}"
-        self._sets_aside = bool(resource.options["set_aside"] or resource.options["merge"])
         self._writes = PeerWrites(context, resource.rid, peer.node)
         self._work = self._writes.path("work")
         self._listing_path = Path(context.var, listing_name(context.svcname, resource.rid))
@@ -143,8 +142,8 @@ class DataCopy:
         stamp_name = synchronize.stamp_name(context.svcname, self._resource.rid)
         stamp = Path(context.var, "sync", context.node, stamp_name)
         has_booted = stamp.exists() and self._resource.wall_clock() - stamp.stat().st_mtime > uptime_s()
-        is_empty = self._sets_aside and self._listing is not None and self._sources.is_empty()
-        is_first = self._sets_aside and self._resource.is_first_since_start(self._peer.node)
+        is_empty = self._listing is not None and self._sources.is_empty()
+        is_first = self._resource.is_first_since_start(self._peer.node)
         has_started_old = is_first and (is_empty or self._survey.has_gone_back())
         return Examination(
             self._peer,
@@ -156,14 +155,14 @@ class DataCopy:
             copied_at,
             is_first_source=Path(context.var, synchronize.source_mark_name(context.svcname)).exists(),
             has_started_old=has_started_old,
-            may_have_lost_files=is_empty or has_started_old or (self._sets_aside and has_booted),
+            may_have_lost_files=is_empty or has_started_old or has_booted,
         )
 
     def _is_source_lost(self, examination: Examination) -> bool:
         """A queue may become empty. That is no loss if the other node can keep the files that it had."""
         if not self._sources.is_empty():
             return False
-        if not self._sets_aside or self._listing is None:
+        if self._resource.is_backup or self._listing is None:
             return True
         size_bytes = sum(version.size_bytes + 4096 for version in self._listing.versions.values())
         return not examination.is_due and size_bytes > self._resource.options["keep_replaced"] << 20
@@ -172,7 +171,7 @@ class DataCopy:
         itemized = self._resource.dry_run(
             [*FLAGS, *self._flags, "-ii"], self._sources.paths, self._destination
         )
-        return Survey(self._sources, self._flags, itemized, self._listing or NO_FILES)
+        return Survey(self._sources, itemized, self._listing or NO_FILES)
 
     # -- mounts ---------------------------------------------------------------------------------
 
@@ -186,7 +185,7 @@ class DataCopy:
 
     def _require_mounts(self) -> None:
         """Without its volume, a node would seem to have deleted the files, or would fill another disk."""
-        if not self._sets_aside or self._resource.settlement is Settlement.OURS:
+        if self._resource.settlement is Settlement.OURS:
             return
         for node, head in ((self._context.node, self._own_head()), (self._peer.node, self._records.head)):
             missing = set((head or NO_HEAD).mounts.get(node, ())).difference(self._mounts[node])
@@ -204,16 +203,15 @@ class DataCopy:
         """Return the files that must stay on the other node, and the record of those that were set aside."""
         settlement = self._resource.settlement
         written, doubted = own_files.written, own_files.doubted
-        may_set_aside = self._sets_aside or settlement is not None
         if settlement is Settlement.THEIRS:
             written = written | doubted
-        elif (doubted and settlement is not Settlement.OURS) or (written and not may_set_aside):
+        elif doubted and settlement is not Settlement.OURS:
             return written | doubted, None
         unwanted = (doubted | own_files.foreign) - written
         if unwanted:
             folder = self._set_aside(unwanted)
             self._context.info(f"{self._peer.node} keeps its own {files_text(unwanted)} in {folder}")
-        if not written and not (own_files.deleted and may_set_aside):
+        if not written and not own_files.deleted:
             return set(), None
         path = self._writes.path(f"aside-{self._resource.wall_clock():.6f}")
         self._store_record(path, self._record_of(written, own_files, examination.new_files(own_files)))
@@ -258,10 +256,7 @@ class DataCopy:
 
     def _adds_new_files(self, examination: Examination, others: Callable[[], Iterable[DataCopy]]) -> bool:
         resource = self._resource
-        if resource.options["merge"]:
-            is_asked_for = examination.has_exact_base(self._context.node)
-        else:  # for a file without either line, `hbmgr sync` has always added them
-            is_asked_for = not self._sets_aside
+        is_asked_for = resource.options["merge"] and examination.has_exact_base(self._context.node)
         if not is_asked_for or resource.is_last_copy or resource.settlement is Settlement.OURS:
             return False
         records = read_records(self._context.var, self._context.svcname).values()
@@ -420,8 +415,7 @@ class DataCopy:
 
     def _copy_listed(self, names: Sequence[bytes], source: str, destination: str, *more: str) -> bytes:
         options = [*more, "-lptgoSI", "--protect-args", "--timeout=3600", "--from0", "--files-from=-"]
-        options += [option for option in ("--acls", "--xattrs") if has_option(self._flags, option)]
-        options += [flag for flag in self._flags if flag.startswith(_GENERAL_OPTIONS)]
+        options += [flag for flag in self._flags if flag.startswith((*_GENERAL_OPTIONS, *_ATTRIBUTE_OPTIONS))]
         argv = remote.rsync_argv(options, [source], destination)
         given = b"".join(b"/" + name + b"\0" for name in names)  # a leading # or ; would begin a comment
         result, output = run_with_files(self._context, argv, given, self._resource.transfer_limit_s)
@@ -454,11 +448,7 @@ class DataCopy:
             if not any(fnmatch(path, pattern) for pattern in accepted):
                 yield CopyNote("copy-of-database", {"path": path})
                 break
-        lacking = dict(self._survey.lacking)
         below = set(self._mounts[self._context.node]) - set(map(os.path.realpath, self._sources.paths))
         if below and not set(_CROSSES_MOUNTS).intersection(self._flags):
-            lacking["--no-x"] = min(below)
-        if lacking:
-            option, path = min(lacking.items())
-            facts = {"part": _LACKED[option], "path": path, "options": " ".join(sorted(lacking))}
+            facts = {"part": "the mount", "path": min(below), "options": "--no-x"}
             yield CopyNote("copy-incomplete", facts)

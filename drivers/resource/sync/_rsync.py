@@ -102,9 +102,12 @@ class RsyncCopy(SyncResource):
 
     def _is_overdue(self, node: str) -> bool:
         """Tell whether the node's copy is missing or older than `sync_max_delay` minutes."""
-        return synchronize.is_late(self.last_sync_s(node), self.wall_clock(), self.options["sync_max_delay"])
+        is_frequent = self.is_each_minute and node in self.context.nodes
+        usual_min = synchronize.EACH_MINUTE_DELAY_MIN if is_frequent else synchronize.MAX_DELAY_MIN
+        delay_min = self.options["sync_max_delay"] or usual_min
+        return synchronize.is_late(self.last_sync_s(node), self.wall_clock(), delay_min)
 
-    def _has_failed(self, node: str) -> bool:
+    def has_missed(self, node: str) -> bool:
         """Tell whether the last copy to a node has failed. A later copy from that node settles it too."""
         name = synchronize.failure_name(node, self.context.svcname, self.rid)
         path = f"{self.context.var}/{name}"
@@ -126,7 +129,13 @@ class RsyncCopy(SyncResource):
     def held_back(self) -> str:
         stamp_file = synchronize.last_sent_name(self.context.svcname, self.rid)
         last_sync_s = _read_stamp(f"{self.context.var}/{stamp_file}")
-        return synchronize.held_back(synchronize.schedule_of(self.options), self.wall_clock(), last_sync_s)
+        schedule = synchronize.schedule_of(self.options)
+        drp_nodes = self.targets("drpnodes")
+        if self.is_each_minute and drp_nodes:  # the daemon copies to the nodes, and this is for the backup
+            last_sync_s = min(self.last_sync_s(node) or 0.0 for node in drp_nodes)
+        elif self.is_each_minute:
+            schedule = synchronize.EACH_MINUTE
+        return synchronize.held_back(schedule, self.wall_clock(), last_sync_s)
 
     def stamp(self) -> str:
         return synchronize.stamp_text(self.wall_clock())

@@ -21,13 +21,10 @@ from ._listing import Listing, Version
 from ._peer_backup import unescaped
 
 _ITEM = re.compile(rb"^(\*deleting  |[<ch.][fdLDS].{9}) (.+)$", re.MULTILINE)  # rsync's `%i %n`
-_NODE_LABEL = "security.selinux"  # each node sets that attribute itself
-_SHORT_OPTIONS = {"--acls": "A", "--xattrs": "X", "--relative": "R"}
 
 
-def has_option(flags: Sequence[str], option: str) -> bool:
-    letter = _SHORT_OPTIONS[option]
-    return any(flag == option or re.fullmatch(rf"-\w*{letter}\w*", flag) for flag in flags)
+def _is_relative(flags: Sequence[str]) -> bool:
+    return any(flag == "--relative" or re.fullmatch(r"-\w*R\w*", flag) for flag in flags)
 
 
 class Sources:
@@ -40,7 +37,7 @@ class Sources:
         self._parents: dict[bytes, bytes] = {}  # the directory of each source that is copied with its name
         for path in map(os.fsencode, paths):
             parent, _, name = path.rpartition(b"/")
-            if has_option(flags, "--relative"):
+            if _is_relative(flags):
                 self._roots.append(path.rpartition(b"/./")[0] + b"/")
             elif name in (b"", b"."):
                 self._roots.append(parent + b"/")
@@ -69,16 +66,14 @@ class Sources:
 class Survey:
     """The result of one dry run that lists each file."""
 
-    def __init__(self, sources: Sources, flags: Sequence[str], itemized: bytes, earlier: Listing) -> None:
+    def __init__(self, sources: Sources, itemized: bytes, earlier: Listing) -> None:
         self.doomed: list[bytes] = []  # the names that the copy would delete or replace
         self.absent: list[bytes] = []  # the names that the other node lacks, or has with another type
         self.changed: set[bytes] = set()  # all names that the copy would touch
         self.versions: dict[bytes, Version] = {}
         self.databases: dict[bytes, Database] = {}
-        self.lacking: dict[str, str] = {}  # for each option that the copy lacks, a path that needs it
         self._sources = sources
         self._earlier = earlier
-        self._unset_options = {option for option in ("--acls", "--xattrs") if not has_option(flags, option)}
         self.folders: list[bytes] = []
         for item in _ITEM.finditer(itemized):
             change = item[1]
@@ -100,8 +95,6 @@ class Survey:
 
     def _note_file(self, name: bytes, path: bytes) -> None:
         status = os.lstat(path)
-        if self._unset_options:
-            self._note_attributes(path)
         if stat.S_ISDIR(status.st_mode):
             self.folders.append(name)
             return
@@ -113,13 +106,6 @@ class Survey:
             database = database_of(path) if stat.S_ISREG(status.st_mode) else None
         if database is not None:
             self.databases[name] = database
-
-    def _note_attributes(self, path: bytes) -> None:
-        with contextlib.suppress(OSError):  # the file system has no attributes
-            for attribute in os.listxattr(path, follow_symlinks=False):
-                option = "--acls" if attribute.startswith("system.") else "--xattrs"
-                if attribute != _NODE_LABEL and option in self._unset_options:
-                    self.lacking.setdefault(option, os.path.normpath(os.fsdecode(path)))
 
     def has_gone_back(self) -> bool:
         """Guess from the times whether the files were restored. A deletion would renew its folder's time."""

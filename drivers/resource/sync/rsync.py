@@ -2,8 +2,7 @@
 
 Only the node on which the service is up sends, to the nodes of `target`, one copy of `src` into `dst`; what
 is no longer in `src` is deleted there, after `_peer_backup` has kept it. Files that only the other node has
-written are set aside there. Without `set_aside` or `merge` they stay, and the copy then counts as failed.
-`snap`, a copy of a snapshot, is refused.
+written are set aside there. `snap`, a copy of a snapshot, is refused.
 """
 
 from __future__ import annotations
@@ -16,10 +15,12 @@ from opensvc_hb.agent.resource import (
     ActionError,
     AsideFile,
     CopyNote,
+    Finding,
     HoldingKind,
     Keyword,
     Kind,
     Names,
+    Occasion,
     Peer,
     Status,
     absolute_path,
@@ -117,7 +118,7 @@ class Rsync(RsyncCopy):
         ),
         word_list(
             "target",
-            "Who gets a copy: nodes, drpnodes, or both; by default nobody.",
+            "Who gets a copy: nodes, drpnodes, or both. A service with [hb#N] must say that.",
             convert=parse_targets,
             names=Names.NOTHING,
         ),
@@ -158,16 +159,14 @@ class Rsync(RsyncCopy):
         ),
         scoped(
             "set_aside",
-            "After a takeover, the old node sets aside what it has changed since its last copy, and is a "
-            "spare at once.",
+            "Has no effect: after a takeover, the old node always sets its own changes aside.",
             convert=boolean,
-            default=False,
             names=Names.NOTHING,
         ),
         scoped(
             "merge",
-            "Like set_aside, but new files are added to the running service, unless it has a database, a git "
-            "repository or a Maildir.",
+            "After a takeover, add the old node's new files to the running service, unless it has a "
+            "database, a git repository or a Maildir.",
             convert=boolean,
             default=False,
             names=Names.NOTHING,
@@ -183,13 +182,7 @@ class Rsync(RsyncCopy):
             convert=seconds,
             default=86400.0,
         ),
-        Keyword(
-            "schedule",
-            "The same as sync_schedule, for this resource.",
-            convert=synchronize.schedule,
-            since="1.8",
-            names=Names.NOTHING,
-        ),
+        synchronize.SCHEDULE,
         *synchronize.KEYWORDS,
     )
 
@@ -222,6 +215,12 @@ class Rsync(RsyncCopy):
         status = super().status()
         return Status.WARN if warnings and status is Status.UP else status
 
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        is_clustered = any(resource.group == "hb" for resource in self.context.service_resources())
+        if is_clustered and not self.options["target"] and len(self.context.nodes) > 1:
+            yield Finding("target is missing, so nothing is copied: write target = nodes", keyword="target")
+
     def _warnings_about(self, node: str) -> list[str]:
         peer_writes = PeerWrites(self.context, self.rid, node)
         kept = peer_writes.kept()
@@ -229,7 +228,7 @@ class Rsync(RsyncCopy):
             return [f"{node} keeps {files_text(kept)}, which may be newer"]
         if self._may_be_newer(node, peer_writes):
             return [f"{node} made no last copy, so it may have newer files; {self._age_at_start()}"]
-        if self._has_failed(node) and not self._is_overdue(node):
+        if self.has_missed(node) and not self._is_overdue(node):
             return [f"the last copy to {node} has failed"]
         return []
 
@@ -249,17 +248,14 @@ class Rsync(RsyncCopy):
             if node == self.context.node:
                 continue
             writes = PeerWrites(self.context, self.rid, node)
-            kept = writes.kept()
-            if kept and writes.doubted():
+            if writes.kept() and writes.doubted():
                 yield CopyNote(
                     "data-not-copied/doubted",
                     {"peer": node, "own": self.context.node, "files": files_text(writes.doubted())},
                 )
-            elif kept:
-                yield CopyNote("data-not-copied/kept", {"peer": node, "files": files_text(kept)})
             elif writes.is_silent and self._may_be_newer(node, writes):
                 yield CopyNote("data-not-copied/away", {"peer": node, "age": self._age_at_start()})
-            elif self._may_be_newer(node, writes) and not self._has_failed(node):
+            elif self._may_be_newer(node, writes) and not self.has_missed(node):
                 yield CopyNote("data-not-copied/back", {"peer": node, "age": self._age_at_start()})
             yield from writes.notes("gaps")
         records = read_records(self.context.var, self.context.svcname)
@@ -302,7 +298,8 @@ class Rsync(RsyncCopy):
         from ._data_copy import DataCopy  # imported late for speed: a status does not need it
 
         options = self.options
-        flags: list[str] = [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
+        flags = ["--acls", "--xattrs"]
+        flags += [arg if arg.startswith("-") else f"--exclude={arg}" for arg in options["exclude"]]
         if options["bwlimit"] is not None:
             flags.append(f"--bwlimit={options['bwlimit']}")
         if self._has_only_containers():  # their users have no names on the node

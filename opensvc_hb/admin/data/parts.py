@@ -20,6 +20,7 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.mount_points import is_guarded
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_triggers import bound_triggers
@@ -141,9 +142,7 @@ def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
 
 def _guards_jobs(root: Root, node: str, name: str) -> bool:
     with contextlib.suppress(HbError):  # an invalid file has removed no mount point
-        return choose_agent(root).active is None and bool(
-            Loader(root, node).service(name).defaults["guard_jobs"]
-        )
+        return is_guarded(root, Loader(root, node).service(name))
     return False
 
 

@@ -13,12 +13,10 @@ from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.plan import Step
-from opensvc_hb.admin.service_text import MONITOR_KEYWORDS
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.support.findings import FindingKind
-from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace
 from opensvc_hb.node.paths import Root
 
@@ -61,7 +59,6 @@ class ApplicationKind:
     has_companions = False  # True if further units may belong to it (`DataReport.companions`)
     uses_docker = False  # True if it runs in the node's own docker
     brings_directories = False  # True if it needs a disk, and has `required_places`
-    shows_sockets = True  # False if the node's kernel cannot see whether it hangs
 
     # -- an application that the operator names ---------------------------------------------------
 
@@ -95,8 +92,7 @@ class ApplicationKind:
         return {}
 
     def section(self, name: str, position: Position, known: Mapping[str, str]) -> dict[str, str]:
-        tags = {"tags": RESTART_TAG} if self.shows_sockets else {}
-        return {**self.keywords(name, position), **known, **MONITOR_KEYWORDS, **tags}
+        return {**self.keywords(name, position), **known}
 
     # -- its part of any new service, on one node -------------------------------------------------
 

@@ -18,17 +18,12 @@ from opensvc_hb.agent.config.sync_schedule import source_mark_name
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.databases import Database, database_of
+from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.paths import Root
 
 TIMER = "opensvc-hb-sync.timer"
 LOSS_TEXT = "A power cut loses the changes of about a minute; more if a copy takes over 15 s."
-_OPTIONS = "--acls --xattrs --no-x"
-_POLICY = {
-    "set_aside": "true",
-    "schedule": "@1",
-    "sync_max_delay": "35",  # the copy of a very large tree is followed by a pause of ten minutes
-}
 _FILES_MAX = 20_000  # the search for a database ends after so many files; each copy looks at all of them
 
 
@@ -39,11 +34,15 @@ def is_copyable(folder: str) -> bool:
 
 def copy_sections(folders: Sequence[str], has_containers: bool = True) -> list[str]:
     """A container's users have no names on the node. Any other user may have another number on each node."""
-    options = f"{_OPTIONS} --numeric-ids" if has_containers else _OPTIONS
+    mount_points = [mount.mount_point for mount in read_mounts()]
     sections = []
     for number, folder in enumerate(folders, 1):
-        route = {"src": folder.replace(" ", "\\ ") + "/", "dst": folder, "target": "nodes"}
-        sections.append(section_text(f"sync#{number}", {**route, "options": options, **_POLICY}))
+        keywords = {"src": folder.replace(" ", "\\ ") + "/", "dst": folder, "target": "nodes"}
+        has_mounts = any(path.startswith(f"{os.path.realpath(folder)}/") for path in mount_points)
+        options = ["--no-x"] * has_mounts + ["--numeric-ids"] * has_containers
+        if options:
+            keywords["options"] = " ".join(options)
+        sections.append(section_text(f"sync#{number}", keywords))
     return sections
 
 

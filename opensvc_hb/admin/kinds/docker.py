@@ -63,7 +63,6 @@ class DockerKind(ApplicationKind):
     has_companions = True
     uses_docker = True
     brings_directories = True
-    shows_sockets = False  # docker's own health checks tell that
 
     def running(self) -> list[str]:
         stacks = docker_containers(lambda labels: PROJECT in labels)

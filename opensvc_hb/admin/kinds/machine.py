@@ -28,7 +28,6 @@ class MachineKind(ApplicationKind):
     option_help = "a virtual machine of libvirt's"
     description = "virtual machine"
     family = "container"
-    shows_sockets = False
 
     def running(self) -> list[str]:
         return stdout_of(*VIRSH, "list", "--name").split()

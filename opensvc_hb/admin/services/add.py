@@ -50,7 +50,6 @@ from opensvc_hb.admin.plan import (
     run_plan,
 )
 from opensvc_hb.admin.service_text import with_keywords
-from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import clients_text, shown_text
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
@@ -315,7 +314,7 @@ class AddCommand:
             seen = self._survey_disk(change)
         if session.is_dry_run:
             session.report(f"--- {self._name}, on {' and '.join(texts)}\n{shown_text(change.text)}")
-        for line in (*app_check.restart_notes(change.text), *gateway_notes(change.text)):
+        for line in gateway_notes(change.text):
             session.report(line)
         verdict = self._judge(change, is_final_check=True)
         change = replace(

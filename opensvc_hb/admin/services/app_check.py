@@ -1,17 +1,14 @@
-"""How does a new service's file notice an application that hangs? `--app-check`, and the plan's notes."""
+"""Writes the `check` of `--app-check` into a new service's file."""
 
 from __future__ import annotations
 
 import re
 import shlex
 import shutil
-from typing import Iterator
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.errors import WrongInvocation
-from opensvc_hb.linux.hangs.record import PATIENT_TAG, RESTART_TAG
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.parsing.ini import parse
 
@@ -50,11 +47,7 @@ def command_line(url_or_command: str) -> str:
 
 def with_check(config_text: str, line: str) -> str:
     """Give the check to the last application; an earlier one is checked before the later ones run."""
-    section = _last_application(config_text)
-    tags = (parse(config_text, "", KEYS).value(section, "tags") or "").split()
-    if PATIENT_TAG not in tags:
-        config_text = set_value(config_text, section, "tags", " ".join([*tags, PATIENT_TAG]))
-    return set_value(config_text, section, "check", line)
+    return set_value(config_text, _last_application(config_text), "check", line)
 
 
 def has_check(config_text: str, line: str) -> bool:
@@ -70,24 +63,3 @@ def _last_application(config_text: str) -> str:
     if not applications:
         raise WrongInvocation("add --app-check needs an application, such as --unit; --check tests each node")
     return applications[-1]
-
-
-def restart_notes(config_text: str) -> Iterator[str]:
-    """Explain each line that restarts an application which still runs."""
-    file = parse(config_text, "", KEYS)
-    has_stacks = False
-    sections = []
-    for section in file.sections:
-        tags = file.own(section, "tags")
-        words = [] if tags is None else tags.value.split()
-        if RESTART_TAG in words and INDEPENDENT_TAG in words:
-            has_stacks = True
-        elif RESTART_TAG in words:
-            sections.append(section)
-    if sections:
-        effect = f"if {' or '.join(sections)} hangs while clients wait, it is restarted"
-        remedy = " ".join(f"--kw {section}.tags=" for section in sections)
-        yield f"{RESTART_TAG}: {effect}; for only an alarm: {remedy}"
-    if has_stacks:
-        remedy = f"--kw container#NAME.tags={INDEPENDENT_TAG}"
-        yield f"{RESTART_TAG}: a stack that hangs or is unhealthy is restarted; for only an alarm: {remedy}"

@@ -28,7 +28,6 @@ from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, command_warnings, provider_lines
 from opensvc_hb.admin.services.gateway_check import PingGateway, with_gateway_checks
 from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
-from opensvc_hb.admin.services.nfs_locks import lock_policy
 from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode, shared_networks
 from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
@@ -37,7 +36,6 @@ from opensvc_hb.admin.services.wanted import AddQuestions, Programs, WantedServi
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
-from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, volume_of
 
 Answer = TypeVar("Answer")
@@ -378,7 +376,6 @@ class ServiceDraft:
         number = next(number for number in itertools.count(1) if f"app#{number}" not in taken)
         # On a plain server, too, the containers run although this unit fails.
         keywords = {**unit_kind.section(unit, Position(number, number, ""), {}), **SIDE_KEYWORDS}
-        del keywords["monitor"]
         for keyword, value in keywords.items():
             self._keywords.append(f"app#{number}.{keyword}={value}")
 
@@ -487,30 +484,19 @@ class ServiceDraft:
         self.ports = report.ports
         moved = [os.path.realpath(folder) for folder in (*self.directories, *self.synced)]
         if spare_nodes:
-            self._keep_nfs_locks()
             self._warn_of_databases([path for path in report.open_databases if not is_below(path, moved)])
         if (self.disk or self.synced) and spare_nodes:
             self._warn_of_named_data([path for path in report.named_after_node if is_below(path, moved)])
 
     def _policy_lines(self, report: DataReport) -> list[str]:
         lines = []
-        if is_run_by_systemd(self._session.root.top):  # a boot must remove the mount points
-            lines.append("DEFAULT.guard_jobs=true")
-        if report.config_paths and "\nconfig_paths " not in self.render():
-            lines.append("DEFAULT.find_settings=true")
-            if report.user_config_paths:  # a sync sends these only with the operator's word
-                lines.append(f"DEFAULT.config_paths={' '.join(report.user_config_paths)}")
+        # A sync sends these only with the operator's word.
+        if report.config_paths and report.user_config_paths and "\nconfig_paths " not in self.render():
+            lines.append(f"DEFAULT.config_paths={' '.join(report.user_config_paths)}")
         for number, address in enumerate(self._interfaces(), 1):
             if report.binds_each_address and address not in self._placer.netmasks:
                 lines.append(f"ip#{number}.alias=false")
         return lines
-
-    def _keep_nfs_locks(self) -> None:
-        policy = lock_policy(self._session, self._name, self.render(), not self.own_facts.dialect)
-        self._keywords += policy.keyword_lines
-        for warning in policy.warnings:
-            self._session.report(warning)
-        self.warnings = [*self.warnings, *policy.warnings]
 
     def _warn_of_databases(self, paths: Sequence[str]) -> None:
         """A database in a cache may be dispensable, so this is only a warning."""

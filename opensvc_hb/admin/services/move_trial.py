@@ -11,7 +11,9 @@ from typing import Collection, Optional, Sequence
 
 from opensvc_hb.admin.daemon import service_status
 from opensvc_hb.admin.services.move_outcome import POLL_S
-from opensvc_hb.agent.adapters.installed_sections import is_set
+from opensvc_hb.agent.adapters.installed_sections import holds_here, is_standby
+from opensvc_hb.agent.config.monitor_policy import is_monitored_by_default
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.model.journal_entry import REVIVED, JournalRecord
@@ -80,7 +82,7 @@ class MoveTrial:
             svcname = service_status(self._before, name).get("service", name)
             config = Loader(self._root, node_name()).read_config(svcname)
             programs = (rid for rid in config.file.sections if rid.startswith(("app#", "container#")))
-            return [rid for rid in programs if is_set(config, rid, "monitor")]
+            return [rid for rid in programs if _is_monitored(config, rid)]
         return ()
 
     def _deaths(self) -> list[JournalRecord]:
@@ -90,3 +92,8 @@ class MoveTrial:
             for journal in read_cluster_entries(self._root.log / "hb.journal", pattern, TAIL_BYTES):
                 deaths += [entry for entry in journal if entry.rule != UPGRADE_RULE]
         return deaths
+
+
+def _is_monitored(config: ResolvedConfig, section: str) -> bool:
+    is_needed = not (holds_here(config, section, "optional") or is_standby(config, section))
+    return holds_here(config, section, "monitor") or (is_needed and is_monitored_by_default(config, section))

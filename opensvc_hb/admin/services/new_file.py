@@ -10,9 +10,8 @@ from typing import Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.admin.kinds.base import ApplicationKind, Position, WantedDisk
 from opensvc_hb.admin.kinds.copies import copy_sections
 from opensvc_hb.admin.kinds.table import NO_APPLICATION, of_disk_kinds
-from opensvc_hb.admin.service_text import MONITOR_KEYWORDS, bind_section, quoted, section_text
-
-_ACTION_LINE = "monitor_action = switch"  # the default would freeze the node that a service leaves
+from opensvc_hb.admin.service_text import bind_section, quoted, section_text
+from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 
 
 class ServiceSpec(NamedTuple):
@@ -38,15 +37,16 @@ def file_text(spec: ServiceSpec) -> str:
     header_by_dialect = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
     header = header_by_dialect.get(spec.dialect, f"service_type = {spec.environment}\n")
     stop_timeout_line = ""
-    if spec.stop_limit_s and not spec.dialect:  # a unit gets only 90% of stop_timeout, so allow more
-        stop_timeout_line = f"\nstop_timeout = {math.ceil(spec.stop_limit_s / 0.9) + 20}"
+    stop_timeout_s = math.ceil(spec.stop_limit_s / 0.9) + 20  # a unit gets only 90% of it
+    if stop_timeout_s > KEYWORD_BY_NAME["stop_timeout"].default and not spec.dialect:
+        stop_timeout_line = f"\nstop_timeout = {stop_timeout_s}"
     blocks = [
-        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}\n{_ACTION_LINE}{stop_timeout_line}",
+        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{stop_timeout_line}",
         f"[hb#0]\ntype = {'openha' if spec.dialect in header_by_dialect else 'OpenHA'}",
     ]
     for number, (address, interfaces) in enumerate(spec.interfaces.items(), 1):
         netmask = {"netmask": str(spec.netmasks[address])} if address in spec.netmasks else {}
-        keywords = {"ipname": address, **netmask, **_interface_keywords(interfaces), **MONITOR_KEYWORDS}
+        keywords = {"ipname": address, **netmask, **_interface_keywords(interfaces)}
         blocks.append(section_text(f"ip#{number}", keywords))
     if spec.disk is not None:
         blocks += _disk_sections(spec.disk, spec.directories, spec.dialect)
@@ -60,8 +60,7 @@ def _disk_sections(disk: WantedDisk, directories: Sequence[str], dialect: str) -
     mount, *further = directories
     sections = of_disk_kinds(lambda kind: kind.sections(disk, dialect))
     keywords = {"type": disk.own.type or "ext4", "dev": quoted(disk.name), "mnt": quoted(mount)}
-    # No `restart`: a failed file system cannot be mounted again under its application.
-    sections.append(section_text("fs#1", {**keywords, "monitor": "true"}))
+    sections.append(section_text("fs#1", keywords))
     return sections + [bind_section(number, mount, folder) for number, folder in enumerate(further, 2)]
 
 

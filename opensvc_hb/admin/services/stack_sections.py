@@ -12,8 +12,6 @@ from opensvc_hb.admin.service_text import quoted
 from opensvc_hb.agent.config.edit_text import delete_sections
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
-from opensvc_hb.agent.monitoring.resource_monitor import CONTAINER_RESTARTS
-from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.parsing.ini import parse
 
 Keywords = Mapping[str, str]  # the keywords that name one compose project
@@ -57,8 +55,7 @@ def _section_text(stack: Keywords, level: int) -> str:
     lines = [f"[{section_of(stack)}]", "type = compose", f"file = {quoted(stack['file'])}"]
     lines += [f"{key} = {stack[key]}" for key in _PROJECT_KEYS if stack.get(key)]
     lines.append(f"subset = stacks{level}")
-    lines.append(f"restart = {CONTAINER_RESTARTS}")
-    lines.append(f"tags = {RESTART_TAG} {INDEPENDENT_TAG}")
+    lines.append(f"tags = {INDEPENDENT_TAG}")
     return "\n".join(lines)
 
 

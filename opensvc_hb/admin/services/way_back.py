@@ -32,7 +32,7 @@ from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.parsing.printable import size_text
 
 ROOM_MARGIN = 1.1  # a node with a full disk would be of no use
-# With `guard_jobs`, an empty directory counts as a mount point, and is removed, until the service has gone.
+# An empty directory counts as a mount point, and is removed, until the service has gone.
 _PLACEHOLDER = ".hbmgr-remove"
 _REASON = "hbmgr remove"
 _LEAVE = "--leave-data removes the service, and leaves its data on the disk"

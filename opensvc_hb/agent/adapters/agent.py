@@ -163,7 +163,7 @@ class Agent(abc.ABC):
             probes = read_status(self._status_to_verify(service)).probes
         except HbError:  # no program is known to have failed
             return []
-        return [probe.rid for probe in probes if probe.status not in (AgentStatus.UP, AgentStatus.NOTHING)]
+        return [probe.rid for probe in probes if probe.status is AgentStatus.DOWN]
 
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`."""

@@ -14,7 +14,7 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any, Optional
 
-from opensvc_hb.agent.config.data_copies import copy_limit_s
+from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.late_writes import needs_write_guard
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -89,6 +89,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 file_at=file_mtime(config),
                 failback_s=_value(config, section, _FAILBACK_KEYWORD) or 0.0,  # "failback = no" gives 0
                 copy_limit_s=copy_limit_s(config),
+                copies_may_lag=may_lag(config),
                 needs_write_guard=needs_write_guard(config),
             )
             return with_relations(declaration, config)

@@ -21,7 +21,7 @@ from opensvc_hb.agent.adapters.declaration import (
     read_timeout_s,
     with_relations,
 )
-from opensvc_hb.agent.config.data_copies import copy_limit_s
+from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
 from opensvc_hb.agent.config.late_writes import needs_write_guard
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
@@ -359,6 +359,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         asks_ahead=can_prefetch(service),
         shared_mounts=shared_mounts(service),
         copy_limit_s=copy_limit_s(config),
+        copies_may_lag=may_lag(config),
         needs_write_guard=needs_write_guard(config),
     )
     return with_relations(declaration, config)

@@ -21,15 +21,10 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_engine import Engine
-from opensvc_hb.linux.hangs.record import PATIENT_TAG
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.parsing.ini import DEFAULT
 
 _SHORT_IMAGE_ID = re.compile(r"[0-9a-f]{12}")
-_TAG_LIMITS = {
-    PATIENT_TAG: "judges a check by its own rules, so this tag has no effect: see docs/3-run/restarts.md",
-    INDEPENDENT_TAG: "fails the whole start if this resource fails: write optional = true",
-}
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
 _KEYWORD_LIMITS = {
     "unit": "make the unit a script: see docs/2-setup/agents.md",
@@ -63,8 +58,9 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
     config = service.config
     family = section.partition("#")[0]
     tags = tags_of(config, section)
-    for tag in sorted(_TAG_LIMITS.keys() & tags):
-        yield "tags", f"{tag}: {agent.name} {_TAG_LIMITS[tag]}"
+    if INDEPENDENT_TAG in tags:
+        problem = "fails the whole start if this resource fails: write optional = true"
+        yield "tags", f"{INDEPENDENT_TAG}: {agent.name} {problem}"
     for keyword, remedy in _KEYWORD_LIMITS.items():
         if family == "app" and config.file.own(section, keyword) is not None:
             yield keyword, f"{agent.name} ignores this keyword: {remedy}"

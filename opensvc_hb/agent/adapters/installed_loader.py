@@ -50,6 +50,7 @@ from opensvc_hb.agent.adapters.installed_sections import (
 )
 from opensvc_hb.agent.config.foreign_keywords import missing_type_reason
 from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.monitor_policy import CONTAINER_RESTARTS
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import (
@@ -60,7 +61,6 @@ from opensvc_hb.agent.config.sections import (
     is_stated,
 )
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, group_of
-from opensvc_hb.agent.monitoring.resource_monitor import CONTAINER_RESTARTS
 from opensvc_hb.agent.resource import CommandResult, Resource
 from opensvc_hb.agent.service.builder import ServiceBuilder
 from opensvc_hb.agent.service.declared_keywords import has_disks
@@ -235,7 +235,7 @@ class _InspectionBuilder(ServiceBuilder):
             restart_count_max=restart_count,
             ready_limit_s=member.ready_limit_s if has_limit else READY_TIMEOUT_S,
             tags=tags_of(config, section),
-        )
+        ).with_monitor_defaults(config)
 
     def _driver_of(self, section: str) -> Optional[type[Resource]]:
         """Return the driver that needs of a node what the agent's driver needs; None if we have none."""

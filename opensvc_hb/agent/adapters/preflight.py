@@ -324,10 +324,7 @@ class _ServiceChecker:
                 continue
             if finding.kind is FindingKind.WAS_FULL and mounting_node(self._loader.root, self._service.name):
                 continue  # somebody has followed its advice
-            if finding.keyword == "monitor":
-                if not (member.monitor or member.restarts_in_place) and self._service.of_group("hb"):
-                    yield as_advice(located, is_hint=True)
-            elif member.optional and located.prevents:
+            if member.optional and located.prevents:
                 yield as_advice(located)  # the file says that it may fail
             else:
                 yield located

@@ -1,4 +1,4 @@
-"""Which sections of a service's file copy data to its other nodes, and how long may a move wait for them?
+"""Finds the sections that copy data to the other nodes, and those of them that a takeover needs.
 
 Only the file is read, so the answer holds for every agent.
 """
@@ -6,14 +6,18 @@ Only the file is read, so the answer holds for every agent.
 from __future__ import annotations
 
 import contextlib
+import os
 
 from opensvc_hb.agent.config.keywords import boolean, scoped
+from opensvc_hb.agent.config.monitor_policy import has_heartbeat
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
-from opensvc_hb.agent.config.sync_schedule import split_sources
+from opensvc_hb.agent.config.sync_schedule import KEYWORDS, SCHEDULE, schedule_of, split_sources
+from opensvc_hb.node.copy_pace import TIMER_S
 from opensvc_hb.parsing.values import Kind, seconds
 
 COPY_LIMIT_S = 600.0  # for each copy of a move, unless the section states a `timeout`
+_SCHEDULE_KEYWORDS = (SCHEDULE, *(keyword for keyword in KEYWORDS if keyword.name != "sync_max_delay"))
 
 
 def data_sections(config: ResolvedConfig) -> list[str]:
@@ -26,6 +30,45 @@ def data_sections(config: ResolvedConfig) -> list[str]:
         if "nodes" in map(str.lower, words_of(config, section, "target")) and not has_images:
             sections.append(section)
     return sections
+
+
+def _is_mirror(config: ResolvedConfig, section: str) -> bool:
+    """Tell whether a cluster's spare gets files where the service will look for them."""
+    if not has_heartbeat(config) or section not in data_sections(config):
+        return False
+    destination = os.path.normpath(" ".join(words_of(config, section, "dst")))
+    folders = {os.path.normpath(path.rpartition("/")[0] or "/") for path in words_of(config, section, "src")}
+    return destination in (*folders, "/")  # rsync's --relative keeps the paths below /
+
+
+def is_each_minute(config: ResolvedConfig, section: str) -> bool:
+    """Tell whether a copy is made each minute because the file says nothing else."""
+    is_stated = any(config.entry(section, keyword) for keyword in _SCHEDULE_KEYWORDS)
+    return not is_stated and _is_mirror(config, section)
+
+
+def is_backup(config: ResolvedConfig, section: str) -> bool:
+    return not (_is_mirror(config, section) or _is_frequent(config, section))
+
+
+def may_lag(config: ResolvedConfig) -> bool:
+    """Tell whether the file accepts a takeover with old copies: each is a backup, or has a slow schedule."""
+    sections = data_sections(config)
+    mirrors = (section for section in sections if _is_mirror(config, section))
+    return bool(sections) and not any(_is_frequent(config, section) for section in mirrors)
+
+
+def _is_frequent(config: ResolvedConfig, section: str) -> bool:
+    options = {}
+    for keyword in _SCHEDULE_KEYWORDS:
+        options[keyword.name] = keyword.default
+        with contextlib.suppress(ValueError):  # the validation of the file reports a bad value
+            text = config.value(section, keyword)
+            options[keyword.name] = keyword.convert(text) if text else keyword.default
+    return is_each_minute(config, section) or any(
+        not window.periods and not window.days and 60 * window.interval_min < TIMER_S
+        for window in schedule_of(options)
+    )
 
 
 def copy_limit_s(config: ResolvedConfig) -> float:

@@ -189,14 +189,12 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "Directories and files with the application's settings: a warning says if they differ between nodes.",
         names=Names.NOTHING,
     ),
-    _bool_keyword(
-        "find_settings",
-        "Compare all settings that are found by the units, packages and containers, and also config_paths.",
-    ),
+    _bool_keyword("find_settings", "Has no effect: the settings are always searched.", default=True),
     _bool_keyword(
         "guard_jobs",
         "Remove the mount points while they are not mounted, and warn of a scheduled job that uses the "
         "service without a guard.",
+        default=True,
     ),
     scoped(
         "accept_differences",
@@ -221,8 +219,8 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     _seconds_keyword(
         "recovery_stop_timeout",
         "Seconds that programs have to end after a failure, before they are killed: in a restart or a move "
-        "by the monitor, and after a failed start. Without this line, a healthy program keeps a stop_timeout "
-        "that the file states.",
+        "by the monitor, and after a failed start. Without this line, a healthy program keeps its "
+        "stop_timeout.",
         default=10.0,
     ),
     _seconds_keyword(
@@ -235,7 +233,7 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "monitor_action",
         "What happens to the service if a monitored resource is down and no restart helped: "
         "docs/3-run/restarts.md.",
-        default="freezestop",
+        default="switch",
         candidates=MONITOR_ACTIONS,
     ),
     _command_keyword(
@@ -311,15 +309,18 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     _nodes_key("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional."),
     _bool_keyword(
         "monitor",
-        "The daemon checks the resource, and restarts it or moves the service: docs/3-run/restarts.md.",
+        "The daemon checks the resource, restarts it, and then moves the service. Without this line, that "
+        "holds for each program, address, file system and share that is not optional, in a service with "
+        "[hb#N]: docs/3-run/restarts.md.",
+        default=None,
     ),
     _nodes_key("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
     scoped(
         "restart",
-        "Restarts of a monitored resource before the monitor action. If the service cannot move, or without "
-        "monitor, the restarts go on. A stated 0 forbids them.",
+        "Restarts of a monitored resource before the monitor action. Without this line, a program or an "
+        "address has 2, and storage has none. If the service cannot move, or the resource is not monitored, "
+        "the restarts go on. A stated 0 forbids them.",
         integer,
-        default=0,
     ),
     scoped(
         "ready_timeout",
@@ -336,9 +337,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "tags",
         "Words for the option --tags. With the word noaction, no action starts or stops the resource. "
-        "With restart_on_hang, a monitored application that hangs is down: docs/3-run/restarts.md. "
-        "With patient_check, a program that runs is not down at the first failure of its check. "
-        "With independent, a failed start of an application without monitor leaves the others running: "
+        "With no_restart_on_hang, a program that hangs only raises an alarm: docs/3-run/restarts.md. "
+        "With independent, an application never moves its service, and the others start without it: "
         "docs/3-run/docker.md.",
         words,
         default=(),

@@ -47,6 +47,10 @@ class Window(NamedTuple):
 Schedule = tuple[Window, ...]  # a sync may run if any of its windows allows it
 
 
+EACH_MINUTE: Schedule = (Window(interval_min=1.0),)
+EACH_MINUTE_DELAY_MIN = 35.0  # the copy of a very large tree is followed by a pause of ten minutes
+
+
 def schedule_of(options: Mapping[str, Any]) -> Schedule:
     """Return a copy's `schedule`, else its `sync_schedule`, else the one of the three older keywords."""
     window = Window(options["sync_period"], options["sync_days"], options["sync_interval"])
@@ -193,12 +197,20 @@ def schedule(text: str) -> Schedule:
 _minutes_key = partial(Keyword, convert=minutes, kind=Kind.NUMBER)
 _list_keyword = partial(Keyword, kind=Kind.ITEMS, names=Names.NOTHING)
 
+SCHEDULE = Keyword(
+    "schedule",
+    "The same as sync_schedule, for this resource. Without any schedule, a cluster copies to the same "
+    "directory of its nodes each minute; other copies are made at night.",
+    convert=schedule,
+    since="1.8",
+    names=Names.NOTHING,
+)
 # The keywords that say when a sync runs and when it is overdue. They are valid in [DEFAULT] and [sync#N].
 KEYWORDS: tuple[Keyword, ...] = (
     _minutes_key(
         "sync_max_delay",
-        "Minutes after which a copy on another node is late.",
-        default=MAX_DELAY_MIN,
+        f"Minutes after which a copy on another node is late: {MAX_DELAY_MIN:g}, or "
+        f"{EACH_MINUTE_DELAY_MIN:g} for one that is made each minute by default.",
         scopable=True,
     ),
     _minutes_key("sync_interval", "Minutes between two copies; --force ignores it.", default=INTERVAL_MIN),

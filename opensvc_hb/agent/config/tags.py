@@ -7,10 +7,10 @@ from typing import Iterator
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.linux.hangs.record import PATIENT_TAG, RESTART_TAG
+from opensvc_hb.linux.hangs.record import NO_RESTART_TAG, RESTART_TAG
 
 INDEPENDENT_TAG = "independent"  # a word of `tags`, which each release accepts
-_OUR_TAGS = (RESTART_TAG, PATIENT_TAG, INDEPENDENT_TAG, "noaction")
+_OUR_TAGS = (NO_RESTART_TAG, RESTART_TAG, INDEPENDENT_TAG, "noaction")
 _OPPOSITES = ("dependent", "action")
 _SIMILARITY_MIN = 0.8
 

@@ -24,7 +24,6 @@ from opensvc_hb.agent.monitoring.resource_monitor import (
     is_svc_busy,
     monitored_resources,
 )
-from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
 from opensvc_hb.agent.service.loader import Loader
@@ -113,8 +112,6 @@ def holdings_fields(service: Service) -> DaemonKeys:
     with contextlib.suppress(*DRIVER_ERRORS):  # the status itself reports a failing driver or manager
         restarted_rids = [member.rid for member in monitored_resources(service) if not member.monitor]
         restarted_rids += [member.rid for member in auto_restart_resources(service)]
-        if any(not member.monitor for member in service.of_group("fs")):
-            restarted_rids += unmonitored_disks(service.config)
         return {"holds": comparable_names(service_holdings(service)), "restarted": restarted_rids}
     return {}
 

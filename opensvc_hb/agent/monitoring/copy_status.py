@@ -24,7 +24,8 @@ def copy_fields(service: Service) -> DaemonKeys:
     copied_at: dict[str, Optional[float]] = {}
     # A node that may have newer files has more than an old copy.
     ahead = {report.facts.get("peer") for report in reports if report.kind.startswith("data-not-copied/")}
+    needed = [copy for copy in copies if not copy.is_backup] or copies
     for node in service.nodes:
         if node not in ahead:
-            copied_at[node] = min(copy.last_sync_s(node) or 0.0 for copy in copies) or None
+            copied_at[node] = min(copy.last_sync_s(node) or 0.0 for copy in needed) or None
     return {"copy_reports": reports, "copied_at": copied_at}

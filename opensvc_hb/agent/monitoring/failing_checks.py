@@ -36,7 +36,7 @@ def excuse_failed_checks(document: dict[str, Any], service: Service) -> None:
             continue
         try:
             program = _checked_program(member.resource)
-            excuse = program and program.excuse(member.resource.has_patient_check, _longest_start_s(member))
+            excuse = program and program.excuse(_longest_start_s(member))
         except (HbError, OSError):
             continue
         if excuse:

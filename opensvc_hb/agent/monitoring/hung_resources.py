@@ -1,4 +1,4 @@
-"""Which resource runs a server that hangs? If its section asks for a restart, its status becomes down.
+"""Finds the resource whose server hangs. If the monitor is to restart it, its status becomes down.
 
 The daemon finds the hang (`linux/hangs/record`), or docker calls a container unhealthy. The daemon's resource
 monitor does the rest.
@@ -18,7 +18,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers, includes, is_one_off
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.hangs.activity import is_stopped
-from opensvc_hb.linux.hangs.record import RESTART_TAG, read_hangs
+from opensvc_hb.linux.hangs.record import read_hangs
 from opensvc_hb.linux.managers.unit_groups import processes_of, units_of
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking.process_tags import started_by
@@ -44,7 +44,7 @@ def mark_stopped_programs(document: Mapping[str, Any], service: Service) -> None
     if not failing:
         return
     for member in service.enabled:
-        if RESTART_TAG not in member.tags or member.rid in failing:
+        if not member.ends_hangs or member.rid in failing:
             continue
         try:
             processes = resource_processes(member.resource)
@@ -69,7 +69,7 @@ def mark_unhealthy_containers(document: Mapping[str, Any], service: Service) -> 
             if not is_own or is_one_off(container) or member.rid not in document["resources"]:
                 continue
             problem = f"the container {container.name} is unhealthy"
-            if RESTART_TAG not in member.tags or not _mark_down(document, member.rid, problem):
+            if not member.ends_hangs or not _mark_down(document, member.rid, problem):
                 look = f"docker inspect --format '{{{{json .State.Health}}}}' {container.name}"
                 resource = document["resources"][member.rid]
                 resource["log"] = f"warn: {ALARM_PREFIX}{problem}: {look}\n{resource.get('log', '')}"
@@ -97,7 +97,7 @@ def _container_holdings(resource: Resource) -> list[Holding]:
 
 
 def _rids_to_restart(service: Service, server: Process) -> list[str]:
-    members = [member for member in service.enabled if RESTART_TAG in member.tags]
+    members = [member for member in service.enabled if member.ends_hangs]
     return [member.rid for member in members if server in resource_processes(member.resource)]
 
 

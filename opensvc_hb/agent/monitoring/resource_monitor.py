@@ -15,6 +15,7 @@ from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.config.monitor_policy import CONTAINER_RESTARTS
 from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.failing_checks import start_limit_s
@@ -36,12 +37,10 @@ from opensvc_hb.core.model.states import NODE_FAULTS, Avail, ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.node.paths import Root
 
 RESTART_PAUSE_S = 1.0
-CONTAINER_RESTARTS = 5  # a container's restarts per `restart_window`; replaces its restart policy
 # The pause between probes of a restarted resource that is not up yet: a share of the time waited so far.
 READY_POLL_SHARE = 0.2
 READY_POLL_MIN_S = 0.02
@@ -61,7 +60,7 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     if service is None:
         return NO_MONITORING
     resources = [
-        Monitored(member.rid, member.restart_count_max, moves=member.monitor)
+        Monitored(member.rid, member.restart_count_max, moves=member.monitor, must_be_seen_up=member.monitor)
         for member in monitored_resources(service)
     ]
     if query_managers:
@@ -119,7 +118,7 @@ def restart_resource(
         return 1
 
     member.resource.stays_here = True
-    member.resource.ends_hangs = RESTART_TAG in member.tags
+    member.resource.ends_hangs = member.ends_hangs
 
     def run_verb(verb: str) -> int:
         if verb == "stop" and member.resource.can_resume():  # a stop would end the database that is awaited

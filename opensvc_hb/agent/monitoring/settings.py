@@ -7,25 +7,20 @@ from typing import Iterable
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import is_stated, read_setting
-from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.parsing.ini import DEFAULT
 
 
 def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> Monitoring:
     """Raises ConfigurationError."""
-    by_rid = {each.rid: _with_retries(config, _with_link_wait(config, each)) for each in resources}
-    for rid in unmonitored_disks(config):
-        by_rid[rid] = replace(by_rid.get(rid, Monitored(rid, moves=False)), moves_if_given_up=True)
     has_grace = is_stated(config, DEFAULT, "recovery_stop_timeout")
     return Monitoring(
-        resources=tuple(by_rid.values()),
+        resources=tuple(_with_retries(config, _with_link_wait(config, each)) for each in resources),
         action=MonitorAction(read_setting(config, DEFAULT, "monitor_action")),
         restart_window_s=float(read_setting(config, DEFAULT, "restart_window")),
         moves_max=int(read_setting(config, DEFAULT, "max_moves")),
         move_window_s=float(read_setting(config, DEFAULT, "move_window")),
         prepares=bool(read_setting(config, DEFAULT, "pre_monitor_action")),
-        is_action_stated=is_stated(config, DEFAULT, "monitor_action"),
         is_moves_max_stated=is_stated(config, DEFAULT, "max_moves"),
         stop_grace_s=float(read_setting(config, DEFAULT, "recovery_stop_timeout")) if has_grace else None,
         disk_wait_s=float(read_setting(config, DEFAULT, "disk_timeout")),

@@ -12,12 +12,13 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent import drivers
 from opensvc_hb.agent.config import foreign_keywords, sections
+from opensvc_hb.agent.config.data_copies import is_backup, is_each_minute
 from opensvc_hb.agent.config.keywords import Keyword, boolean, scoped, valid_node_list, value_kind_of
 from opensvc_hb.agent.config.merged_sections import find_merged_resources
 from opensvc_hb.agent.config.resolve import ENV_SECTION, SCOPE_GROUPS, ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS, RESERVATION_KEYWORDS, subset_name
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, format_fault
-from opensvc_hb.agent.resource import Resource, ResourceContext
+from opensvc_hb.agent.resource import Resource, ResourceContext, SyncResource
 from opensvc_hb.agent.service import declared_keywords
 from opensvc_hb.agent.service.declared_keywords import COMMON_BY_NAME, TYPE, SectionKeywords, suggest_keyword
 from opensvc_hb.agent.service.model import (
@@ -29,7 +30,6 @@ from opensvc_hb.agent.service.model import (
     subset_names,
 )
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
-from opensvc_hb.linux.hangs.record import PATIENT_TAG
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.text_file import find_lookalike_char
@@ -230,10 +230,12 @@ class ServiceBuilder:
         context = self.make_context(name, self.nodes, self.drpnodes, self.default)
         options = {name: key_values[name] for name in keywords.options}
         resource = drivers.call_site_driver(driver.__module__, lambda: driver(section, options, context))
+        if isinstance(resource, SyncResource):
+            resource.is_backup = is_backup(self.config, section)
+            resource.is_each_minute = is_each_minute(self.config, section)
         resource.has_stated_ready_limit = "ready_timeout" in self.file.keywords
         resource.has_stated_start_limit = sections.is_stated(self.config, DEFAULT, "start_timeout")
         resource.ready_limit_s = float(key_values.get("ready_timeout", sections.READY_LIMIT_S))
-        resource.has_patient_check = PATIENT_TAG in (key_values.get("tags") or ())
         return ServiceResource(
             resource=resource,
             set_name=f"{driver.type_name}:{subset_name}" if subset_name else driver.type_name,
@@ -246,7 +248,7 @@ class ServiceBuilder:
             ready_limit_s=resource.ready_limit_s,
             tags=tuple(key_values.get("tags") or ()),
             triggers={name: key_values[name] for name in filter(key_values.get, _TRIGGER_NAMES)},
-        )
+        ).with_monitor_defaults(self.config)
 
     def _build_check(self, section: str) -> Optional[Check]:
         """Return the check of a section; None if it is disabled here."""

@@ -17,9 +17,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Iterator, Mapping, Sequence
 
-from opensvc_hb.agent.config.keywords import boolean, scoped
+from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.agent.config.sync_schedule import split_sources
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
@@ -56,15 +55,14 @@ def node_local_data(
 ) -> list[DataPlace]:
     """Return the places with data that will not move, also those of `extra_paths`; raises HbError."""
     covered = covered_paths(root, config, holdings)
-    places = [used.place for used in _places_in_use(root, config, holdings, covered, is_wide=True)]
+    places = [used.place for used in _places_in_use(root, config, holdings, covered)]
     places += _written_places(root, config.svcname, covered)
     return top_paths([place for place in (*places, *extra_paths) if not is_below(place.path, covered)])
 
 
 def _places_in_use(
-    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], covered: Sequence[str], is_wide: bool
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], covered: Sequence[str]
 ) -> list[UsedPlace]:
-    """A wide search also takes the mounts of containers that may be each node's own."""
     finder = DataFinder(read_mounts(), covered, list(excluded_paths(config)))
     declared = [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
     containers = Containers(declared, run).existing()
@@ -87,9 +85,7 @@ def _places_in_use(
                 places += finder.of_mount([os.path.realpath(source)], target, users[container.id])
     if ENGINE in holdings:
         paths = outside_needs.ContainerPaths(stored_containers(engine_folders().data), finder, run)
-        for place in (*paths.data_places(), *paths.stack_places()):
-            if is_wide or not outside_needs.may_be_the_nodes(place.path, is_data=True):
-                places.append(place)
+        places += [*paths.data_places(), *paths.stack_places()]
     uncovered = [place for place in places if not is_below(place.path, covered)]
     return [_with_paths(place, sorted(open_files)) for place in top_paths(uncovered)]
 
@@ -199,8 +195,7 @@ def local_data_warnings(
     """Return the warning for a service that may move; `section` takes `node_paths`."""
     svcname = config.svcname
     covered = covered_paths(root, config, holdings)
-    finds_settings = boolean(config.value(DEFAULT, KEYWORD_BY_NAME["find_settings"]) or "false")
-    in_use = _places_in_use(root, config, holdings, covered, finds_settings) if runs_here else []
+    in_use = _places_in_use(root, config, holdings, covered) if runs_here else []
     recorded = _update_record(root, svcname, in_use, covered)
     places = top_paths([*recorded, *_written_places(root, svcname, covered)])
     if not places:

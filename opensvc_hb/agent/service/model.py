@@ -8,11 +8,13 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
 
+from opensvc_hb.agent.config.monitor_policy import PROGRAM_FAMILIES, default_restarts, is_monitored_by_default
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.config.sections import READY_LIMIT_S, is_stated
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.hangs.record import NO_RESTART_TAG, RESTART_TAG
 from opensvc_hb.parsing.ini import section_name
 
 # The resource type of SCSI reservations. Each action handles them in a step apart from the other disks.
@@ -58,6 +60,26 @@ class ServiceResource(NamedTuple):
         """Whether it is restarted without `monitor`, and never moves its service."""
         is_left_alone = self.standby or self.removed or "noaction" in self.tags
         return self.restart_count_max > 0 and not self.monitor and not is_left_alone
+
+    @property
+    def ends_hangs(self) -> bool:
+        """Whether a hang counts as down, provided that the monitor watches the resource."""
+        if RESTART_TAG in self.tags:
+            return True
+        is_program = self.group in PROGRAM_FAMILIES and not self.resource.hosts_programs
+        return is_program and NO_RESTART_TAG not in self.tags
+
+    def with_monitor_defaults(self, config: ResolvedConfig) -> ServiceResource:
+        """Complete `monitor` and `restart`, which have been read as the file states them."""
+        is_needed = not (self.optional or self.standby)
+        member = self._replace(
+            monitor=self.monitor or (is_needed and is_monitored_by_default(config, self.rid))
+        )
+        if not is_stated(config, self.rid, "restart"):
+            restarts = self.restart_count_max or default_restarts(config, self.rid, member.monitor)
+            member = member._replace(restart_count_max=restarts)
+        self.resource.is_watched = member.monitor or member.restarts_in_place
+        return member
 
     @property
     def is_independent(self) -> bool:

@@ -1,7 +1,7 @@
 """How is a job kept from taking an empty mount point for a service's data? The directory is removed.
 
-A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So with
-`guard_jobs`, a mount point exists only while it is mounted. Each round of the comparison writes that as rules
+A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So a
+mount point exists only while it is mounted (`guard_jobs`). Each round of the comparison writes that as rules
 for systemd-tmpfiles, and a stop follows the same rules. A full disk takes no new directory, so the round also
 keeps empty ones in reserve, which a start renames. A directory stays if a process has bound it elsewhere.
 No failure here fails an action. Runs in: the process of an action; a runner's worker.
@@ -16,13 +16,15 @@ import os
 from pathlib import Path
 from typing import Collection, Iterator, Mapping, NamedTuple
 
+from opensvc_hb.agent.config.monitor_policy import has_heartbeat
 from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd, names_in
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
@@ -33,6 +35,7 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT
 
 BOOT_RULES = "etc/tmpfiles.d/opensvc-hb-mounts-{}.conf"  # for each service
 _RESERVES = "hb/mount-points"  # below `Root.var`, with a directory for each service
@@ -53,7 +56,7 @@ class MountPoints:
         self._loader = loader
         self._root = loader.root
         self._name = service.name
-        self._is_guarded = bool(service.defaults["guard_jobs"])
+        self._is_guarded = is_guarded(self._root, service)
         self._paths = _outermost(service) if self._is_guarded else []
         self._rules_file = rules_file(self._root, self._name)
         self._reserve = self._root.var / _RESERVES / self._name
@@ -161,6 +164,13 @@ class MountPoints:
         except (HbError, OSError) as error:
             problem = f"a job may find an empty mount point, because {file} was not renewed"
             yield Trouble(str(file), f"{problem}: {error}")
+
+
+def is_guarded(root: Root, service: Service) -> bool:
+    """By default only a cluster's mount points are guarded, and only if a boot can remove them."""
+    if is_stated(service.config, DEFAULT, "guard_jobs"):
+        return bool(service.defaults["guard_jobs"])
+    return has_heartbeat(service.config) and is_run_by_systemd(root.top)
 
 
 def _bound_directories(paths: list[str], bound: Mapping[str, int]) -> Iterator[Trouble]:

@@ -5,7 +5,7 @@ Runs in: a process of its own, which the daemon starts:
     python -m opensvc_hb.agent.sync.frequent SVCNAME due|now NODE...
 
 If the service has such copies, it prints their shortest interval in seconds. With `now`, a node has returned
-or the last try has failed, so no interval counts.
+or the last try has failed, so only a backup's interval counts, and a missed copy is made up for.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Sequence
 
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.config.data_copies import data_sections
-from opensvc_hb.agent.config.sync_schedule import held_back, schedule_of
+from opensvc_hb.agent.config.sync_schedule import EACH_MINUTE, Schedule, held_back, schedule_of
 from opensvc_hb.agent.resource import Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -32,32 +32,32 @@ from opensvc_hb.node.copy_pace import TIMER_S
 
 
 def frequent_copies(service: Service) -> list[ServiceResource]:
-    """Return the copies with a short interval, and those that a node's return makes due."""
+    """Return the copies of data: a short interval or a node's return can make each of them due."""
     sections = data_sections(service.config)
-    members = [
-        member
-        for member in service.enabled
-        if member.rid in sections and "set_aside" in member.resource.options
+    return [
+        member for member in service.enabled if member.rid in sections and "src" in member.resource.options
     ]
-    return [member for member in members if _follows_returns(member) or interval_s([member]) < TIMER_S]
-
-
-def _follows_returns(member: ServiceResource) -> bool:
-    return bool(member.resource.options["set_aside"] or member.resource.options["merge"])
 
 
 def interval_s(members: Sequence[ServiceResource]) -> float:
-    intervals_s = [TIMER_S]
-    for member in members:
-        intervals_s += [60 * window.interval_min for window in schedule_of(member.resource.options)]
-    return min(intervals_s)
+    windows = (window for member in members for window in _schedule(_as_sync(member)))
+    return min([TIMER_S, *(60 * window.interval_min for window in windows)])
+
+
+def _schedule(resource: SyncResource) -> Schedule:
+    return EACH_MINUTE if resource.is_each_minute else schedule_of(resource.options)
+
+
+def _as_sync(member: ServiceResource) -> SyncResource:
+    assert isinstance(member.resource, SyncResource), "only copies are selected"
+    return member.resource
 
 
 def send_due(loader: Loader, service: Service, nodes: Sequence[str], is_urgent: bool) -> bool:
     """Tell whether all that was due is sent; raises HbError, OSError and PreemptedError."""
     members = frequent_copies(service)
     slack_s = interval_s(members) / 2  # a copy that is nearly due must not wait for a further round
-    due = [member for member in members if _is_due(member, nodes, slack_s, is_urgent)]
+    due = [member for member in members if _is_due(_as_sync(member), nodes, slack_s, is_urgent)]
     if not due:
         return True
     with (
@@ -74,13 +74,14 @@ def send_due(loader: Loader, service: Service, nodes: Sequence[str], is_urgent: 
     return not sync_run.failed
 
 
-def _is_due(member: ServiceResource, nodes: Sequence[str], slack_s: float, is_urgent: bool) -> bool:
-    resource = member.resource
-    assert isinstance(resource, SyncResource), "only copies are selected"
+def _is_due(resource: SyncResource, nodes: Sequence[str], slack_s: float, is_urgent: bool) -> bool:
+    if is_urgent and any(map(resource.has_missed, nodes)):
+        return True
     oldest_s = min(resource.last_sync_s(node) or 0.0 for node in nodes)
-    return not held_back(
-        schedule_of(resource.options), time.time(), None if is_urgent else oldest_s - slack_s
-    )
+    if is_urgent and not resource.is_backup:
+        return not held_back(_schedule(resource), time.time(), None)
+    is_frequent = any(60 * window.interval_min < TIMER_S for window in _schedule(resource))
+    return is_frequent and not held_back(_schedule(resource), time.time(), oldest_s - slack_s)
 
 
 def main() -> int:

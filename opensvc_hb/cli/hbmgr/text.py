@@ -15,6 +15,7 @@ from opensvc_hb.client import sudo_user
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.copy_pace import TIMER_S
 from opensvc_hb.node.finding.entries import Entry
 from opensvc_hb.node.findings import WELL, entries_of, verdict_of
 from opensvc_hb.parsing.printable import duration_text, escape_document
@@ -264,7 +265,8 @@ def detail_texts(
         details.append(_successors_text(service))
     for spare, age_s in service.get("copy_age_s", {}).items():
         age_text = "missing" if age_s is None else f"{duration_text(round(age_s))} old"
-        details.append(f"the copy of its data on {spare} is {age_text}")
+        loss = ": a takeover would lose the changes since then" if (age_s or 0.0) > TIMER_S else ""
+        details.append(f"the copy of its data on {spare} is {age_text}{loss}")
     target = service.get("wish")
     if target and (shows_all or target["word"] != "on"):
         details.append(f"target: {target['word']}{order_origin_text(target, zone)}")

@@ -187,6 +187,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
             moves=move_times,
             owed_to=frozenset(record.owed_to),
             failbacks=record.failbacks,
+            seen_up=frozenset(record.seen_up),
             first_minute=FirstMinute(record.early_death),
         ),
         uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new_svc),

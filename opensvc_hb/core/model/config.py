@@ -130,7 +130,7 @@ class Monitored:
     rid: str  # the resource ID, which is the name of its section in the service's file
     restart_count_max: int = 0  # how often it is restarted before the monitor action
     moves: bool = True  # whether a failure may move the service; False: the resource is only restarted
-    moves_if_given_up: bool = False  # whether a failure of its disk moves the service in spite of `moves`
+    must_be_seen_up: bool = False  # whether nothing is done about it until it has been up on this node
     link_wait_s: float = 0.0  # how long an address waits for its link, if the file states that
     is_retried: bool = False  # whether it is restarted without a limit while the service cannot move
 
@@ -149,14 +149,12 @@ class Monitoring:
 
     # the monitored resources, in their start order; () turns monitoring off
     resources: tuple[Monitored, ...] = ()
-    action: MonitorAction = MonitorAction.FREEZE_STOP
+    action: MonitorAction = MonitorAction.SWITCH
     restart_window_s: float = 600.0  # how long a restart counts towards `restart_count_max`
     moves_max: int = 2  # limit of automatic moves of the service, by all nodes, within `move_window_s`
     move_window_s: float = 3600.0
     prepares: bool = False  # the service has a `pre_monitor_action`
-    # A stated keyword also applies to the faults of a node, which otherwise have their own defaults.
-    is_action_stated: bool = False
-    is_moves_max_stated: bool = False
+    is_moves_max_stated: bool = False  # whether `moves_max` also counts the moves for a fault of the node
     stop_grace_s: Optional[float] = None  # `recovery_stop_timeout`, if the file states it
     disk_wait_s: float = 30.0  # how long a disk may wait before the service leaves this node
 
@@ -200,6 +198,7 @@ class Service:
     file_unsent_to: tuple[str, ...] = ()  # the nodes that this node could not reach when it sent the file
     uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
     copy_limit_s: float = 0.0  # how long each copy of a planned move may take; 0 without a [sync#N] of data
+    copies_may_lag: bool = False  # whether the file accepts a takeover with copies of any age
     needs_write_guard: bool = (
         False  # it has a shared disk, and its file neither protects that nor accepts the risk
     )

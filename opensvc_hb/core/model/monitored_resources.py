@@ -1,8 +1,8 @@
 """The records of an instance's monitored resources, and how each event updates them.
 
 Decides nothing: `services/resource_monitor` does, by the rows of `rules/monitor_table`. Answers are kept
-while the service runs here, restarts and moves for as long as they count; the moves, and a
-death in the first minute, are stored.
+while the service runs here, restarts and moves for as long as they count; the moves, `seen_up`,
+and a death in the first minute are stored.
 """
 
 from __future__ import annotations
@@ -90,6 +90,7 @@ class MonitoredResources:
     # since when another node could take the service; set only while a resource has `link_lost_at`
     spare_since: Optional[float] = None
     first_minute: FirstMinute = FirstMinute()
+    seen_up: frozenset[str] = frozenset()  # the resources with `must_be_seen_up` that have been up here
 
     @property
     def is_all_up(self) -> bool:

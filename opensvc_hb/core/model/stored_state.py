@@ -42,6 +42,7 @@ class StoredInstance:
     stops_children: bool = False  # whether the pending stop waits for the children on all nodes
     runs_on_good_replica: bool = False  # whether the service runs here, on a replica that is up to date
     copy_gaps: tuple[tuple[str, int], ...] = ()  # `Copies.gaps`
+    seen_up: tuple[str, ...] = ()  # the monitored resources that have been up on this node
     early_death: Optional[str] = None  # how a program has died here within a minute of the service's start
 
 

@@ -64,7 +64,9 @@ def missed_data(state: NodeState, name: str) -> Optional[MissedData]:
     if not state.config.has_copies:
         return None
     for member in with_followers(state, (name,)):
-        for peer in listed_peers(state, member) if member in state.instances else ():
+        if member not in state.instances or state.config.services[member].copies_may_lag:
+            continue
+        for peer in listed_peers(state, member):
             gap_s = _copy_gap_s(state, member, peer)
             # If the copies fail while both nodes hear each other, an alarm has told of it, and a takeover
             # goes on as announced.

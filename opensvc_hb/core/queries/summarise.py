@@ -348,6 +348,7 @@ def _stored_record(instance: Instance) -> StoredInstance:
         target=instance.target,
         ends_as=final_state,
         start_error=instance.next_start.last_error,
+        seen_up=tuple(sorted(instance.monitored.seen_up)),
         early_death=instance.monitored.first_minute.error,
         moves=tuple(map(math.ceil, instance.monitored.moves)),
         owed_to=tuple(sorted(instance.monitored.owed_to)),

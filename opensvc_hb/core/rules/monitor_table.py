@@ -54,9 +54,10 @@ class MonitorSituation:
     confirmed: bool = False  # the resource was found down twice in a row
     taker: TakeoverReadiness = TakeoverReadiness.READY
     moved_often: bool = False  # the service has reached its limit of automatic moves
-    action: MonitorAction = MonitorAction.FREEZE_STOP
+    action: MonitorAction = MonitorAction.SWITCH
     unprepared: bool = False  # the service has a `pre_monitor_action` that has not run yet
     awaits_link: bool = False  # the resource has no link or its disk waits, and the wait is not over
+    is_unseen: bool = False  # the resource has never been up on this node
 
 
 @dataclass(frozen=True)
@@ -74,6 +75,7 @@ class MonitorRule:
     action: Optional[MonitorAction] = None
     unprepared: Optional[bool] = None
     awaits_link: Optional[bool] = None
+    is_unseen: Optional[bool] = None
 
     @property
     def alarm(self) -> bool:
@@ -91,6 +93,7 @@ class MonitorRule:
             and (self.action is None or situation.action is self.action)
             and (self.unprepared is None or situation.unprepared is self.unprepared)
             and (self.awaits_link is None or situation.awaits_link is self.awaits_link)
+            and (self.is_unseen is None or situation.is_unseen is self.is_unseen)
         )
 
 
@@ -110,6 +113,13 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         MonitorVerdict.HOLD,
         "whether the monitored resource is up is unknown: that never moves a service",
         answer=ProbeStatus.UNKNOWN,
+    ),
+    MonitorRule(
+        "M21",
+        MonitorVerdict.HOLD,
+        "the monitored resource has never been seen up on this node, so its status may be wrong: nothing is "
+        "restarted or moved for it",
+        is_unseen=True,
     ),
     MonitorRule(
         "M18",

@@ -91,6 +91,13 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     for monitored in turn.config.services[instance.service].monitoring.resources:
         report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
         record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
+        if (
+            monitored.must_be_seen_up
+            and monitored.rid not in records.seen_up
+            and _has_been_up(instance, report)
+        ):
+            records = replace(records, seen_up=records.seen_up | {monitored.rid})
+            turn.persist()
         record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
         if new_manager_restarts(record, report.manager_restarts):
             restarted.add(monitored.rid)
@@ -103,6 +110,13 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     if records != instance.monitored:
         instance = turn.put(replace(instance, monitored=records))
     first_minute.note_probes(turn, instance, frozenset(restarted))
+
+
+def _has_been_up(instance: Instance, report: ResourceReport) -> bool:
+    """A start succeeds only if no resource is down, so one that is down at its first probe has died since."""
+    is_first_probe = instance.monitored.resource(report.rid).status is None
+    follows_start = is_first_probe and instance.monitored.first_minute.follows_start
+    return report.status is ProbeStatus.UP or (follows_start and report.status is not ProbeStatus.UNKNOWN)
 
 
 def _was_restored(record: WatchedResource) -> bool:
@@ -175,20 +189,11 @@ def monitor_situation(
         taker=best_readiness(state, instance.service, now),
         moved_often=_is_counted(monitoring, record)
         and moves_count(state, instance, now) >= monitoring.moves_max,
-        action=_action_for(monitoring, resource, record),
+        action=monitoring.action if resource.moves else MonitorAction.NONE,
+        is_unseen=resource.must_be_seen_up and resource.rid not in records.seen_up,
         unprepared=monitoring.prepares and not records.is_prepared,
         awaits_link=now < link_wait.ends_at(state, instance, resource),
     )
-
-
-def _action_for(monitoring: Monitoring, resource: Monitored, record: WatchedResource) -> MonitorAction:
-    may_move = resource.moves or (resource.moves_if_given_up and record.cause in STORAGE_FAULTS)
-    if not may_move:
-        return MonitorAction.NONE
-    # A fault of the node needs no freeze: the node reports that it cannot start, until the fault is over.
-    if record.cause in NODE_FAULTS and not monitoring.is_action_stated:
-        return MonitorAction.SWITCH
-    return monitoring.action
 
 
 def _is_counted(monitoring: Monitoring, record: WatchedResource) -> bool:
@@ -454,10 +459,10 @@ def _begin_recovery(turn: Turn, instance: Instance, resource: Monitored) -> Inst
     monitoring = turn.config.services[instance.service].monitoring
     if _is_counted(monitoring, instance.monitored.resource(resource.rid)):
         instance = count_move(turn, instance)
-    failed_rids = {resource.rid, *(report.rid for report in instance.health.failed_resources)}
-    for record in instance.monitored.resources:
-        if record.status not in (None, ProbeStatus.UP):
-            failed_rids.add(record.rid)
+    failed_rids = {resource.rid}
+    healthy = (None, ProbeStatus.UP, ProbeStatus.UNKNOWN)  # an unknown one may be
+    failed_rids.update(each.rid for each in instance.health.failed_resources if each.status not in healthy)
+    failed_rids.update(each.rid for each in instance.monitored.resources if each.status not in healthy)
     return pending_stop.for_recovery(instance, tuple(sorted(failed_rids)))
 
 

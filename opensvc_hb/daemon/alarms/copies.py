@@ -61,7 +61,7 @@ def with_possible_fix(alarm: Finding, state: NodeState) -> Finding:
 
 def _fix(svcname: str, report: CopyReport) -> Optional[Fix]:
     """A choice that gives up files has no command to paste."""
-    if report.kind in ("data-not-copied/kept", "copy-conflict", "copy-conflict/deleted"):
+    if report.kind in ("copy-conflict", "copy-conflict/deleted"):
         return command("hbmgr", "sync", svcname)
     if report.kind == "data-not-copied/back":
         return command("svcmgr", "-s", svcname, "syncnodes", "--force")

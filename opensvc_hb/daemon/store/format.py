@@ -96,6 +96,8 @@ def _instance_as_json(instance: StoredInstance, max_chars: Optional[int]) -> dic
         json_fields["copy_gaps"] = dict(instance.copy_gaps)
     if instance.start_error is not None:
         json_fields["start_error"] = instance.start_error[:max_chars]
+    if instance.seen_up:
+        json_fields["seen_up"] = list(instance.seen_up)
     if instance.early_death is not None:
         json_fields["died"] = instance.early_death[:max_chars]
     if instance.target is not None:
@@ -218,6 +220,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 moves=tuple(map(float, json_fields.get("moves", ()))),
                 owed_to=tuple(json_fields.get("owed_to", ())),
                 start_error=json_fields.get("start_error"),
+                seen_up=tuple(json_fields.get("seen_up", ())),
                 early_death=json_fields.get("died"),
                 failbacks=tuple(map(float, json_fields.get("failbacks", ()))),
                 moving_to=json_fields.get("moving_to", ""),

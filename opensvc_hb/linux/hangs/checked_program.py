@@ -24,7 +24,7 @@ from opensvc_hb.linux.process.table import Process
 SILENCE_S = 2.0  # a check that fails so late has waited in vain; an earlier failure is an answer
 WATCH_S = 1.0  # the time between two polls of the processes
 START_WATCH_COUNT = 3  # a start that is idle for so many of those times is not running a recovery
-PATIENCE_S = 15.0  # with `PATIENT_TAG`, the check may fail for so long without an explanation
+PATIENCE_S = 15.0  # the check may fail for so long without an explanation
 BUSY_PATIENCE_S = 120.0  # and for so long while the service is busy, which may be an endless loop
 SERIES_GAP_S = 300.0  # an older failure belongs to an earlier run of the service
 _WORKING = (Reason.BLOCKED, Reason.BUSY)
@@ -65,12 +65,12 @@ class CheckedProgram:
             return False  # to watch it earlier would delay each ordinary start
         return any(self._watch() in _WORKING for _ in range(START_WATCH_COUNT))
 
-    def excuse(self, is_patient: bool, start_limit_s: float) -> Optional[Excuse]:
+    def excuse(self, start_limit_s: float) -> Optional[Excuse]:
         """Record the failure of a service that runs; return None if the resource counts as down."""
         former = self._series()
         first_at = boottime() - self.failure.took_s
         series = former or FailureSeries(first_at, first_at, first_at, first_at)
-        excuse, traffic = self._explain(former, is_patient, start_limit_s)
+        excuse, traffic = self._explain(former, start_limit_s)
         now = boottime()
         if excuse is Excuse.BUSY and now >= series.served_at + BUSY_PATIENCE_S:
             excuse = None
@@ -78,13 +78,13 @@ class CheckedProgram:
             series = series._replace(worked_at=now)
         elif excuse is not None:
             series = series._replace(served_at=now, worked_at=now)
-        elif is_patient and (former is None or now < series.worked_at + PATIENCE_S):
+        elif former is None or now < series.worked_at + PATIENCE_S:
             excuse = Excuse.RECENT
         self.record.keep(series._replace(last_at=now, traffic=tuple(traffic.items())))
         return excuse
 
     def _explain(
-        self, former: Optional[FailureSeries], is_patient: bool, start_limit_s: float
+        self, former: Optional[FailureSeries], start_limit_s: float
     ) -> tuple[Optional[Excuse], Mapping[int, int]]:
         """Return what the program does, and its traffic."""
         is_new = self.record.passed_at() < self._started_at <= boottime() < self._started_at + start_limit_s
@@ -95,15 +95,13 @@ class CheckedProgram:
         if self.failure.took_s < SILENCE_S or not self.service_processes:
             return None, {}
         traffic = self._read_traffic()
-        if not traffic.handled_bytes and not is_patient:
-            return None, {}
         former_bytes = {} if former is None else dict(former.traffic)
         reason = self._watch(former_bytes or traffic.handled_bytes)
         if reason is Reason.SERVING:
             return Excuse.SERVING, self._read_traffic().handled_bytes
         # Workers that wait for a slow query use no processor, but their clients stay.
         is_full = not traffic.held_open.isdisjoint(former_bytes)
-        is_busy = is_patient and (reason in _WORKING or is_full)
+        is_busy = reason in _WORKING or is_full
         return Excuse.BUSY if is_busy else None, traffic.handled_bytes
 
     def _watch(self, former_traffic: Optional[Mapping[int, int]] = None) -> Reason:

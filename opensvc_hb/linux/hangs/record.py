@@ -15,7 +15,7 @@ from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process.table import Process, read_pid
 
 RESTART_TAG = "restart_on_hang"  # a word of `tags`: each agent and each release accepts any word there
-PATIENT_TAG = "patient_check"  # another one, for `checked_program`
+NO_RESTART_TAG = "no_restart_on_hang"
 VALID_S = 15.0
 
 

@@ -9,17 +9,21 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+from typing import Optional, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import Unit
+from opensvc_hb.linux.process.table import Process, age_s
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.process_tags import TagReader
 
 # The wait for a start script whose processes have ended. They may have asked a manager that we do not know,
 # so the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).
 NO_PROCESS_WAIT_S = 3.0
+LASTING_S = 3.0  # a process of a start that is seen at this age counts as its program
+UNWATCHED_TEXT = "no process of its start is known: write a check, or check = false if no program stays"
 
 
 def unit_wait_limit_s(unit: Unit, belongings: Belongings, svcname: str) -> float:
@@ -44,6 +48,7 @@ class LaunchRecord:
         self._svcname = svcname
         self._rid = rid
         self._path = f"{runtime}/{svcname}.{rid}.launched"
+        self._lasting_path = f"{runtime}/{svcname}.{rid}.lasting"
         self._hung_stop_path = f"{runtime}/{svcname}.{rid}.stop-hung"
 
     @property
@@ -60,9 +65,29 @@ class LaunchRecord:
             if any(tags.belongs_to(pid, self._svcname, self._rid) for pid in younger_pids):
                 run_file.put(self._path, b"")
 
-    def remove(self) -> None:
+    def remove(self, is_restart: bool = False) -> None:
+        """After a restart, a program that has lasted before is still expected to last."""
         with contextlib.suppress(OSError):  # the record only shortens a wait
             run_file.remove(self._path)
+            if not is_restart:
+                run_file.remove(self._lasting_path)
+
+    @property
+    def has_lasted(self) -> bool:
+        return os.access(self._lasting_path, os.F_OK)
+
+    def is_running(self, processes: Sequence[Process], belongings: Belongings) -> Optional[bool]:
+        """Judge a script without a check by the processes of its start; None if they tell nothing.
+
+        A start may leave only a short helper, or give its work to another manager. Their end is no failure.
+        """
+        if not processes:
+            return False if self.has_lasted else None
+        if not self.has_lasted and max(map(age_s, processes)) >= LASTING_S:
+            with contextlib.suppress(OSError, HbError):  # the next status tries again
+                if not (belongings.holdings or belongings.undeclared.hand_offs or belongings.unseen(tuple)):
+                    run_file.put(self._lasting_path, b"")
+        return True
 
     @property
     def has_hung_stop(self) -> bool:

@@ -8,7 +8,6 @@ Changes nothing. Runs in: a worker of the daemon's runner; `hbmgr add` and `sync
 from __future__ import annotations
 
 import os
-import re
 from pathlib import Path
 from typing import Iterator, Sequence
 
@@ -26,8 +25,6 @@ from opensvc_hb.linux.tracking.data_paths import (
 )
 from opensvc_hb.linux.tracking.file_trees import differs_by_host, holds_settings
 from opensvc_hb.linux.tracking.used_files import SHARED_KEY_FOLDER, is_system_file
-
-_NODE_SETTINGS = re.compile(r"/etc/(ssh|ssl|pki|systemd|containerd|cron[^/]*)(/|$)|/snap/")
 
 
 class ContainerPaths:
@@ -85,17 +82,6 @@ class ContainerPaths:
         if differs_by_host(path) or is_system_file(f"{path}/file"):
             return True
         return is_below(path, ["/etc"]) and (Path(path).is_file() or bool(self._packages.owners([path])))
-
-
-def may_be_the_nodes(path: str, is_data: bool) -> bool:
-    """Tell whether a container may mount a path to get each node's own content, as a monitor does.
-
-    That such a path must move or be equal is a guess. So it counts only for a service with `find_settings`.
-    """
-    if _NODE_SETTINGS.match(path):
-        return True
-    is_loose_file = Path(path).parent == Path("/etc") and Path(path).is_file()
-    return not is_data and (is_loose_file or is_below(path, ("/var", "/usr")))
 
 
 def _is_library(path: str) -> bool:

@@ -63,25 +63,24 @@ class FoundSettings(NamedTuple):
 
 
 def find_settings(
-    graph: UnitGraph, packages: Packages, units: Sequence[str], pids: Sequence[int], is_wide: bool = True
+    graph: UnitGraph, packages: Packages, units: Sequence[str], pids: Sequence[int]
 ) -> FoundSettings:
     """Ask the units, their packages and the processes; raises ActionError.
 
-    A wide search also guesses by each unit's command and user, and by names such as /etc/dnsmasq.d.
+    The search also guesses by each unit's command and user, and by names such as /etc/dnsmasq.d.
     """
     root_pids = [pid for pid in pids if _real_uids(pid) in ([0], [os.geteuid()])]
     users = [account.pw_name for account in accounts_of(pids)]  # no process can choose its user
     named = required_settings(graph, units)
-    if is_wide:
-        for unit_settings in map(graph.settings_of, units):
-            users += [unit_settings.user] if unit_settings.user not in ("", "root") else []
-            for command in unit_settings.commands:
-                if command.key == "ExecStart":
-                    named += _settings_among(command.argv[1:])
+    for unit_settings in map(graph.settings_of, units):
+        users += [unit_settings.user] if unit_settings.user not in ("", "root") else []
+        for command in unit_settings.commands:
+            if command.key == "ExecStart":
+                named += _settings_among(command.argv[1:])
 
     def shown_by(some_pids: Sequence[int]) -> list[str]:
         servers = server_packages(packages, units, some_pids) if units else []
-        names = [*users, *(package.name for package in servers)] if is_wide and servers else []
+        names = [*users, *(package.name for package in servers)] if servers else []
         folders = filter(os.path.isdir, (f"/etc/{name}.d" for name in names))
         return guess_config_paths(units, some_pids, servers, [*named, *folders], users)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.sticky_driver import DRIVER
 
 pytestmark = pytest.mark.lab
 
@@ -25,39 +26,6 @@ esac
 """
 """Its start never ends, and its stop leaves the address."""
 OPTIONAL = "[fs#1]\ntype = ext4\ndev = /dev/nosuch\nmnt = /nowhere/mnt\noptional = true\n"
-
-
-DRIVER = '''"""A driver of the site: a file that stands for something held."""
-from pathlib import Path
-from opensvc_hb.agent.resource import Keyword, Resource, Status
-
-
-class Sticky(Resource):
-    """Up while its path exists."""
-
-    group = type_name = "fs"
-    types = ("sticky",)
-    sections = ("fs",)
-    keywords = (Keyword("type", "sticky", required=True), Keyword("path", "Its path.", convert=Path))
-
-    @property
-    def label(self):
-        """Its path."""
-        return str(self.options["path"])
-
-    def status(self):
-        """Does it exist?"""
-        return Status.UP if self.options["path"].exists() else Status.DOWN
-
-    def start(self):
-        """Make it."""
-        self.options["path"].touch()
-
-    def stop(self):
-        """Remove it, if it is a file."""
-        if self.options["path"].is_file():
-            self.options["path"].unlink()
-'''
 
 
 @pytest.mark.main_promise

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.failover.test_ready_and_held import DRIVER
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import guardian_log
+from tests.lab.sticky_driver import DRIVER
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -295,7 +295,7 @@ def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, c
 
 def test_each_unit_gets_its_own_section_in_the_given_order():
     spec = ServiceSpec(("n1",), "TST", UnitKind(), ["a", "b"])
-    assert "[app#2]\nunit = b\nmonitor = true\n" in file_text(spec)
+    assert "[app#2]\nunit = b\n" in file_text(spec)
     installed = file_text(spec._replace(dialect="2.1"))
     assert "a.service\nstart = 10\nstop = 11\n" in installed
     assert "b.service\nstart = 11\nstop = 10\n" in installed

@@ -154,7 +154,7 @@ def test_bad_input_is_refused(cluster, words, reason):
 
 @pytest.mark.parametrize(
     ("words", "lines"),
-    [((), "ipdev = eth0\nipdev@n2 = eth5\n"), (("--kw", "ip#1.ipdev=eth7"), "ipdev = eth7\nm")],
+    [((), "ipdev = eth0\nipdev@n2 = eth5\n"), (("--kw", "ip#1.ipdev=eth7"), "ipdev = eth7\n")],
 )
 def test_routed_address_gets_its_mask_and_the_interface_of_each_route(cluster, words, lines):
     cluster.add("--ip", f"{FLOATING}/32", *words)

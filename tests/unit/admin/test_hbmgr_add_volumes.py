@@ -102,7 +102,7 @@ def test_failed_add_gives_the_group_back(with_volume):
     [
         ("n1", INACTIVE, "n1: /d is not active: first run vgchange -a y data"),
         ("n2", {**VOLUME, "lasting_id": "LVM-2/web"}, "is another disk on n2: its ID there is LVM-2/web"),
-        ("n2", EXT4, "or that node has an older release"),
+        ("n2", EXT4, "only one of them is a volume"),
         ("n2", {**VOLUME, "group": {"obstacle": "needs the RAID array"}}, "n2: /d needs the RAID array"),
     ],
 )

@@ -281,9 +281,9 @@ def test_always_on_resource_is_shown_as_standby_up_or_standby_down(site):
 TREE = """svc
 overall                   warn     
 |- avail                  down     
-|  |- app#1          .... down     app.sh
+|  |- app#1          M... down     app.sh
 |  |- fs#1           M.O. down     fake up
-|  '- fs#2           .D.. n/a      fake up
+|  '- fs#2           MD.. n/a      fake up
 |                                  # disabled
 |- sync                   warn     
 |  '- sync#i0        .... warn     rsync svc config to drpnodes, nodes

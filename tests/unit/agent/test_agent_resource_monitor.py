@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.monitoring.background_status import holdings_fields
 from opensvc_hb.agent.monitoring.resource_monitor import (
@@ -15,7 +14,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import (
     restart_resource,
     restart_until_up,
 )
-from opensvc_hb.agent.resource import CommandResult, Concern, Resource
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors, HbError
@@ -115,19 +114,21 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
         + "[fs#4]\ntype = fake\nfile = FILE:d\nmonitor_on = n2\n",
     )
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
-        (Monitored("fs#2", 2, is_retried=True), Monitored("container#1", 0, is_retried=True)),
+        (
+            Monitored("fs#2", 2, must_be_seen_up=True, is_retried=True),
+            Monitored("container#1", 2, must_be_seen_up=True, is_retried=True),
+        ),
         MonitorAction.SWITCH,
         30.0,
         3,
         60.0,
         True,
-        is_action_stated=True,
         is_moves_max_stated=True,
     )
     [declared] = EmbeddedAgent(site.root, "n1", site.loader).declare().services
     assert declared.monitoring.resources == (
-        Monitored("fs#2", 2, is_retried=True),
-        Monitored("container#1", 0, is_retried=True),
+        Monitored("fs#2", 2, must_be_seen_up=True, is_retried=True),
+        Monitored("container#1", 2, must_be_seen_up=True, is_retried=True),
     )
 
 
@@ -136,8 +137,8 @@ def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
         "svc", BASE + "monitor = true\nrestart = 1\n" + HEARTBEAT + RESOURCE.replace("monitor = true\n", "")
     )
     monitoring = monitoring_of(site.loader.service("svc"))
-    assert monitoring.resources == (Monitored("fs#1", 1, is_retried=True),)
-    assert monitoring.action is MonitorAction.FREEZE_STOP
+    assert monitoring.resources == (Monitored("fs#1", 1, must_be_seen_up=True, is_retried=True),)
+    assert monitoring.action is MonitorAction.SWITCH
 
 
 @pytest.mark.parametrize(
@@ -239,7 +240,7 @@ def test_monitor_command_reports_failed_resources_to_daemon(site):
     assert "INFO SVC restart resource fs#1. try number 2/2" in lines
     assert lines[-2:] == [
         "INFO SVC monitored resource fs#1 is in state down",
-        "INFO SVC start monitor action 'freezestop'",
+        "INFO SVC start monitor action 'switch'",
     ]
     assert asked.slept == [1.0]
     assert asked.requests_sent == [[["fs#1", "down", ""]]]
@@ -315,7 +316,7 @@ def test_restart_kills_program_whose_pid_file_is_lost(site):
 
 def test_container_whose_restart_policy_we_removed_is_restarted_but_never_causes_failover(site):
     app = "[app#{}]\nscript = /srv/launcher\nstart = 1\n"
-    site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
+    site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\nmonitor = false\n")
     (declared,) = EmbeddedAgent(site.root, "n1", site.loader).declare().services
     assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False, is_retried=True),)
 
@@ -326,17 +327,5 @@ def test_address_waits_longer_for_its_link_only_if_the_file_states_a_time(site, 
     address = "[ip#1]\ntype = fake\nfile = FILE:up\nmonitor = true\nrestart = 2\n"
     site.service("svc", BASE + HEARTBEAT + address + more)
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
-        (Monitored("ip#1", 2, link_wait_s=wait_s, is_retried=True),)
+        (Monitored("ip#1", 2, must_be_seen_up=True, link_wait_s=wait_s, is_retried=True),)
     )
-
-
-@pytest.mark.parametrize(("more", "hints"), [(HEARTBEAT, 1), ("monitor = true\n" + HEARTBEAT, 0), ("", 0)])
-def test_hint_to_enable_monitoring_appears_only_for_unmonitored_cluster_service(
-    site, monkeypatch, more, hints
-):
-    site.service("svc", BASE + "[ip#1]\ntype = fake\nfile = FILE:up\n" + more)
-    monkeypatch.setattr(
-        Resource, "concerns", lambda one: (Concern("watch it", "monitor"),) * (one.group == "ip")
-    )
-    found = [each for each in node_findings(site.loader) if each.line.endswith("ip#1.monitor: watch it")]
-    assert [(each.id == "hint", each.prevents) for each in found] == [(True, False)] * hints

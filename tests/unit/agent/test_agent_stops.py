@@ -81,10 +81,10 @@ def hurried_rids(site, monkeypatch, default, front):
         ("stop_timeout = 1120", (), ["app#2"]),  # after a failed start, the status tells
         ("stop_timeout = 1120", None, ["app#1", "app#2"]),  # the disk is gone
         ("stop_timeout = 1120\nrecovery_stop_timeout = 10", ("app#2",), ["app#1", "app#2"]),
-        ("", ("app#2",), ["app#1", "app#2"]),
+        ("", ("app#2",), ["app#2"]),
     ],
 )
-def test_healthy_program_keeps_a_stated_stop_timeout(site, monkeypatch, default, failed_rids, hurried):
+def test_healthy_program_keeps_its_stop_timeout(site, monkeypatch, default, failed_rids, hurried):
     rids = hurried_rids(site, monkeypatch, default, front="/bin/false")
     node = NodeAdapter(site.root, site.node, site.loader)
     assert node.stop("svc", grace_s=10.0, failed_rids=failed_rids) == 0

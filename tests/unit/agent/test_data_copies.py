@@ -8,19 +8,24 @@ import sqlite3
 import struct
 import subprocess
 import sys
+import time
 from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.admin.kinds.copies import copy_sections
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.config.data_copies import may_lag
+from opensvc_hb.agent.config.sync_schedule import failure_name, stamp_text
 from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.resource import Settlement
-from opensvc_hb.agent.sync.frequent import send_due
+from opensvc_hb.agent.sync.frequent import frequent_copies, interval_s, send_due
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.copies import copy_alarms
 from opensvc_hb.drivers.resource.sync import _data_copy, _rsync, _snapshots
 from opensvc_hb.linux.storage import databases
 from tests.copied_pair import MERGE, POLICY, CopiedPair, findings, other
+from tests.unit.agent_site import BASE, Site
 
 pytestmark = [
     pytest.mark.slow,
@@ -123,8 +128,8 @@ def test_volume_that_is_no_longer_mounted_stops_the_copies(tmp_path, monkeypatch
     assert findings(pair, "deb1") == []
 
 
-@pytest.mark.parametrize("policy", [POLICY, ""])
-def test_copy_is_equal_or_says_what_it_lacks(tmp_path, monkeypatch, policy):
+@pytest.mark.parametrize("policy", ["", "options = --no-acls --no-xattrs\n"])
+def test_copy_has_acls_unless_its_options_say_no(tmp_path, monkeypatch, policy):
     pair = CopiedPair(tmp_path, monkeypatch, policy)
     pair.write("deb1", {"image": ""})
     os.truncate(pair.data("deb1") / "image", 4 << 20)
@@ -135,8 +140,8 @@ def test_copy_is_equal_or_says_what_it_lacks(tmp_path, monkeypatch, policy):
         pair.copy("deb1")
     assert pair.files("deb2")["counter"] == "42"
     assert (pair.data("deb2") / "image").stat().st_blocks < 100
-    assert ("system.posix_acl_access" in os.listxattr(pair.data("deb2") / "image")) is bool(policy)
-    assert findings(pair, "deb1") == ([] if policy else [("copy-incomplete", "")])
+    assert ("system.posix_acl_access" in os.listxattr(pair.data("deb2") / "image")) is not bool(policy)
+    assert findings(pair, "deb1") == []
 
 
 @contextlib.contextmanager
@@ -266,7 +271,8 @@ def test_old_versions_leave_half_of_the_free_room_and_stop_no_copy(pair):
 
 
 @pytest.mark.parametrize(
-    ("policy", "is_emptied"), [(POLICY, True), (MERGE, True), (POLICY + "keep_replaced = 0\n", False)]
+    ("policy", "is_emptied"),
+    [(POLICY, True), (MERGE, True), (POLICY + "keep_replaced = 0\n", False), ("", False)],
 )
 def test_last_file_may_expire_if_the_other_node_can_keep_it(tmp_path, monkeypatch, policy, is_emptied):
     pair = CopiedPair(tmp_path, monkeypatch, policy)
@@ -328,6 +334,51 @@ def test_other_database_is_a_finding_unless_the_file_names_it(tmp_path, monkeypa
     pair.write("deb1", {"store": "TDB file\n"})
     pair.copy("deb1")
     assert findings(pair, "deb1") == ([] if line else [("copy-of-database", "")])
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_minutely", "may_be_old"),
+    [
+        ("src = /srv/a/\ndst = /srv/a\ntarget = nodes", True, False),
+        ("src = /srv/a /etc/a.conf\ndst = /srv/\ntarget = nodes drpnodes", True, False),
+        ("src = /srv/a/\ndst = /srv/a\ntarget = nodes\nschedule = @5", False, False),
+        ("src = /srv/a/\ndst = /srv/a\ntarget = nodes\nschedule = 04:00-05:00", False, True),
+        ("src = /srv/a/\ndst = /srv/a\ntarget = nodes\nsync_interval = 60", False, True),
+        ("src = /srv/a/\ndst = /backup/a\ntarget = nodes", False, True),
+        ("src = /srv/a/\ndst = /backup/a\ntarget = nodes\nschedule = @1", False, True),
+        ("src = /srv/a/\ndst = /srv/a\ntarget = drpnodes", False, False),
+    ],
+)
+def test_copy_that_a_takeover_needs_is_made_each_minute(tmp_path, lines, is_minutely, may_be_old):
+    site = Site(tmp_path)
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[sync#1]\n{lines}\n")
+    service = site.loader.service("svc")
+    (copy,) = (member.resource for member in service.members if member.rid == "sync#1")
+    assert (copy.is_each_minute, may_lag(service.config)) == (is_minutely, may_be_old)
+    assert not is_minutely or interval_s(frequent_copies(service)) == 60
+
+
+def test_copy_without_a_target_is_refused_by_name(tmp_path):
+    site = Site(tmp_path)
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[sync#1]\nsrc = {tmp_path}/\ndst = {tmp_path}\n")
+    (finding,) = (each for each in node_findings(site.loader) if each.subject == "sync#1.target")
+    assert finding.prevents
+    assert "target = nodes" in finding.cause
+
+
+@pytest.mark.parametrize("has_missed", [False, True])
+def test_spare_that_has_missed_a_scheduled_copy_gets_it_when_it_returns(tmp_path, monkeypatch, has_missed):
+    hour = (time.localtime().tm_hour + 12) % 24
+    pair = CopiedPair(tmp_path, monkeypatch, f"schedule = {hour}:00-{hour}:30\n")
+    pair.write("deb1", {"a": "1"})
+    (pair.top / "deb1/up").touch()
+    loader = pair.loader("deb1")
+    if has_missed:
+        note = loader.root.var / failure_name("deb2", "svc", "sync#1")
+        note.parent.mkdir(parents=True)
+        note.write_text(stamp_text(time.time() - 3600))
+    assert send_due(loader, loader.service("svc"), ["deb2"], is_urgent=True)
+    assert bool(pair.files("deb2")) is has_missed
 
 
 def test_frequent_copy_needs_a_running_service_and_keeps_its_interval_unless_a_node_returns(pair):

@@ -410,7 +410,7 @@ def test_container_loses_its_restart_policy_and_the_monitor_restarts_it(node, en
     assert node.adapter.start("web") == 0
     assert (node.statuses(), node.calls) == ({"container#1": "up"}, ["start"])
     (watched,) = node.adapter.declare().services[0].monitoring.resources
-    assert (watched.rid, watched.moves) == ("container#1", False)
+    assert (watched.rid, watched.moves) == ("container#1", True)
 
 
 def test_agent_asks_our_drivers_before_it_uses_a_group_or_a_volume(node):
@@ -442,7 +442,6 @@ def test_start_script_is_compared(node, tmp_path):
 @pytest.mark.parametrize(
     ("sections", "subject"),
     [
-        ("[app#1]\nscript = /bin/true\ntags = patient_check", "app#1.tags"),
         ("[app#1]\nscript = /bin/true\ntags = independent", "app#1.tags"),
         ("[app#1]\nscript = /bin/true\nuntracked = su", "app#1.untracked"),
         ("[container#1]\ntype = kvm", "container#1.type"),

@@ -150,7 +150,7 @@ def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_pat
         Holding(HoldingKind.MOUNT_POINT, "/srv/web"),
         Holding(HoldingKind.VOLUME_GROUP, "data"),
     }
-    assert declared.monitoring.resources == (), "the agent watches them itself"
+    assert [each.rid for each in declared.monitoring.resources] == ["ip#1", "fs#1"]
 
 
 APP = "[app#1]\nscript = /bin/true\nstart = 10\n"
@@ -618,7 +618,7 @@ def test_resource_is_held_and_watched_where_its_agent_moves_it(tmp_path, version
 
 def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_prevents_no_start(tmp_path):
     site = Site(tmp_path, "2.1")
-    sections = "[container#1]\ntype = lxc\nrestart = 2\n[volume#1]\nmonitor = true"
+    sections = "[container#1]\ntype = lxc\nrestart = 2\nmonitor = false\n[volume#1]"
     _write(site, "web", sections)
     watched = site.adapter.declare().services[0].monitoring.resources
     assert [(each.rid, each.moves) for each in watched] == [("volume#1", True), ("container#1", False)]

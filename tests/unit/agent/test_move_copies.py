@@ -11,7 +11,7 @@ import pytest
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
-from opensvc_hb.agent.resource import ActionError, Peer, Settlement, Status
+from opensvc_hb.agent.resource import ActionError, Peer, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.support.run_script import ScriptExit
@@ -144,7 +144,7 @@ def test_copy_that_hangs_ends_at_its_limit(mover):
     assert "did not end within 0.5 s" in mover.n1.log[-1]
 
 
-def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_fetched(mover):
+def test_files_that_the_other_node_wrote_before_a_takeover_are_set_aside(mover):
     write(mover.here, {"old": "1", "edited": "1", "both": "1"})
     assert mover.agent.copy_data("svc", REQUIRED)
     stamp = mover.n2.root.var / "sync/n2/svc!sync#1"
@@ -155,25 +155,19 @@ def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_f
     mover.epochs.update(n1=3, n2=2)
     (mover.here / "old").unlink()
     write(mover.here, {"edited": "on n1", "both": "on n1", "later": "3"})
-    assert "n2 keeps 4 files" in mover.send()
-    assert contents(mover.there) == {**own, "edited": "on n1", "later": "3"}
-    write(mover.here, {"later": "sent again"})
-    error = mover.send()
-    assert ("n2 keeps 4 files" in error, contents(mover.there)["later"]) == (True, "sent again")
-    resource = mover.resource()
-    assert resource.status() is Status.WARN
-    assert [note.key for note in resource.notes()] == ["data-not-copied/kept"]
-    assert mover.agent.move_copy("svc", REQUIRED).settle(Settlement.MERGE)
+    assert mover.send() is None
     (aside,) = mover.n2.root.var.glob("replaced/svc.sync.1.own/*")
     assert contents(aside) == own
-    assert mover.send() is None
-    assert contents(mover.there) == contents(mover.here) == {**own, **contents(mover.here), "both": "on n1"}
+    assert contents(mover.there) == contents(mover.here) == {"edited": "on n1", "both": "on n1", "later": "3"}
+    assert [note.key for note in mover.resource().notes()] == ["copy-conflict"]
 
 
 @pytest.mark.parametrize(
     ("epoch", "last_copy", "is_kept"), [(0, "", False), (2, "2", False), (2, "1", True), (None, "", True)]
 )
-def test_node_keeps_its_files_only_if_it_may_have_run_without_a_last_copy(mover, epoch, last_copy, is_kept):
+def test_node_sets_its_files_aside_only_if_it_may_have_run_without_a_last_copy(
+    mover, epoch, last_copy, is_kept
+):
     write(mover.here, {"a": "1"})
     write(mover.there, {"line\nbreak": "2"})
     for site, node in ((mover.n1, "n1"), (mover.n2, "n2")):  # both have the stamp of an earlier copy
@@ -183,7 +177,8 @@ def test_node_keeps_its_files_only_if_it_may_have_run_without_a_last_copy(mover,
         os.utime(stamp, (1, 1))
     (mover.n2.root.var / "sync/n2/svc.last-copy").write_text(last_copy)
     mover.epochs.update(n2=epoch)
-    assert (mover.send() is not None, (mover.there / "line\nbreak").exists()) == (is_kept, is_kept)
+    assert mover.send() is None
+    assert any(mover.n2.root.var.glob("replaced/svc.sync.1.own/*/line*")) is is_kept
 
 
 def test_node_that_missed_a_copy_does_not_remove_it_from_a_third_node(mover):

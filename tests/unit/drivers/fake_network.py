@@ -87,8 +87,6 @@ def ip(tmp_path, network, transcript=(), rid="ip#1", context_changes=None, **wri
 
     class OnFakeNetwork(kind):
         hosts_path = tmp_path / "hosts"
-        networkd_links = tmp_path / "links"
-        manager_devices = tmp_path / "devices"
 
         def open_network(self):
             return network

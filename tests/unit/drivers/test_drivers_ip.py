@@ -592,37 +592,6 @@ def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, stat
         assert checked(made)[0].startswith("37.59.71.26 is answered for by 02:00:00:00:00:99")
 
 
-@pytest.mark.parametrize(
-    ("state", "written", "is_reported"),
-    [
-        ("ADMIN_STATE=configured", {}, True),
-        ("ADMIN_STATE=configured", {"10.network": "[Network]\nKeepConfiguration=dhcp\n"}, True),
-        ("ADMIN_STATE=configured", {"10.network": "[Network]\nKeepConfiguration = static\n"}, False),
-        (
-            "ADMIN_STATE=configured",
-            {"10.network.d/opensvc-hb.conf": "[Network]\nKeepConfiguration=yes\n"},
-            False,
-        ),
-        ("ADMIN_STATE=unmanaged", {}, False),
-    ],
-)
-def test_systemd_networkd_config_that_would_remove_service_address_is_reported(
-    tmp_path, state, written, is_reported
-):
-    concerns = module("ip._concerns").networkd_concerns
-    folder = tmp_path / "systemd/network"
-    for name, text in written.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
-    (tmp_path / "2").write_text(f"{state}\nNETWORK_FILE={folder}/10.network\n")
-    findings = concerns(FakeNetwork().interfaces[1], ADDRESS, tmp_path, [str(tmp_path)])
-    assert len(findings) == is_reported
-    if is_reported:
-        assert findings[0].endswith(
-            "KeepConfiguration=static into /etc/systemd/network/10.network.d/opensvc-hb.conf"
-        )
-
-
 @pytest.mark.parametrize("at_s", [0.0, 1000.0])
 def test_address_is_announced_again_at_growing_intervals(at_s):
     due = module("ip._announce").due_addresses
@@ -750,17 +719,6 @@ def test_address_lost_with_its_link_reports_link_as_cause(tmp_path):
     made.start()
     network.addresses = own
     assert (made.status(), made.messages) == (Status.DOWN, [f"{UNREACHED}{obstacle_of(made)}"])
-
-
-@pytest.mark.parametrize(
-    ("state", "is_reported"), [("managed=true", True), ("managed=false", False), ("", False)]
-)
-def test_network_manager_config_that_would_remove_service_address_is_reported(tmp_path, state, is_reported):
-    made, _ = ip(tmp_path, FakeNetwork())
-    (tmp_path / "devices").mkdir()
-    (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
-    messages = [text for text in checked(made) if "NetworkManager" in text]
-    assert [(text.keyword, text.prevents) for text in messages] == [("monitor", False)] * is_reported
 
 
 class AnsweringSocket:

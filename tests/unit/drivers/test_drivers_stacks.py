@@ -220,14 +220,14 @@ def unhealthy_status(node, monkeypatch, tags):
 
 
 def test_unhealthy_container_is_an_alarm(node, monkeypatch):
-    status = unhealthy_status(node, monkeypatch, ())
+    status = unhealthy_status(node, monkeypatch, ("no_restart_on_hang",))
     (line,) = status["log"].splitlines()
     assert status["status"] == "up"
     assert line.startswith("warn: alarm: the container web is unhealthy: docker inspect")
 
 
-def test_unhealthy_container_is_restarted_alone_if_the_section_asks_for_that(node, monkeypatch):
-    assert unhealthy_status(node, monkeypatch, ("restart_on_hang",))["status"] == "down"
+def test_unhealthy_container_is_restarted_alone(node, monkeypatch):
+    assert unhealthy_status(node, monkeypatch, ())["status"] == "down"
     node.engine.requests.clear()
     assert node.restart(ends_hangs=True)
     web_id = node.engine.named("web").id

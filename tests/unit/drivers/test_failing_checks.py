@@ -79,9 +79,14 @@ class Server:
         processes = [read_pid(self.process.pid)]
         return CheckedProgram(failure, self.record, processes, processes)
 
-    def excuse(self, failure, is_patient=False, after_s=0.0):
+    def excuse(self, failure, after_s=0.0):
         self.later_s += after_s
-        return self.program(failure).excuse(is_patient, 600.0)
+        return self.program(failure).excuse(600.0)
+
+    def is_down(self, failure):
+        """Tell whether a failure has no excuse but the patience that each one gets."""
+        first = self.excuse(failure)
+        return first in (None, Excuse.RECENT) and self.excuse(failure, after_s=PATIENCE_S) is None
 
 
 @pytest.fixture
@@ -102,19 +107,20 @@ def test_server_whose_workers_send_downloads_serves_until_they_stall(server):
     assert server.excuse(SILENCE) is Excuse.SERVING
     assert server.excuse(SILENCE, after_s=200.0) is Excuse.SERVING
     server.meanwhile = lambda: None
-    assert server.excuse(SILENCE) is None
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S) is None
 
 
 def test_error_is_an_answer_that_no_other_client_excuses(server):
     download = server.take_client()
     server.meanwhile = lambda: download.sendall(b"x")
-    assert server.excuse(ERROR) is None
+    assert server.is_down(ERROR)
 
 
 def test_server_that_accepts_each_client_and_answers_none_hangs(server):
     server.take_client()
     server.meanwhile = server.take_client
-    assert server.excuse(SILENCE) is None
+    assert server.excuse(SILENCE) is Excuse.RECENT
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S) is None
 
 
 def test_server_that_works_through_its_queue_serves(server):
@@ -130,43 +136,44 @@ def test_stopped_server_is_down_without_being_watched(server):
     server.process.send_signal(signal.SIGSTOP)
     server.wait_for_state("T")
     server.meanwhile = pytest.fail
-    assert server.excuse(SILENCE) is None
+    assert server.is_down(SILENCE)
 
 
 @pytest.mark.parametrize("failure", [ERROR, CheckFailure(30.0)])
-def test_patient_check_outlasts_its_first_failure_and_not_its_patience(server, failure):
-    assert server.excuse(failure, is_patient=True) is Excuse.RECENT
-    assert server.excuse(failure, is_patient=True, after_s=PATIENCE_S) is None
+def test_check_outlasts_its_first_failure_and_not_its_patience(server, failure):
+    assert server.excuse(failure) is Excuse.RECENT
+    assert server.excuse(failure, after_s=PATIENCE_S) is None
 
 
 def test_pass_ends_a_series_of_failures(server):
     server.later_s = -PATIENCE_S
-    assert server.excuse(ERROR, is_patient=True) is Excuse.RECENT
+    assert server.excuse(ERROR) is Excuse.RECENT
     server.record.note_pass()
-    assert server.excuse(ERROR, is_patient=True, after_s=PATIENCE_S) is Excuse.RECENT
+    assert server.excuse(ERROR, after_s=PATIENCE_S) is Excuse.RECENT
 
 
-def test_busy_server_gets_a_limited_time_and_only_from_a_patient_check(server):
+def test_busy_server_gets_a_limited_time(server):
     server.is_busy = True
-    assert server.excuse(SILENCE) is None
-    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is Excuse.BUSY
-    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is None
+    assert server.excuse(SILENCE) is Excuse.BUSY
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S / 2) is Excuse.BUSY
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S / 2) is None
 
 
 def test_server_whose_clients_stay_for_slow_answers_is_busy_for_a_limited_time(server):
     server.take_client()
-    assert server.excuse(SILENCE, is_patient=True) is Excuse.RECENT
-    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is Excuse.BUSY
-    assert server.excuse(SILENCE, is_patient=True, after_s=BUSY_PATIENCE_S / 2) is None
+    assert server.excuse(SILENCE) is Excuse.RECENT
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S / 2) is Excuse.BUSY
+    assert server.excuse(SILENCE, after_s=BUSY_PATIENCE_S / 2) is None
 
 
 def test_program_that_its_manager_has_restarted_may_recover_until_its_start_limit(new_server):
     assert new_server.excuse(UNAVAILABLE, after_s=1.0) is Excuse.STARTING
-    assert new_server.excuse(UNAVAILABLE, after_s=600.0) is None
+    new_server.later_s += 600.0
+    assert new_server.is_down(UNAVAILABLE)
 
 
 def test_program_that_has_been_ready_is_not_starting(server):
-    assert server.excuse(UNAVAILABLE, after_s=1.0) is None
+    assert server.excuse(UNAVAILABLE, after_s=1.0) is Excuse.RECENT
 
 
 @pytest.mark.parametrize(
@@ -199,25 +206,29 @@ def site(tmp_path):
     return made
 
 
-def application(site, check, script="/bin/true", tags="patient_check"):
-    section = f"[app#1]\nscript = {script}\nstart = 1\ncheck = {check}\nmonitor = true\ntags = {tags}\n"
+def application(site, check, script="/bin/true"):
+    section = f"[app#1]\nscript = {script}\nstart = 1\ncheck = {check}\nmonitor = true\n"
     site.service("svc", f"{BASE}ready_timeout = 5\n{section}")
     return site.loader.service("svc").members[0]
 
 
-@pytest.mark.parametrize(
-    ("script", "tags", "status"),
-    [
-        ("/bin/true", "patient_check", ProbeStatus.UNKNOWN),
-        ("/bin/false", "patient_check", ProbeStatus.DOWN),
-        ("/bin/true", "other", ProbeStatus.DOWN),
-    ],
-)
-def test_only_a_program_that_runs_has_the_patience_of_the_tag(site, script, tags, status):
-    application(site, "/bin/false", script, tags)
+@pytest.mark.parametrize(("has_ended", "status"), [(False, ProbeStatus.UNKNOWN), (True, ProbeStatus.DOWN)])
+def test_only_a_program_that_is_known_to_have_ended_gets_no_patience(site, has_ended, status):
+    application(site, "/bin/false")
+    if has_ended:
+        (site.root.run / "svc.app#1.launched").touch()
     (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
     assert report.status is status
     assert report.detail.endswith(Excuse.RECENT.value) is (status is ProbeStatus.UNKNOWN)
+
+
+@pytest.mark.parametrize(("has_lasted", "status"), [(False, ProbeStatus.UNKNOWN), (True, ProbeStatus.DOWN)])
+def test_script_without_a_check_and_without_a_process_is_never_up(site, has_lasted, status):
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[app#1]\nscript = /bin/true\nstart = 1\n")
+    if has_lasted:
+        (site.root.run / "svc.app#1.lasting").touch()
+    (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
+    assert report.status is status
 
 
 @pytest.mark.parametrize(("is_stopped", "status"), [(False, ProbeStatus.UP), (True, ProbeStatus.DOWN)])
@@ -225,8 +236,8 @@ def test_failing_check_blames_a_neighbour_that_a_signal_has_stopped(
     site, server, monkeypatch, is_stopped, status
 ):
     common = "script = /bin/true\nstart = 1\nmonitor = true\n"
-    backend = f"[app#1]\n{common}check = 1\ntags = restart_on_hang\n"
-    site.service("svc", f"{BASE}{backend}[app#2]\n{common}check = /bin/false\ntags = patient_check\n")
+    backend = f"[app#1]\n{common}check = 1\n"
+    site.service("svc", f"{BASE}{backend}[app#2]\n{common}check = /bin/false\n")
     monkeypatch.setattr(
         hung_resources, "resource_processes", lambda _resource: [read_pid(server.process.pid)]
     )

@@ -47,12 +47,9 @@ from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.linux.tracking.certbot import renewal_state
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, written_files
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings, is_node_identity
-from opensvc_hb.linux.tracking.outside_needs import may_be_the_nodes
 from opensvc_hb.linux.tracking.settings import (
-    FoundSettings,
     find_settings,
     login_users,
-    required_settings,
     settings_texts,
 )
 from opensvc_hb.linux.tracking.used_files import SHARED_KEY_FOLDER, UsedFiles, may_be_setting
@@ -97,7 +94,6 @@ class ServiceFacts:
         self.config = loader.read_config(name)
         self.section = loader.settings_section
         self.service = loader.service(name)
-        self._finds_settings = bool(self.service.defaults["find_settings"])
         needed = [member for member in self.service.members if not (member.disable or member.optional)]
         self._resources = [member.resource for member in needed if not isinstance(member.resource, Unchecked)]
         self._scripts: list[str] = []
@@ -140,10 +136,7 @@ class ServiceFacts:
         """Return the paths of the settings, and separately those that only another user's process shows."""
         units = units_of(self._held)
         stated = read_paths(self.config, self.section, "config_paths")
-        if stated and not self._finds_settings:
-            found = FoundSettings(required_settings(self._graph, units), [])
-        else:
-            found = find_settings(self._graph, self._packages, units, pids, is_wide=self._finds_settings)
+        found = find_settings(self._graph, self._packages, units, pids)
 
         def is_further(path: str) -> bool:
             """If the file names a part of a directory, only that part counts."""
@@ -160,15 +153,11 @@ class ServiceFacts:
     @cached_property
     def _read_only_paths(self) -> list[str]:
         paths = read_only_paths(self.stacks, ENGINE in self._held, self._skipped_paths)
-        if ENGINE in self._held and not self._finds_settings:
-            paths = [path for path in paths if not may_be_the_nodes(path, is_data=False)]
         return list(filter(self._is_followed, paths))
 
     def _read_only_facts(self) -> Iterator[Fact]:
         for path in self._read_only_paths:
-            if holds_settings(path) or (
-                ENGINE in self._held and self._finds_settings and is_below(path, ["/etc"])
-            ):
+            if holds_settings(path) or (ENGINE in self._held and is_below(path, ["/etc"])):
                 yield from self._tree_facts([path])
             else:
                 yield Fact("directory" if Path(path).is_dir() else "system file", path)
@@ -225,8 +214,6 @@ class ServiceFacts:
 
     def _named_facts(self, config_paths: Sequence[str]) -> Iterator[Fact]:
         """Yield the names of the hosts file and the directories that the settings use, as a new site does."""
-        if not self._finds_settings:
-            return
         files = [fact.name for fact in self._tree_facts(config_paths) if fact.kind == "file"]
         texts = settings_texts(file for file in files if self._is_followed(file) and Path(file).is_file())
         text = "\n".join(text for file, text in texts if "-available/" not in file)

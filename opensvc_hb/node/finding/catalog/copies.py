@@ -42,13 +42,6 @@ ALARMS = {
             "",
         ),
         Case(
-            "kept",
-            "{subject}: {peer} has {files} from before the takeover; to bring that back:",
-            "{peer} has files of {service} from before the takeover: {files}.",
-            "Clients miss those files now.",
-            "To bring them back:",
-        ),
-        Case(
             "unheard",
             "{subject}: its data were not copied in time< ({reason})>; the copies continue when {peer} is "
             "back",

@@ -35,8 +35,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=40, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "{reason}, so the resource monitor stopped it (to move without a freeze, write  monitor_action "
-            "= switch  into [DEFAULT]): repair that, then run here:",
+            "{reason}, so the resource monitor stopped it: repair that, then run here:",
             "{service} failed on {node}, and the resource monitor stopped it: {reason}.",
             "It does not return there until you allow it.",
             "Repair the cause, then:",

@@ -375,12 +375,12 @@ def test_settings_are_found_in_a_directory_with_another_name(monkeypatch):
     ("lines", "trees"),
     [
         ("", ["found"]),
-        ("config_paths = TOP/more", ["more"]),
+        ("config_paths = TOP/more", ["found", "more"]),
         ("config_paths = TOP/more\nfind_settings = true", ["found", "more"]),
-        ("config_paths = TOP/found/part\nfind_settings = true", ["found/part"]),
+        ("config_paths = TOP/found/part", ["found/part"]),
     ],
 )
-def test_found_settings_count_beside_stated_ones_only_with_the_keyword(nodes, monkeypatch, lines, trees):
+def test_found_settings_count_beside_stated_ones(nodes, monkeypatch, lines, trees):
     monkeypatch.setattr(
         facts, "find_settings", lambda *_, **__: settings.FoundSettings([f"{nodes.top}/found"], [])
     )
@@ -398,21 +398,19 @@ def test_login_that_the_ssh_of_a_copy_names_is_no_setting_and_is_never_sent(node
     assert not Scope(nodes.root, (), ()).has(Path(login).with_name("key"))
 
 
-@pytest.mark.parametrize(("is_wide", "found"), [(False, []), (True, ["/etc/shop.d"])])
-def test_only_a_wide_search_guesses_a_directory_of_further_settings(monkeypatch, is_wide, found):
+def test_search_guesses_a_directory_of_further_settings(monkeypatch):
     graph = SimpleNamespace(settings_of=lambda _: SimpleNamespace(user="", commands=()))
     monkeypatch.setattr(settings, "server_packages", lambda *_: [SimpleNamespace(name="shop")])
     monkeypatch.setattr(settings.os.path, "isdir", lambda path: path == "/etc/shop.d")
-    assert settings.find_settings(graph, None, ["shop.service"], [], is_wide).by_root == found
+    assert settings.find_settings(graph, None, ["shop.service"], []).by_root == ["/etc/shop.d"]
 
 
-@pytest.mark.parametrize("has_keyword", [False, True])
-def test_mount_that_may_be_each_nodes_own_is_compared_only_with_the_keyword(nodes, monkeypatch, has_keyword):
+def test_read_only_mounts_of_a_docker_host_are_compared(nodes, monkeypatch):
     mounted = ["/etc/letsencrypt", "/etc/ssl/certs/n1.pem", "/var/lib/exporter"]
     monkeypatch.setattr(facts, "read_only_paths", lambda *_: mounted)
-    nodes.configure(f"find_settings = {has_keyword}")
+    nodes.configure("")
     found = facts.ServiceFacts(Loader(nodes.root, "n1"), "db", [facts.ENGINE], b"1")._read_only_facts()
-    assert sorted({fact.name for fact in found} & set(mounted)) == (mounted if has_keyword else mounted[:1])
+    assert sorted({fact.name for fact in found} & set(mounted)) == mounted
 
 
 def test_name_of_the_hosts_file_is_compared_if_the_settings_use_it(nodes, monkeypatch):

@@ -126,12 +126,12 @@ def test_job_of_a_package_is_no_warning_until_somebody_changes_it(nodes):
 @pytest.mark.parametrize(
     ("lines", "in_status", "in_check"),
     [
-        ("", [], ["hint"]),
-        ("guard_jobs = true", ["needs-repair"], ["needs-repair"]),
+        ("guard_jobs = false", [], ["hint"]),
+        ("", ["needs-repair"], ["needs-repair"]),
         ("guard_jobs = true\naccept_differences = */backup", [], ["advice"]),
     ],
 )
-def test_only_a_service_with_the_keyword_has_the_warning_in_its_status(nodes, lines, in_status, in_check):
+def test_unguarded_job_is_a_warning_unless_the_file_says_no(nodes, lines, in_status, in_check):
     file = str(nodes.write("node/etc/cron.d/backup", f"@daily root {BACKUP}"))
     nodes.configure(f"{lines}\n{DISK}/opt/stacks")
     loader = Loader(nodes.root, "n1")

@@ -29,15 +29,19 @@ def test_bind_mount_follows_the_disk_with_its_source_whatever_their_names(tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("of_disk", "of_application", "sections"),
-    [("", "monitor = true", ["fs#1"]), ("monitor = false", "monitor = true", []), ("", "", [])],
+    ("of_disk", "of_application", "watched"),
+    [
+        ("", "", {"fs#1": 0, "app#1": 2}),
+        ("monitor = false", "restart = 5", {"app#1": 5}),
+        ("", "optional = true", {"fs#1": 0}),
+        ("", "monitor = true", {"fs#1": 0, "app#1": 2}),
+    ],
 )
-def test_disk_without_monitor_is_watched_if_its_application_has_one(
-    tmp_path, of_disk, of_application, sections
-):
-    loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
-    watched = monitoring_of(loader.service("db")).resources
-    assert [resource.rid for resource in watched if resource.moves_if_given_up] == sections
+def test_needed_resource_is_monitored_unless_its_section_says_no(tmp_path, of_disk, of_application, watched):
+    sections = f"[hb#0]\ntype = OpenHA\n{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n"
+    monitoring = monitoring_of(loader_with(tmp_path, sections).service("db"))
+    assert {each.rid: each.restart_count_max for each in monitoring.resources if each.moves} == watched
+    assert monitoring.action.value == "switch"
 
 
 @pytest.mark.parametrize(

@@ -107,9 +107,9 @@ type = OpenHA
 @pytest.mark.parametrize(
     ("node", "expected"),
     [
-        ("n1", {"fs#1": ("def", "S"), "fs#2": ("onnodes", ""), "fs#3": ("f3", "MD"), "hb#0": ("", "")}),
-        ("n2", {"fs#1": ("ontwo", "S"), "fs#2": ("onnodes", "D"), "fs#3": ("f3", "M"), "hb#0": ("", "")}),
-        ("n3", {"fs#1": ("ondrp", ""), "fs#2": ("ondrp2", "O"), "fs#3": ("f3", "")}),
+        ("n1", {"fs#1": ("def", "S"), "fs#2": ("onnodes", "M"), "fs#3": ("f3", "MD"), "hb#0": ("", "")}),
+        ("n2", {"fs#1": ("ontwo", "S"), "fs#2": ("onnodes", "MD"), "fs#3": ("f3", "M"), "hb#0": ("", "")}),
+        ("n3", {"fs#1": ("ondrp", "M"), "fs#2": ("ondrp2", "O"), "fs#3": ("f3", "")}),
     ],
 )
 def test_per_node_keywords_apply_only_on_their_nodes(tmp_path, node, expected):

@@ -62,5 +62,4 @@ def test_status_shows_reason_when_resource_monitor_froze_service():
     frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(FROZEN_BY_MONITOR, "app#1 was down here", ""))
     page = page_of(node(frozen, State.STARTED), shows_all=True)
     assert "ALARM svc1: app#1 was down here, so the resource monitor stopped it" in page
-    assert "monitor_action = switch" in page
     assert "frozen by resource monitor: app#1 was down here" in page

@@ -110,3 +110,10 @@ def spare(gap_s=3600, heard_s=None, own_epoch=1, is_restored=False, **entry_fiel
 )
 def test_spare_has_old_data_if_it_has_missed_more_than_a_minute_out_of_contact(state, missed_s):
     assert missed_data(state, "svc1") == (missed_s and MissedData("deb2", missed_s))
+
+
+def test_copy_with_a_slow_schedule_or_a_backup_never_blocks_a_takeover():
+    state = spare()
+    assert missed_data(state, "svc1")
+    services = {"svc1": replace(state.config.services["svc1"], copies_may_lag=True)}
+    assert missed_data(replace(state, config=replace(state.config, services=services)), "svc1") is None

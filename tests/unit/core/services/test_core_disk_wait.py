@@ -23,7 +23,7 @@ from tests.core_builders import (
 )
 from tests.unit.core.services.monitored_node import DOWN, UP, actions, graces, watched_config
 
-CONFIG = watched_config(rids=("fs#1",), restarts=2)
+CONFIG = watched_config(rids=("fs#1",), restarts=2, action=MonitorAction.SWITCH)
 END = NOW + CONFIG.services["svc1"].monitoring.disk_wait_s
 
 
@@ -103,7 +103,7 @@ def test_question_is_repeated_after_a_status_without_a_result():
 
 @pytest.mark.parametrize("action", [MonitorAction.CRASH, MonitorAction.REBOOT])
 def test_stated_reset_also_waits_for_the_answer(action):
-    node = node_that_has_asked(watched_config(rids=("fs#1",), action=action, is_action_stated=True))
+    node = node_that_has_asked(watched_config(rids=("fs#1",), action=action))
     assert not only(node.at(END + 1, WAITS), fx.ResetNode)
     assert only(node.at(END + 2, WAITS, disk_answer=node.question.sent), fx.ResetNode)
 

@@ -71,7 +71,7 @@ MOVES = frozenset(
 def product():
     """Every situation of the table, with the row that decides it."""
     fields = itertools.product(
-        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, BOOLEANS, BOOLEANS
+        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, *[BOOLEANS] * 3
     )
     return [(s, decide_monitored(s)) for s in itertools.starmap(MonitorSituation, fields)]
 
@@ -90,9 +90,9 @@ def test_monitor_rules_have_unique_ids_and_a_description():
 
 def test_monitor_restarts_or_moves_only_for_resource_that_is_down():
     for situation, rule in product():
-        if situation.answer is ProbeStatus.STOPPED:
+        if situation.answer is ProbeStatus.STOPPED and not situation.is_unseen:
             assert rule.verdict is MonitorVerdict.RESTART, situation
-        elif situation.answer is not ProbeStatus.DOWN:
+        elif situation.answer is not ProbeStatus.DOWN or situation.is_unseen:
             assert rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD), situation
 
 
@@ -628,7 +628,7 @@ def lose_link(config, report=NO_LINK, **instance_fields):
 
 
 def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_freeze():
-    config = watched_config(restarts=2)
+    config = watched_config(restarts=2, action=MonitorAction.SWITCH)
     end = NOW + config.longest_timeout_s
     state, _ = step(running_node(config), NO_LINK, NOW)
     state, effects = at(state, NO_LINK, end - 0.01)
@@ -682,7 +682,7 @@ def test_only_a_stated_max_moves_limits_moves_for_a_lost_link(is_stated, verbs):
 
 def test_stated_action_and_grace_hold_for_a_lost_link():
     """The defaults would be no freeze, and 10 s."""
-    state, effects = lose_link(watched_config(is_action_stated=True, stop_grace_s=45.0))
+    state, effects = lose_link(watched_config(stop_grace_s=45.0))
     assert graces(effects) == [45.0]
     assert state.instances["svc1"].action.success_state is State.FROZEN_STOP
 
@@ -696,11 +696,9 @@ def test_stated_wait_for_a_link_is_obeyed():
     assert actions(at(state, NO_LINK, NOW + 120)[1]) == [ActionVerb.STOP]
 
 
-@pytest.mark.parametrize(
-    ("cause", "end"), [(Cause.DISK_LOST, State.STOPPED), (Cause.GIVEN_UP, State.FROZEN_STOP)]
-)
-def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
-    config = watched_config(rids=("fs#1",))
+@pytest.mark.parametrize("cause", [Cause.DISK_LOST, Cause.GIVEN_UP])
+def test_programs_without_any_file_system_get_one_timeout_to_end(cause):
+    config = watched_config(rids=("fs#1",), action=MonitorAction.SWITCH)
     reports = (ResourceReport("fs#1", DOWN, "gone", cause),)
     event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
     state, _ = step(running_node(config), event, NOW)
@@ -708,7 +706,7 @@ def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
     state, effects = step(state, event, NOW)
     assert graces(effects) == [config.longest_timeout_s]
     state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
-    assert state.instances["svc1"].state is end
+    assert state.instances["svc1"].state is State.STOPPED
     assert bool(state.instances["svc1"].health.missing_prerequisite) is (cause is Cause.DISK_LOST)
 
 
@@ -729,12 +727,11 @@ def test_planned_stop_keeps_its_whole_time_until_an_operator_forces_it():
     assert graces(command(state, Verb.RETRY)[1]) == [10.0]
 
 
-@pytest.mark.parametrize(("cause", "verbs"), [(Cause.GIVEN_UP, [ActionVerb.STOP]), (None, [])])
-def test_disk_without_monitor_moves_its_service_only_if_the_kernel_has_given_it_up(cause, verbs):
-    """Somebody may have unmounted it on purpose."""
+@pytest.mark.parametrize(("was_up", "verbs"), [(True, [ActionVerb.RESTART]), (False, [])])
+def test_monitor_acts_only_on_a_resource_that_it_has_seen_up(was_up, verbs):
+    """An old script's status may always say down."""
     config = watched_config()
-    monitoring = Monitoring((Monitored("fs#1", moves=False, moves_if_given_up=True),))
+    monitoring = Monitoring((Monitored("app#1", 2, must_be_seen_up=True),))
     config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
-    event = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("fs#1", DOWN, "", cause),))
-    state, _ = step(running_node(config), event, NOW)
-    assert actions(step(state, event, NOW)[1]) == verbs
+    state, _ = step(running_node(config), report(UP if was_up else DOWN), NOW)
+    assert actions(step(state, report(DOWN), NOW)[1]) == verbs

@@ -170,7 +170,7 @@ def without_lease(resources, may_wait=()):
     return replace(state, lease=Lease(NOW - 60, is_expired=is_guarded), guard_order=order)
 
 
-def test_guardian_is_told_of_a_retry_after_its_deadlines():
+def test_guardian_learns_of_a_retry_after_its_deadlines():
     state, effects = command(without_lease(Avail.MIXED), Verb.RETRY)
     assert ordered_verbs(effects) == [ActionVerb.STOP]
     assert state.guard_order.ending_late == ("svc1",)
