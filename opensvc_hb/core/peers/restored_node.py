@@ -31,6 +31,8 @@ def next_run_time_s(state: NodeState) -> Optional[int]:
     is_listening = state.dup_check is not None
     if state.run_time.is_restored or is_listening or not was_answered:
         return None
+    if state.run_time.lost_s:
+        return state.run_time.announced_s  # otherwise the writes that power cuts lose would add up
     return state.run_time.announced_s + RUN_TIME_STEP_S
 
 

@@ -97,6 +97,16 @@ def test_run_time_grows_only_after_another_machine_has_answered():
     assert next_run_time_s(answered) == OWN_S + RUN_TIME_STEP_S
 
 
+def test_power_cuts_in_a_row_that_each_lose_the_last_write_are_no_restore():
+    remembered_s = OWN_S + RUN_TIME_STEP_S
+    for _boot in range(3):
+        state, _ = reminded(node(), remembered_s)
+        assert not state.run_time.is_restored
+        state, _ = step(state, RunTimeStored(next_run_time_s(state)), NOW)
+        remembered_s = beat_of(state).run_time_s
+    assert next_run_time_s(state) == remembered_s + RUN_TIME_STEP_S
+
+
 def test_peer_keeps_the_highest_run_time_and_tells_it_to_a_node_that_may_lack_it():
     state, _ = receive(node(), make_beat(CONFIG, run_time_s=700))
     assert beat_of(state).acks[0].run_time_s == 0
