@@ -140,7 +140,8 @@ class DiskVg(Resource):
             yield Finding(str(error), fix, keyword="vgname")
             return
         if volume_group is None:
-            yield Finding(self._not_found_text(), keyword="vgname")
+            if not self._gets_disks_at_start():
+                yield Finding(self._not_found_text(), keyword="vgname")
             return
         blocking_problems = (
             self._lost_pvs(volume_group) if volume_group.missing_count else "",
@@ -259,10 +260,14 @@ class DiskVg(Resource):
             maps += volume.pathless_maps()
         return list(dict.fromkeys(maps))
 
-    def _standby_obstacle(self) -> str:
-        """Return why this spare node cannot read the group, unless another resource brings its disks."""
+    def _gets_disks_at_start(self) -> bool:
+        """Tell whether another resource, such as a replicated disk, may bring the group's disks."""
         disks = [sibling for sibling in self.context.service_resources() if sibling.group == "disk"]
-        if any(sibling.type_name not in (self.type_name, "disk.scsireserv") for sibling in disks):
+        return any(sibling.type_name not in (self.type_name, "disk.scsireserv") for sibling in disks)
+
+    def _standby_obstacle(self) -> str:
+        """Return why this spare node cannot read the group."""
+        if self._gets_disks_at_start():
             return ""
         # The status may not have run, or only for another object of this resource.
         if self._unreachable_text is None and multipath_devices(self.sys_path):

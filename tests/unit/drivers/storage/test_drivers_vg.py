@@ -194,6 +194,11 @@ def test_disks_excluded_by_lvm_devices_file_are_reported(tmp_path):
         made.start()
 
 
+def test_group_on_a_replicated_disk_is_not_missed_on_the_spare(tmp_path):
+    replica = driver("disk.drbd")
+    assert checked(vg(tmp_path, answering("absent"), service_resources=lambda: [replica])) == ()
+
+
 def test_other_lvm_errors_are_not_mistaken_for_absent_group(tmp_path):
     """With `verbose` in lvm.conf every setting that is "not found" is a line, whatever the error is."""
 
