@@ -11,7 +11,8 @@ The process ends when its standard input is closed.
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
 to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of
 `ReplicaReported`. The replicas of the services that the input lists as `held` are not reconnected.
-Only those that it lists as `yielding` may take the data of an idle peer.
+Only those that it lists as `yielding` may take the data of an idle peer. `off` lists those that are turned
+off, and `stamps` has the other node's word on each replica.
 
 The kernel logs each write that a disk refuses for a reservation: that is a reason to look at once.
 
@@ -31,6 +32,7 @@ from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.replica_care import ReplicaOrders
 from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError, plain_text
@@ -50,16 +52,12 @@ MODE_STALE = "old"
 
 
 def disk_checks(
-    loader: Loader, svcname: str, mode: str, is_listed: Callable[[str], bool] = lambda _list: False
+    loader: Loader, svcname: str, mode: str, orders: Callable[[], ReplicaOrders] = ReplicaOrders
 ) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
         replicas = [member.resource for member in loader.service(svcname).replicas]
-        return [
-            ReplicaCheck(
-                replicas, mode == MODE_STALE, lambda: is_listed("held"), lambda: is_listed("yielding")
-            )
-        ]
+        return [ReplicaCheck(replicas, mode == MODE_STALE, orders)]
     reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != MODE_AWAY:
         return [resource.watch(mode == "started") for resource in reservations]
@@ -71,6 +69,15 @@ def disk_checks(
         return is_released, ""
 
     return [check_released]
+
+
+def _orders_in(request: Mapping[str, Any], svcname: str) -> ReplicaOrders:
+    return ReplicaOrders(
+        is_held=svcname in request.get("held", ()),
+        is_off=svcname in request.get("off", ()),
+        may_yield=svcname in request.get("yielding", ()),
+        peer_word=request.get("stamps", {}).get(svcname, ""),
+    )
 
 
 def _urgency(result: tuple[bool, str]) -> tuple[bool, bool]:
@@ -208,7 +215,7 @@ def main() -> None:
 
     def checks_of(svcname: str, mode: str) -> list[DiskCheck]:
         # A hold is no mode: a new check would not know when the replicas were last connected.
-        return disk_checks(loader.renewed(), svcname, mode, lambda key: svcname in request.get(key, ()))
+        return disk_checks(loader.renewed(), svcname, mode, lambda: _orders_in(request, svcname))
 
     watchers = WatcherSet(checks_of, write_line)
     threading.Thread(target=follow_kernel_log, args=(watchers.check_now,), daemon=True).start()

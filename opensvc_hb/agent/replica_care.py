@@ -1,20 +1,21 @@
-"""Which comparison, verification or repair is due for a replica? Begins it.
+"""Begins the comparison, the verification or the repair that is due for a replica.
 
-Runs in: a thread of `agent/disk_watch`, at each poll of `agent/replica_watch`. A slow root disk must not
-delay that poll, so each note of the file system's progress has a thread of its own.
+Runs in: a thread of `agent/disk_watch`, at each poll of `agent/replica_watch`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
-import queue
 import threading
 from typing import NamedTuple, Optional
 
+from opensvc_hb.agent.replica_stamps import StampKeeper
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.drbd import UP_TO_DATE, DrbdStatus
 from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
+from opensvc_hb.linux.storage.drbd_growth import Growth, unrecorded_growths
+from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, YIELDED, parse_parting
 from opensvc_hb.linux.storage.drbd_verification import (
     DAY_S,
     begin_verification,
@@ -28,56 +29,18 @@ from opensvc_hb.linux.storage.drbd_verification import (
 PRIMARY_REPAIRS_AFTER_S = 3.0
 SECONDARY_REPAIRS_AFTER_S = 15.0
 VERIFY_RETRY_S = 3600.0
-NOTE_EVERY_S = 5.0
+VERIFY_AFTER_S = 60.0  # from the return of a replica; a verification would delay the end of a generation
+PEER_PATIENCE_S = 60.0  # for the other node's stamp or its next step; then all blocks are compared
+LONG_PARTING_S = 30.0  # a reconnection of our own is shorter
 
 
-class _Reading(NamedTuple):
-    """How far the mounted file system had got at the last note."""
+class ReplicaOrders(NamedTuple):
+    """What the daemon knows of a service."""
 
-    commits: Optional[int] = None  # the kernel's count since the mount
-    offset: Optional[int] = None  # the transaction number when that count was 0
-
-
-class _Progress:
-    """Notes how far the mounted file system has got: by its journal once, then by the kernel's count."""
-
-    def __init__(self, history: ReplicaHistory) -> None:
-        self._history = history
-        self._note_at = -math.inf
-        self._last = _Reading()
-        self._readings: queue.SimpleQueue[_Reading] = queue.SimpleQueue()
-        self.thread: Optional[threading.Thread] = None
-
-    def follow(self, state: DrbdStatus, now: float) -> None:
-        if state.is_peer_primary or state.volumes[0].disk == "Inconsistent":
-            self._history.forget_progress()  # the peer's data count, even if they are older
-        if now < self._note_at or (self.thread is not None and self.thread.is_alive()):
-            return
-        self._note_at = now + NOTE_EVERY_S
-        with contextlib.suppress(queue.Empty):
-            self._last = self._readings.get_nowait()
-        commits = self._history.commits(state) if state.volumes[0].disk == UP_TO_DATE else None
-        if commits != self._last.commits:
-            self.thread = threading.Thread(target=self._note, args=(state, self._last, commits), daemon=True)
-            self.thread.start()
-
-    def _note(self, state: DrbdStatus, last: _Reading, commits: Optional[int]) -> None:
-        is_same_mount = commits is not None and last.commits is not None and commits > last.commits
-        offset = last.offset if is_same_mount else None
-        if offset is None and commits is not None:
-            offset = self._read_offset(state)
-        self._readings.put(_Reading(commits, offset))
-        if offset is not None and commits is not None:
-            self._history.note_progress(offset + commits)
-
-    def _read_offset(self, state: DrbdStatus) -> Optional[int]:
-        """The count is read after the journal, so that a commit in between cannot overstate the progress."""
-        try:
-            number = self._history.next_transaction()
-            commits = self._history.commits(state)
-        except HbError:
-            return None
-        return None if number is None or commits is None else number - commits
+    is_held: bool = False
+    is_off: bool = False
+    may_yield: bool = False  # whether a replica in doubt may take an idle peer's data, unless stamps decide
+    peer_word: str = ""  # see `drbd_stamp`
 
 
 class ReplicaCare:
@@ -86,49 +49,155 @@ class ReplicaCare:
     def __init__(self, history: ReplicaHistory, verify_days: int) -> None:
         self._history = history
         self._verify_days = verify_days
-        self.progress = _Progress(history)
-        self._is_parting_noted = False
+        self.stamps = StampKeeper(history)
+        self.growth_thread = threading.Thread()
+        self.stays_apart = False  # whether the replica must not be connected now
+        self._apart_since = math.inf
+        self._established_since = math.inf
+        self._is_stamp_noted = False
+        self._noted_parting: Optional[bool] = None  # whether it was noted as a long one; None if not at all
         self._is_generation_begun = False  # whether this primary has made sure of that since the parting
         self._is_source = False  # whether DRBD has taken this attachment's data for the newer ones
         self._is_verifying = False
         self._verify_at = -math.inf
         self._differs_since = math.inf
 
-    def follow(self, state: Optional[DrbdStatus], now: float, is_held: bool, may_yield: bool) -> bool:
-        """Tell whether `state` is out of date now. `may_yield` permits to take an idle peer's data."""
+    def follow(self, state: Optional[DrbdStatus], now: float, orders: ReplicaOrders) -> bool:
+        """Tell whether `state` is out of date now."""
+        self.stays_apart = False
         if state is None or not state.has_disk:
-            self._is_source = self._is_parting_noted = False
+            self._is_source = self._is_stamp_noted = False
+            self._noted_parting = None
             return False
+        self._follow_times(state, now)
         with contextlib.suppress(HbError, OSError):  # the next poll tries again, and the doubt lasts
             doubt = self._history.doubt(state)
             self._history.note(state, doubt)
-            self.progress.follow(state, now)
+            self._follow_stamps(state, doubt, now)
+            self._follow_growth(state)
             self._follow_verification(state)
+            self._keep_apart(state, orders)
+            if doubt is Doubt.UNPROVEN and self._is_proven(state, orders.peer_word):
+                self._history.acquit(state)
+                if not orders.is_held:
+                    self._keep_equal(state, now)
+                return True
             if doubt is not Doubt.NONE:
-                self._compare(state, doubt, may_yield)
+                self._compare(state, doubt, orders, now >= self._established_since + PEER_PATIENCE_S)
             elif not state.is_connected:
-                self._note_parting(state)
+                self._note_parting(state, now >= self._apart_since + LONG_PARTING_S)
             else:
-                self._is_parting_noted = self._is_generation_begun = False
-                return not is_held and self._keep_equal(state, now)
+                self._noted_parting = None
+                self._is_generation_begun = False
+                return not orders.is_held and self._keep_equal(state, now)
         return False
 
-    def _compare(self, state: DrbdStatus, doubt: Doubt, may_yield: bool) -> None:
+    def word(self, state: Optional[DrbdStatus]) -> str:
+        """Return what the other node learns of this replica."""
+        if state is None or not state.has_disk:
+            return NOT_READ
+        if state.is_inconsistent and self._history.doubt(state) is Doubt.MARKED:
+            return YIELDED
+        return str(self._history.parting or "")
+
+    def _follow_times(self, state: DrbdStatus, now: float) -> None:
+        self._apart_since = math.inf if state.is_connected else min(self._apart_since, now)
+        self._established_since = min(self._established_since, now) if state.is_established else math.inf
+        if state.is_doubted or not (state.is_established or state.is_verifying):
+            self._verify_at = now + VERIFY_AFTER_S
+
+    def _follow_stamps(self, state: DrbdStatus, doubt: Doubt, now: float) -> None:
+        """This precedes the report of a lost connection, and so each write without the other replica."""
+        if state.is_connected:
+            self._is_stamp_noted = False
+        elif not self._is_stamp_noted and (doubt is Doubt.UNMARKED or (doubt is Doubt.NONE and state.is_cut)):
+            self._is_stamp_noted = True
+            self.stamps.note_parting()
+        if state.volumes[0].disk == UP_TO_DATE and (doubt is Doubt.NONE or state.is_primary):
+            self.stamps.note_progress(state, now)
+
+    def _follow_growth(self, state: DrbdStatus) -> None:
+        growths = list(unrecorded_growths(state, self._history.top))
+        if growths and not self.growth_thread.is_alive():  # a disk that hangs must not delay the poll
+            self.growth_thread = threading.Thread(target=self._record_growths, args=(growths,), daemon=True)
+            self.growth_thread.start()
+
+    def _record_growths(self, growths: list[Growth]) -> None:
+        with contextlib.suppress(HbError, OSError):  # the next poll tries again
+            for growth in filter(Growth.has_moved_metadata, growths):
+                self._history.run_ok(["drbdsetup", "check-resize", growth.minor])
+
+    def _keep_apart(self, state: DrbdStatus, orders: ReplicaOrders) -> None:
+        """If `drbdadm` attaches the snapshot of a primary, DRBD copies it to an idle replica at once."""
+        if state.is_connected or state.is_primary or not orders.is_off:
+            return
+        own = self._history.parting
+        peer = parse_parting(orders.peer_word)
+        if own is not None and (orders.peer_word == NOT_READ or (peer is not None and peer.is_behind(own))):
+            self.stays_apart = True
+            if not state.is_standalone:
+                self._history.drbdadm("disconnect")
+
+    def _is_proven(self, state: DrbdStatus, peer_word: str) -> bool:
+        own = self._history.parting
+        peer = parse_parting(peer_word)
+        if not state.is_established or own is None or peer is None or not own.agrees_with(peer):
+            return False
+        # The last write may have been confirmed, so the replica that has it is the one to start from.
+        is_idle = not (state.is_primary or state.is_peer_primary)
+        return not (is_idle and own.stamp.is_lower(peer.stamp) and self._history.is_unchanged_since(own))
+
+    def _is_newer(self, state: DrbdStatus, peer_word: str) -> Optional[bool]:
+        """Tell whether this idle replica is newer than the other one; None if the stamps do not tell."""
+        own = self._history.parting
+        peer = parse_parting(peer_word)
+        if state.is_primary or state.is_peer_primary or own is None or peer is None:
+            return None
+        if own.generation != peer.generation or not self._history.is_unchanged_since(own):
+            return None
+        if own.stamp.is_lower(peer.stamp):
+            return False
+        return True if peer.stamp.is_lower(own.stamp) else None
+
+    def _compare(self, state: DrbdStatus, doubt: Doubt, orders: ReplicaOrders, is_late: bool) -> None:
         """Begin the comparison, if DRBD has connected the replicas without one."""
         if not state.is_established:
-            # Idle and apart, a replica may call itself the only copy, and then lose a split brain.
-            self._is_source = state.is_only_copy and (state.is_connected or state.is_primary)
+            self._await_connection(state, doubt, orders)
             return
+        is_newer = self._is_newer(state, orders.peer_word)
+        may_be_proven = doubt is Doubt.UNPROVEN and not self._is_behind(orders.peer_word)
+        if not is_late and (is_newer or (may_be_proven and is_newer is False)):
+            return  # the other node yields, or starts the service
+        if not is_late and doubt is Doubt.UNPROVEN and orders.peer_word == NOT_READ:
+            return
+        if is_newer is not None:
+            self._history.compare(state, is_source=is_newer)
         # An unmarked replica of a primary has been attached below the running service.
-        if state.is_primary and doubt is not Doubt.UNMARKED:
+        elif state.is_primary and doubt is not Doubt.UNMARKED:
             self._history.compare(state, is_source=True)
-        elif state.is_primary or state.is_peer_primary or may_yield:
+        elif state.is_primary or state.is_peer_primary or orders.may_yield:
             self._history.compare(state, self._is_source and not state.is_peer_primary)
 
-    def _note_parting(self, state: DrbdStatus) -> None:
-        if not state.is_primary and not self._is_parting_noted:
-            self._history.note_parting()
-        self._is_parting_noted = not state.is_primary
+    def _is_behind(self, peer_word: str) -> bool:
+        own = self._history.parting
+        peer = parse_parting(peer_word)
+        return own is not None and peer is not None and own.is_behind(peer)
+
+    def _await_connection(self, state: DrbdStatus, doubt: Doubt, orders: ReplicaOrders) -> None:
+        # Idle and apart, a replica may call itself the only copy, and then lose a split brain.
+        self._is_source = state.is_only_copy and (state.is_connected or state.is_primary)
+        if state.is_connected:
+            if doubt is Doubt.UNPROVEN and state.is_only_copy and orders.peer_word == YIELDED:
+                self._history.note(state, Doubt.MARKED)
+            return
+        is_awaited = orders.is_off and not state.is_inconsistent and self._is_behind(orders.peer_word)
+        if is_awaited and self._is_newer(state, orders.peer_word) is False:
+            self._history.compare(state, is_source=False)  # the other replica stays apart until then
+
+    def _note_parting(self, state: DrbdStatus, is_long: bool) -> None:
+        if not state.is_primary and self._noted_parting is not is_long:
+            self._history.note_parting(is_long)
+        self._noted_parting = None if state.is_primary else is_long
         is_writing_alone = state.is_primary and state.is_ahead
         if is_writing_alone and not self._is_generation_begun:
             self._history.begin_due_generation()
@@ -140,14 +209,16 @@ class ReplicaCare:
         if has_ended:
             if state.is_established:
                 note_verified(self._history, 0)  # a repair notes its own result
+                self._history.unverified.unlink(missing_ok=True)
             end_verification(self._history, state)
 
     def _keep_equal(self, state: DrbdStatus, now: float) -> bool:
         """Tell whether the replicas were reconnected."""
-        is_different = state.is_established and not state.is_in_step
+        has_primary = state.is_primary or state.is_peer_primary
+        is_different = has_primary and state.is_established and not state.is_in_step
         self._differs_since = min(self._differs_since, now) if is_different else math.inf
         wait_s = PRIMARY_REPAIRS_AFTER_S if state.is_primary else SECONDARY_REPAIRS_AFTER_S
-        if not (state.is_primary or state.is_peer_primary):
+        if not has_primary:
             return False  # only a primary makes DRBD choose a direction
         # If no generation begins during the reconnection, DRBD 9 forgets the differences.
         if now >= self._differs_since + wait_s and (state.is_primary or not self._history.is_version_9):
@@ -157,7 +228,7 @@ class ReplicaCare:
             return True
         if state.is_in_step and self._history.end_generation():
             return True
-        if state.is_in_step and state.is_primary:
+        if state.is_in_step and (state.is_primary or self._history.unverified.exists()):
             self._verify_if_due(state, now)
         return False
 
@@ -167,7 +238,7 @@ class ReplicaCare:
         last = last_verified(self._history)
         if last is None:
             note_verified(self._history, 0)  # the first period begins now
-        elif last.age_s >= self._verify_days * DAY_S:
+        elif self._history.unverified.exists() or last.age_s >= self._verify_days * DAY_S:
             self._verify_at = now + VERIFY_RETRY_S
             begin_verification(self._history, state, is_slow=True)
             self._is_verifying = True

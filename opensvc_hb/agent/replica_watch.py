@@ -12,7 +12,7 @@ import json
 import math
 from typing import Any, Callable, Collection, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.replica_care import ReplicaCare
+from opensvc_hb.agent.replica_care import ReplicaCare, ReplicaOrders
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
@@ -27,6 +27,7 @@ from opensvc_hb.linux.storage.drbd import (
     split_brain_flag,
     unnoticed_loss_s,
 )
+from opensvc_hb.linux.storage.drbd_stamp import NOT_READ
 
 RECONNECT_AFTER_S = 3.0  # leaves room for `drbdadm disconnect; drbdadm connect` with a person's options
 CONNECT_LIMIT_S = 2.0  # writes may wait for the next report, so the command must not delay it for long
@@ -117,16 +118,11 @@ class ReplicaCheck:
     """The poll of a service's replicated disks. Its text is a JSON object for `ReplicaReported`."""
 
     def __init__(
-        self,
-        disks: Sequence[Any],
-        outdate: bool,
-        is_held: Callable[[], bool] = bool,
-        may_yield: Callable[[], bool] = bool,  # whether a replica in doubt may take an idle peer's data
+        self, disks: Sequence[Any], outdate: bool, orders: Callable[[], ReplicaOrders] = ReplicaOrders
     ) -> None:
         self._disks = disks
         self._must_outdate = outdate
-        self._is_held = is_held
-        self._may_yield = may_yield
+        self._orders = orders
         self._cares = [ReplicaCare(disk.history, disk.verify_days) for disk in disks]
         self._connections = [_Connection(disk.context) for disk in disks]
 
@@ -135,11 +131,14 @@ class ReplicaCheck:
             disk.take_up()
         polled_at = boottime()
         states = [self._state_of(disk) for disk in self._disks]
+        orders = self._orders()
+        peer_words = orders.peer_word.split(" ")
+        if len(peer_words) != len(states):
+            peer_words = [NOT_READ if orders.peer_word == NOT_READ else ""] * len(states)
         for index, care in enumerate(self._cares):
-            if care.follow(states[index], polled_at, self._is_held(), self._may_yield()):
+            if care.follow(states[index], polled_at, orders._replace(peer_word=peer_words[index])):
                 states[index] = self._disks[index].look()
-        for connection, state in zip(self._connections, states):
-            connection.follow(state, polled_at, self._is_held())
+            self._connections[index].follow(states[index], polled_at, orders.is_held or care.stays_apart)
         return False, json.dumps(self._report(states))
 
     def _state_of(self, disk: Any) -> Optional[DrbdStatus]:
@@ -163,6 +162,7 @@ class ReplicaCheck:
             "is_split": any(state.is_split for state in present),
             "connected_at": self._connected_at() if is_cut else None,
             "condition": condition_of(states).value,
+            "stamps": " ".join(care.word(state) for care, state in zip(self._cares, states)),
         }
 
     def _connected_at(self) -> Optional[float]:

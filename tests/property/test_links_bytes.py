@@ -83,6 +83,7 @@ entries = st.builds(
     has_copies=st.booleans(),
     locks_out=st.booleans(),
     copy_gaps=st.sampled_from(["", "n2=0 n3=86400"]),
+    replica_stamps=st.sampled_from(["", "?", "A0:69f651cc,12-13 !"]),
     has_down_resource=st.booleans(),
     file_unsent_to=st.sampled_from(["", "n2 n3"]),
 )

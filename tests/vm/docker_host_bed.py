@@ -77,8 +77,7 @@ class DockerHostBed(WitnessBed):
     service = "stacks"
     unit = "docker"
     mounted_disk = "/dev/drbd0"
-    # After each power cut all blocks are compared. For the 10 GiB of Enter, these machines need 15 minutes.
-    add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS} --replicate {GROUP}:512M"
+    add_command = f"sudo hbmgr add stacks --docker --ip {SERVICE_ADDRESS}"
 
     def _make_node(self, name: str, number: int) -> Vm:
         node = super()._make_node(name, number)

@@ -13,6 +13,11 @@ TIMEOUT_S = 20
 """A machine that writes to two disks, and asks DRBD, stands still for longer than others."""
 
 
+def recorded_size(node):
+    """Return the size of the backing device, as DRBD's tools have recorded it."""
+    return node.read("/var/lib/drbd/drbd-minor-0.lkbd").split()[0]
+
+
 class ReplicatedService:
     """A service of a bed's cluster."""
 

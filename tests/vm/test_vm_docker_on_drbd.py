@@ -19,6 +19,7 @@ from tests.lab.week.week_judge import Event, Outcome
 from tests.nodes import on_each
 from tests.vm.docker_host_bed import CLIENTS_LINK, DIRECT_LINK, DIRECT_NETWORK, GROUP, STACKS_DIR
 from tests.vm.docker_host_week import DockerHostWeek
+from tests.vm.replicas import recorded_size
 from tests.vm.vm import File
 from tests.vm.week.kernel_events import isolated
 from tests.vm.week.player import Player
@@ -97,20 +98,8 @@ def cut_power_with_carrier(week):
 def assert_sizes_recorded(week):
     """After a further growth, a boot looks for DRBD's own data by this record."""
     for node in week.pair:
-        recorded_size = node.read("/var/lib/drbd/drbd-minor-0.lkbd").split()[0]
-        assert recorded_size == node.status(f"blockdev --getsize64 /dev/{GROUP}/stacks")
-
-
-def enlarge_only_the_volumes(week):
-    """The advice is typed before any resize, and first on the spare."""
-    type_on(week.pair, f"lvextend --size +100M {GROUP}/stacks")
-    advice = f"drbdadm -- --assume-clean resize {week.bed.service}"
-    for node in (week.spare, week.active):
-        assert advice in node.run("hbmgr check", 300).out
-        type_on([node], advice)
-        assert node.status(f"drbdadm dstate {week.bed.service}") == "UpToDate/UpToDate"
-    assert_sizes_recorded(week)
-    week.active.wait_for(lambda: advice not in week.active.run("hbmgr check", 300).out, "the warnings end")
+        size = node.status(f"blockdev --getsize64 /dev/{GROUP}/stacks")
+        node.wait_for(lambda node=node, size=size: recorded_size(node) == size, "the size is recorded")
 
 
 def grow_and_cut_power(week):
@@ -119,14 +108,13 @@ def grow_and_cut_power(week):
 
     old_bytes = size_bytes(week.active)
     recipe = excerpt("3-run/drbd.md#grow-the-disk").replace("web", week.bed.service)
-    recipe = recipe.replace("+10G", "+200M")  # the power cut is followed by a comparison of all blocks
     nodes_by_prompt = {"both": week.pair, "n1": [week.active], "n2": [week.spare]}
     for prompt, line in re.findall(r"(?m)^    (both|n1|n2)# +(.+)", recipe):
         type_on(nodes_by_prompt[prompt], line)
     assert_sizes_recorded(week)
     week.wait_until_protected()
     cut_power_with_carrier(week)
-    assert size_bytes(week.spare) > old_bytes + (150 << 20)
+    assert size_bytes(week.spare) > old_bytes + (9 << 30)
 
 
 def use_released_resource(week):
@@ -177,7 +165,6 @@ EVENTS = (
     Event("the clients' cable is pulled", pull_cable_of_clients, Outcome.MAY_MOVE, is_reported=True),
     Event("DRBD's cable is pulled", pull_cable_of_drbd, Outcome.UNTOUCHED),
     Event("growth, and a power cut with the carrier", grow_and_cut_power, Outcome.MAY_MOVE, is_reported=True),
-    Event("growth by the advice alone", enlarge_only_the_volumes, Outcome.UNTOUCHED),
     Event("a resource of 0.6.0 loses its address", use_released_resource, Outcome.UNTOUCHED),
     Event("a large disk comes and goes", add_and_remove_large_disk, Outcome.UNTOUCHED),
 )

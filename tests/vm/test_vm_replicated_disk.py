@@ -7,13 +7,16 @@ each of these must be there wherever the service runs next. It goes on from the 
 from __future__ import annotations
 
 import re
+import subprocess
 
 import pytest
 
 from tests.documented import excerpt
+from tests.vm.bed import Bed
 from tests.vm.cluster import Cluster
 from tests.vm.image import copy_disk
-from tests.vm.replicas import TIMEOUT_S, ReplicatedService
+from tests.vm.packages import install_packages, stock_packages
+from tests.vm.replicas import TIMEOUT_S, ReplicatedService, recorded_size
 from tests.vm.services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
 from tests.vm.week.disk_check import block_sums
@@ -70,11 +73,16 @@ ALL_LINKS = ("eth0", "eth1", "eth2", "san")
 class Replicated(ReplicatedService):
     """A cluster with a service on a replicated disk, which was made by hand, as in docs/3-run/drbd.md."""
 
-    def __init__(self, bed):
+    def __init__(
+        self, bed, service=SERVICE, making="mkfs.ext4 -q -E nodiscard /dev/drbd0", disk="/dev/own-disk"
+    ):
         super().__init__(bed, WEB)
         cluster = Cluster(bed, TIMEOUT_S)
         cluster.configure(
-            WEB, SERVICE, File.of("/etc/drbd.d/web.res", RESOURCE), File.of(LAUNCHER_PLACE, WRITER, 0o755)
+            WEB,
+            service,
+            File.of("/etc/drbd.d/web.res", RESOURCE.replace("/dev/own-disk", disk)),
+            File.of(LAUNCHER_PLACE, WRITER, 0o755),
         )
         deb1 = bed.deb1
         for node in bed.nodes:
@@ -83,7 +91,7 @@ class Replicated(ReplicatedService):
             node.run("systemctl enable --now drbd@web.target", 120).check()
         wait(lambda: "cstate:Connected" in self.drbd(deb1), 60, "the copies are connected", bed.report)
         deb1.run("drbdadm new-current-uuid --clear-bitmap web/0", 60).check()
-        deb1.run("drbdadm primary web && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary web", 120).check()
+        deb1.run(f"drbdadm primary web && {making} && drbdadm secondary web", 120).check()
         cluster.start_daemons()
         cluster.hand_over(WEB)
 
@@ -116,6 +124,12 @@ class Replicated(ReplicatedService):
         for node in self.bed.nodes:
             node.wait_booted()
 
+    def active(self):
+        nodes = self.bed.nodes
+        return wait(
+            lambda: [each for each in nodes if each.state(WEB) == "STARTED"], STATE_LIMIT_S, "it runs"
+        )[0]
+
     def snapshot(self, node, disk=None):
         """Copy a node's disk, by default its data volume, as a provider does while the machine runs."""
         path = self.bed.workdir / f"snapshot-{len(list(self.bed.workdir.glob('snapshot-*')))}"
@@ -146,7 +160,7 @@ class Replicated(ReplicatedService):
         active.run(f"fsfreeze --unfreeze {MOUNT_POINT}").check()
         return sum(one != other for one, other in zip(first, second))
 
-    def type_lines(self, lines):
+    def type_lines(self, lines, other_words=None):
         """Type the lines of a recipe. An administrator waits where the manual says so."""
         nodes_by_prompt = {"both": self.bed.nodes, "n1": [self.bed.deb1], "n2": [self.bed.deb2]}
         for prompt, line in lines:
@@ -157,6 +171,8 @@ class Replicated(ReplicatedService):
                     node.wait_state(WEB, "STARTED")
                 line = re.sub(r"(hbmgr (on|off)) web", rf"\1 {WEB}", line)
                 line = re.sub(r"\bn([12])\b", r"deb\1.opensvc.com", line.replace("rejoin", "rejoin --yes"))
+                for word, other_word in (other_words or {}).items():
+                    line = line.replace(word, other_word)
                 node.run(line, STATE_LIMIT_S).check()
 
     def full_comparisons(self, node):
@@ -247,11 +263,11 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     deb1.run("drbdadm pause-sync web").check()
     deb2.power_on()
     deb2.wait_booted()
-    cluster.wait_unfit(deb2, "% are done", seen_by=deb1)
+    cluster.wait_unfit(deb2, "% are copied", seen_by=deb1)
     refused = deb1.run(f"hbmgr switch {WEB}")
     tell(f"deb2 gets what it lacks, and a switch is refused: {refused.err}")
     assert refused.status != 0
-    assert "all blocks are compared" in refused.err
+    assert "not whole yet" in refused.err
     cluster.writes(deb1)
     deb1.run("drbdadm resume-sync web").check()
     cluster.wait_fit(deb2)
@@ -304,7 +320,7 @@ def test_restored_volume_is_compared_and_never_overwrites_the_good_replica(clust
     deb1.run("drbdadm pause-sync web").check()
     deb2.power_on()
     deb2.wait_booted()
-    cluster.wait_unfit(deb2, "all blocks are compared (0 % are done", seen_by=deb1)
+    cluster.wait_unfit(deb2, "and it is paused", seen_by=deb1)
     tell(deb1.run("hbmgr status").out)
     deb2.kill()
     deb1.run("drbdadm resume-sync web").check()
@@ -361,7 +377,8 @@ def test_clean_snapshot_is_compared_and_service_returns_after_both_lose_power(cl
         node.kill()
     last = cluster.confirmed(active)
     cluster.boot_both()
-    cluster.has_all(active, last)
+    active = cluster.active()
+    assert cluster.first_confirmed_after_boot(active) > last
     assert cluster.differing_blocks(active) == 0
     tell("both have lost power, and the service is back")
 
@@ -375,12 +392,175 @@ def test_last_owners_restored_volume_loses_after_both_lose_power(cluster, bed, t
     last = cluster.confirmed(deb1)
     copy_disk(snapshot, deb1.disks[0])
     cluster.boot_both()
-    active = wait(
-        lambda: [node for node in bed.nodes if node.state(WEB) == "STARTED"], STATE_LIMIT_S, "it runs"
-    )[0]
+    active = cluster.active()
     assert cluster.first_confirmed_after_boot(active) > last
     assert cluster.differing_blocks(active) == 0
     tell(f"{active.name} goes on after line {last}")
+
+
+def cut_and_boot(cluster, node, is_back_at_once=False):
+    """Return the seconds from the start of the node's daemon until it could take over, or ran the service."""
+    [other] = set(cluster.bed.nodes) - {node}
+    node.kill()
+    if not is_back_at_once:
+        cluster.has_all(other, cluster.confirmed(node))
+        cluster.writes(other)
+    node.power_on()
+    cluster.wait_fit(node)
+    seconds = node.daemon_status()["running_for_s"]
+    cluster.writes(cluster.active())
+    for each in cluster.bed.nodes:
+        each.wait_for(lambda each=each: cluster.drbd(each).count("disk:UpToDate") == 2, "both are up to date")
+        cluster.wait_fit(each)
+    return seconds
+
+
+@pytest.mark.parametrize(("gib", "cuts"), [(10, 10), (100, 2)])
+def test_spare_is_ready_in_seconds_after_each_power_cut(make_bed, tell, gib, cuts):
+    bed = make_bed(type("LargeBed", (Bed,), {"own_disk_mib": gib << 10}))
+    bed.boot()
+    cluster = Replicated(bed, making="mkfs.ext4 -q -E nodiscard,assume_storage_prezeroed=1 /dev/drbd0")
+    cluster.writes(bed.deb1)
+    for number, node in enumerate([bed.deb2, bed.deb1] * (cuts // 2)):  # first the spare, then the owner
+        seconds = cut_and_boot(cluster, node, is_back_at_once=number > 1)
+        resyncs = node.run("dmesg | grep -E 'Resync done|Began resync|Starting worker'").out
+        tell(f"{node.name} could take over {seconds:.1f} s after its daemon's start\n{resyncs}")
+        assert seconds < 30
+        assert cluster.full_comparisons(node) == 0
+    for node in bed.nodes:
+        node.kill()
+    cluster.boot_both()
+    active = cluster.active()
+    cluster.writes(active)
+    for node in bed.nodes:
+        cluster.wait_fit(node)
+        assert cluster.full_comparisons(node) == 0
+    tell(f"both have lost power, and {active.name} runs it with a spare")
+    size_bytes = active.run("blockdev --getsize64 /dev/drbd0").check().out.strip()
+    cluster.turn("off", active)
+    for node in bed.nodes:
+        node.kill()
+    consoles = "".join(node.console.read_text(errors="replace") for node in bed.nodes)
+    numbers = re.findall(r"confirmed (\d+)\r?\n", consoles)
+    assert len(numbers) == len(set(numbers)), "a lost line is written again"
+    if gib <= 10:
+        subprocess.run(["cmp", "--bytes", size_bytes, *(node.disks[0] for node in bed.nodes)], check=True)
+
+
+def test_snapshot_of_a_node_that_ran_alone_and_an_attachment_by_hand_lose_nothing(cluster, bed, tell):
+    deb1, deb2 = bed.nodes
+    deb2.run(STOP_DRBD).check()
+    cluster.writes(deb1)
+    snapshots = [cluster.snapshot(deb1), cluster.snapshot(deb1)]
+    deb2.run(START_DRBD, 120).check()
+    cluster.wait_fit(deb2)
+    deb1.run(f"hbmgr switch {WEB}", STATE_LIMIT_S).check()
+    cluster.write_file(deb2, "after-solo")
+    cluster.turn("off", deb2)
+    deb1.run("drbdadm down web; rm -r /var/lib/opensvc/hb/replicas/web/*").check()  # as if restored too
+    copy_disk(snapshots[0], deb1.disks[0])
+    deb1.run("hbmgr replica attach web").check()
+    for node in bed.nodes:
+        node.wait_for(lambda node=node: cluster.drbd(node).count("disk:UpToDate") == 2, "both are up to date")
+        cluster.wait_fit(node)
+    active = cluster.turn("on", deb1)
+    active.run(f"test -e {MOUNT_POINT}/after-solo").check()
+    assert cluster.differing_blocks(active) == 0
+    tell("a snapshot from a time alone has lost")
+
+    [spare] = set(bed.nodes) - {active}
+    snapshot = cluster.snapshot(active)
+    cluster.write_file(active, "before-drbdadm")
+    cluster.turn("off", active)
+    active.run("drbdadm down web").check()
+    spare.wait_for(lambda: "cstate:Connecting" not in cluster.drbd(spare), "the good replica stays apart")
+    copy_disk(snapshot, active.disks[0])
+    active.run("drbdadm up web").check()
+    for node in bed.nodes:
+        node.wait_for(lambda node=node: cluster.drbd(node).count("disk:UpToDate") == 2, "both are up to date")
+        cluster.wait_fit(node)
+    active = cluster.turn("on", active)
+    active.run(f"test -e {MOUNT_POINT}/before-drbdadm").check()
+    assert cluster.differing_blocks(active) == 0
+    tell("the snapshot of a primary was attached by drbdadm, and has lost")
+
+    [spare] = set(bed.nodes) - {active}
+    spare.run("drbdadm down web").check()
+    copy_disk(snapshots[1], spare.disks[0])
+    spare.run("hbmgr replica attach web").check()
+    spare.wait_for(lambda: "Unrelated data" in spare.run("dmesg").out, "DRBD refuses the old snapshot")
+    assert "in use here" in active.run(f"hbmgr replica discard {WEB} --yes").err
+    spare.run(f"hbmgr replica discard {WEB} --yes").check()
+    assert cluster.differing_blocks(active) == 0
+    tell("one command has cured unrelated data")
+
+
+GROUP_SERVICE = SERVICE.replace("[fs#1]", "[disk#2]\ntype = lvm\nvgname = data\n\n[fs#1]").replace(
+    "ext4\ndev = /dev/drbd0", "xfs\ndev = /dev/data/xfs"
+)
+MAKE_GROUP = (
+    "vgcreate data /dev/drbd0 && lvcreate -n ext4 -L 16m data && lvcreate -n xfs -L 300m data && "
+    "mkfs.ext4 -q /dev/data/ext4 && mkfs.xfs -qK /dev/data/xfs && vgchange -an data"
+)
+ONLY_DRBD = """\
+devices { global_filter = [ "a|^/dev/drbd|", "r|.*|" ] }
+activation { auto_activation_volume_list = [] }
+"""
+
+
+def test_fresh_snapshot_with_xfs_in_a_volume_group_loses_after_both_lose_power(make_bed, vm_workdir, tell):
+    bed = make_bed(type("GroupBed", (Bed,), {"own_disk_mib": 340}))
+    xfs_tools = stock_packages(vm_workdir, ["xfsprogs", "libinih1", "liburcu8"])
+    bed.boot()
+    deb1, deb2 = bed.nodes
+    for node in bed.nodes:
+        install_packages(node, xfs_tools)
+        node.write(File.of("/etc/lvm/lvmlocal.conf", ONLY_DRBD))
+    cluster = Replicated(bed, GROUP_SERVICE, MAKE_GROUP)
+    cluster.writes(deb1)
+    assert cut_and_boot(cluster, deb2) < 30
+    assert cluster.full_comparisons(deb2) == 0
+    tell("a power cut has cost no comparison")
+
+    snapshot = cluster.snapshot(deb1)
+    cluster.writes(deb1, 10)
+    for node in bed.nodes:
+        node.kill()
+    last = cluster.confirmed(deb1)
+    copy_disk(snapshot, deb1.disks[0])
+    cluster.boot_both()
+    assert cluster.active() is deb2
+    assert cluster.first_confirmed_after_boot(deb2) > last
+    assert cluster.differing_blocks(deb2) == 0
+    tell(f"deb2 goes on after line {last}")
+
+
+MAKE_THIN = (
+    "vgcreate vg0 /dev/own-disk && lvcreate --config 'global { thin_check_executable = \"\" }' "
+    "--thinpool pool --size 160m --chunksize 256k --virtualsize 100m --name web vg0"
+)
+
+
+def test_thin_replicas_stay_equal_after_fstrim_and_their_growth_is_recorded(bed, tell):
+    deb1, deb2 = bed.nodes
+    for node in bed.nodes:
+        node.run(MAKE_THIN).check()
+    cluster = Replicated(bed, disk="/dev/vg0/web")
+    cluster.writes(deb1)
+
+    def used_percent():
+        return [float(node.run("lvs --noheadings -o data_percent vg0/web").check().out) for node in bed.nodes]
+
+    cluster.write_file(deb1, "trimmed")
+    before = used_percent()
+    deb1.run(f"rm {MOUNT_POINT}/trimmed; sync; fstrim {MOUNT_POINT}").check()
+    assert "differed" not in deb1.run(f"hbmgr replica verify {WEB}", 300).check().out
+    tell(f"fstrim has changed the volumes' use from {before} to {used_percent()} %, and no block differs")
+    assert max(used_percent()) < min(before) - 5
+
+    cluster.type_lines(recipe("grow-the-disk")[0], {"+10G": "+20M"})
+    deb2.wait_for(lambda: recorded_size(deb2) == str(120 << 20), "the new size is recorded")
+    tell("the spare has recorded its growth")
 
 
 def recipe(heading):
@@ -391,7 +571,7 @@ def recipe(heading):
 
 def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
     deb1, deb2 = bed.nodes
-    add_checksums, _discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
+    add_checksums = recipe("the-comparison-after-a-power-cut-or-a-restore")[0]
     cluster.type_lines(add_checksums)
     with deb2.disks[0].open("r+b") as disk:
         disk.seek(150 << 20)
@@ -417,7 +597,6 @@ def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):
 
 def test_recipes_bring_the_data_of_one_backup_back(cluster, bed, tell):
     deb1, deb2 = bed.nodes
-    _add_checksums, discard = recipe("the-comparison-after-a-power-cut-or-a-restore")
     cluster.write_file(deb1, "yesterday")
     snapshot = cluster.snapshot(deb1)
     cluster.write_file(deb1, "today")
@@ -431,8 +610,6 @@ def test_recipes_bring_the_data_of_one_backup_back(cluster, bed, tell):
     assert cluster.differing_blocks(deb1) == 0
     tell("yesterday's data are back")
 
-    cluster.type_lines(discard)
-    assert cluster.differing_blocks(deb1) == 0
     backups = {}
     for node in bed.nodes:
         cluster.write_file(deb1, f"before-backup-of-{node.name}")

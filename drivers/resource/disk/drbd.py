@@ -35,7 +35,6 @@ from opensvc_hb.linux.storage.drbd import (
     QUERY_TIMEOUT_S,
     UP_TO_DATE,
     DrbdStatus,
-    has_unrecorded_growth,
     parse,
     split_brain_flag,
     status_argv,
@@ -129,7 +128,10 @@ class DiskDrbd(Resource):
         """Return the resource's state in the kernel; raises ActionError if DRBD is missing or hangs."""
         drbd_status = parse(self.context.run(status_argv(self.name), QUERY_TIMEOUT_S).stdout)
         if drbd_status is not None and drbd_status.has_disk:
-            drbd_status = drbd_status._replace(is_doubted=self.history.doubt(drbd_status) is not Doubt.NONE)
+            doubt = self.history.doubt(drbd_status)
+            drbd_status = drbd_status._replace(
+                is_doubted=doubt is not Doubt.NONE, is_unproven=doubt is Doubt.UNPROVEN
+            )
         if drbd_status is None or drbd_status.is_connected:
             return drbd_status
         return drbd_status._replace(is_split=split_brain_flag(self.context.runtime, self.name).exists())
@@ -191,22 +193,10 @@ class DiskDrbd(Resource):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
         yield from self._verification_findings()
         yield from self._selinux_findings()
-        drbd_status = self.look()
-        if drbd_status is None:
+        # The daemon's watcher reports this too, and sees its end at once.
+        if occasion is Occasion.CHECK and self.look() is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
-            if occasion is Occasion.CHECK:  # the daemon's watcher reports this too, and sees its end at once
-                yield Finding(f"{self.absent}; {remedy}", keyword="res")
-            return
-        try:
-            if any(has_unrecorded_growth(volume, Path(self.top)) for volume in drbd_status.volumes):
-                yield self._growth_warning()
-        except OSError as error:
-            record = error.filename or "/var/lib/drbd"  # only a failed open names its file
-            cause = (
-                f"DRBD's record of its device's size cannot be read ({record}: {error.strerror}); "
-                "repair that file before the disk grows"
-            )
-            yield Finding(cause, "", Severity.UNKNOWN, "res")
+            yield Finding(f"{self.absent}; {remedy}", keyword="res")
 
     def _selinux_findings(self) -> Iterator[Finding]:
         """Other rules may allow as much as our module, so its absence is only a doubt."""
@@ -229,19 +219,6 @@ class DiskDrbd(Resource):
             )
             fix = f"hbmgr replica verify {self.context.svcname}"
             yield Finding(cause, fix, Severity.WARNING, "res", is_advisory=True)
-
-    def _growth_warning(self) -> Finding:
-        """Advise a command that is also right if the kernel has not moved the metadata yet.
-
-        `drbdsetup check-resize` would then record a place without metadata. `drbdadm check-resize` would copy
-        all new room, and the spare could not take over until that ends.
-        """
-        cause = (
-            "DRBD has not recorded that its device has grown, and may boot with an old state; to record it "
-            "while the service runs"
-        )
-        fix = f"drbdadm -- --assume-clean resize {self.name}"
-        return Finding(cause, fix, Severity.WARNING, "res", is_advisory=True)
 
     def _config_problems(self, config_dump: str) -> Iterator[tuple[str, bool]]:
         units_output = self.context.run(units_argv(self.name), QUERY_TIMEOUT_S).stdout

@@ -10,7 +10,7 @@ does not ask again until the other replica is back. So the handler polls this no
 verdict; without a proof, the expiry of this node's lease stops the service. DRBD reads the exit status, see
 `core/storage/replica`.
 
-Run by hand, `hbmgr replica split-brain` prints how to recover. `replica_commands` has `attach` and `verify`.
+Run by hand, `hbmgr replica split-brain` prints how to recover. `replica_commands` has the other words.
 
 Source: drbd.conf(5), handlers: DRBD_RESOURCE names the resource.
 """
@@ -24,7 +24,7 @@ import sys
 import time
 from typing import Any, Callable
 
-from opensvc_hb.cli.hbmgr.arguments import Command
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.clock import boottime
@@ -40,7 +40,7 @@ UNKNOWN_DISK_LIMIT_S = 10.0
 
 
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
-    if options.handler in ("attach", "verify"):
+    if options.handler in ("attach", "verify", "discard"):
         # Writes wait while a handler starts, so this is not imported for one.
         from opensvc_hb.cli.hbmgr import replica_commands
 
@@ -128,9 +128,10 @@ def _say(text: str) -> None:
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
-    choices = ("verify", "attach", "fence-peer", "split-brain")
+    choices = ("verify", "discard", "attach", "fence-peer", "split-brain")
     parser.add_argument("handler", choices=choices, help="DRBD calls the last two")
-    parser.add_argument("name", nargs="?", help="the service to verify, or the resource to attach")
+    parser.add_argument("name", nargs="?", help="the service, or the resource to attach")
+    add_flag(parser, "--yes", "discard without a question")
 
 
 COMMANDS = {"replica": Command(run, _add_options)}

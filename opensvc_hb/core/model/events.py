@@ -259,6 +259,7 @@ class ReplicaReported(Event):
     wall: str = ""  # the wall-clock time of the report as text, only for display
     condition: ReplicaCondition = ReplicaCondition.REPLICATED
     is_ahead: bool = False  # a replica is up to date and disconnected, and DRBD records the other one as old
+    stamps: str = ""  # how far the replicas had got when they last parted, for the other node's watcher
 
 
 @dataclass(frozen=True)

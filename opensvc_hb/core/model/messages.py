@@ -87,6 +87,7 @@ class Entry:
     copy_gaps: str = ""
     # Whether the sender reserves the disks, and keeps them while a node is silent; never in older releases.
     locks_out: bool = False
+    replica_stamps: str = ""  # `ReplicaReported.stamps`, or `PROBING`; in the digest, never in older releases
 
     def copy_gap_since_s(self, node: str) -> Optional[int]:
         """Return the sender's run time since which a node has had no copy; None if it lacks none."""
@@ -328,6 +329,7 @@ def digest_line(entry: Entry) -> str:
     line = line if entry.target is None else f"{line} {entry.target}"
     line = f"{line} {entry.file_digest}" if entry.file_digest else line
     line = f"{line} {entry.file_unsent_to}" if entry.file_unsent_to else line
+    line = f"{line} {entry.replica_stamps}" if entry.replica_stamps else line
     return f"{line} {entry.problem}" if entry.problem else line
 
 

@@ -262,6 +262,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         has_copies=service is not None and service.copy_limit_s > 0,
         locks_out=service is not None and service.reserves and bool(node.config.lease_links),
         copy_gaps=" ".join(f"{spare}={since_s}" for spare, since_s in instance.health.copies.gaps),
+        replica_stamps=_replica_stamps(service, instance),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,
     )
@@ -272,6 +273,12 @@ def announces_switchover(service: Optional[Service], instance: Instance) -> bool
     if instance.switchover.until is None or service is None:
         return False
     return service.has_start_order or bool(instance.switchover.group) or service.copy_limit_s > 0
+
+
+def _replica_stamps(service: Optional[Service], instance: Instance) -> str:
+    if service is None or not service.replicates:
+        return ""
+    return PROBING if instance.replica is None else instance.replica.report.stamps
 
 
 def _file_digest(service: Optional[Service], instance: Instance) -> str:

@@ -6,7 +6,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.config import MonitorAction
 from opensvc_hb.core.model.instance import Instance, Move
-from opensvc_hb.core.model.messages import COPY_IS_OLD
+from opensvc_hb.core.model.messages import COPY_IS_OLD, PROBING
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING
@@ -23,7 +23,7 @@ def _condition(state: NodeState, instance: Instance) -> Optional[ReplicaConditio
     return instance.replica.report.condition
 
 
-def is_catching_up(state: NodeState, instance: Instance) -> bool:
+def _is_catching_up(state: NodeState, instance: Instance) -> bool:
     return _condition(state, instance) is ReplicaCondition.CATCHING_UP
 
 
@@ -34,7 +34,7 @@ def may_yield(state: NodeState, instance: Instance) -> bool:
     restored node is no source, and a node knows that it was restored once its peer has acknowledged a beat.
     """
     peers = mirror_peers(state, instance)
-    if not is_catching_up(state, instance) or len(peers) != 1:
+    if not _is_catching_up(state, instance) or len(peers) != 1:
         return False
     peer = peers[0]
     entry = peer.table.get(instance.service)
@@ -43,6 +43,18 @@ def may_yield(state: NodeState, instance: Instance) -> bool:
     if peer.is_restored or not peer.ack.sequence:
         return False
     return state.run_time.is_restored or entry.file_digest != COPY_IS_OLD or entry.epoch >= instance.epoch
+
+
+def peer_stamps(state: NodeState, instance: Instance) -> str:
+    """Return the other node's word on its replicas: `PROBING` until it is known, "" if it proves nothing."""
+    peers = mirror_peers(state, instance)
+    if len(peers) != 1 or state.run_time.is_restored:
+        return ""
+    peer = peers[0]
+    if peer.liveness is not Liveness.ALIVE or not peer.table_current or not peer.ack.sequence:
+        return PROBING
+    entry = peer.table.get(instance.service)
+    return PROBING if entry is None else entry.replica_stamps
 
 
 def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:

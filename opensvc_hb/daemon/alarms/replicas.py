@@ -14,10 +14,11 @@ from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeStat
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import RUNNING, UP, State
 from opensvc_hb.core.model.target import TargetState
-from opensvc_hb.core.storage.good_copy import dependent_peer
+from opensvc_hb.core.storage.good_copy import dependent_peer, peer_stamps
 from opensvc_hb.core.storage.replica import MayWrite, mirror_peers, write_permit
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import confirm_dead
+from opensvc_hb.linux.storage.drbd_stamp import YIELDED
 from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 
 DISCONNECT_GRACE_S = 5.0  # a replica that is disconnected for less time raises no alarm
@@ -100,14 +101,16 @@ def _stopped_case(
         return "disk", command("hbmgr", "add", service.svcname)
     if condition not in (*_WHOLE_BUT_UNFIT, ReplicaCondition.INCOMPLETE):
         return "", None
+    force = command("drbdadm", "primary", "--force", *service.replicates)
+    fix = force.then(command("drbdadm", "secondary", *service.replicates))
+    if condition is ReplicaCondition.INCOMPLETE and peer_stamps(state, instance) == YIELDED:
+        return "choose", fix
     if any(peer.liveness not in OVERDUE_OR_LEFT for peer in mirror_peers(state, instance)):
         if instance.target is not None and instance.target.state is TargetState.HELD:
             return "held", command("hbmgr", "on", instance.service)
         return "apart", _KERNEL_LOG
     if condition is ReplicaCondition.INCOMPLETE:
         return "incomplete", None
-    force = command("drbdadm", "primary", "--force", *service.replicates)
-    fix = force.then(command("drbdadm", "secondary", *service.replicates))
     was_last_owner = condition is ReplicaCondition.UNPROVEN and 0 < instance.epoch == instance.highest_epoch
     return "last-owner" if was_last_owner else "alone", fix
 

@@ -23,7 +23,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import HAS_DISKS, State
 from opensvc_hb.core.model.target import TargetState
-from opensvc_hb.core.storage.good_copy import is_catching_up, may_yield
+from opensvc_hb.core.storage.good_copy import may_yield, peer_stamps
 from opensvc_hb.core.storage.reservations import lost_disks
 from opensvc_hb.daemon.workers.child import Child
 
@@ -43,6 +43,8 @@ class WatchedDisks:
     services: tuple[Watch, ...] = ()
     held: tuple[str, ...] = ()  # the svcnames whose replicas are left to a person
     yielding: tuple[str, ...] = ()  # the svcnames whose replicas may take the data of an idle peer
+    off: tuple[str, ...] = ()  # the svcnames with replicas that are turned off
+    stamps: tuple[tuple[str, str], ...] = ()  # each svcname with the other node's word on its replicas
 
     @property
     def line(self) -> bytes:
@@ -52,6 +54,8 @@ class WatchedDisks:
             "services": services,
             "held": self.held,
             "yielding": self.yielding,
+            "off": self.off,
+            "stamps": dict(self.stamps),
         }
         return json.dumps(request).encode() + b"\n"
 
@@ -61,6 +65,8 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
     watch_list = []
     held = []
     yielding = []
+    off = []
+    stamps = []
     for name in service_names:
         instance = state.instances.get(name)
         if instance is None:
@@ -71,6 +77,9 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
             watch_list.append((name, service.svcname, service.file_at, "old" if must_outdate else "copy"))
             if instance.target is not None and instance.target.state is TargetState.HELD:
                 held.append(service.svcname)
+            if instance.target is not None and instance.target.state is TargetState.OFF:
+                off.append(service.svcname)
+            stamps.append((service.svcname, peer_stamps(state, instance)))
             if may_yield(state, instance):
                 yielding.append(service.svcname)
         if not service.reserves or not instance.verified or instance.health.force_started:
@@ -80,7 +89,14 @@ def disks_to_watch(state: NodeState, service_names: Sequence[str]) -> WatchedDis
             watch_list.append((name, service.svcname, instance.epoch, watch_mode))
     if not watch_list:
         return WatchedDisks()
-    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list), tuple(held), tuple(yielding))
+    return WatchedDisks(
+        state.config.beat_interval_s,
+        tuple(watch_list),
+        tuple(held),
+        tuple(yielding),
+        tuple(off),
+        tuple(stamps),
+    )
 
 
 _REPLICA_MODES = ("copy", "old")
@@ -103,7 +119,6 @@ class ReservationWatch(Child):
         self._put_event = put_event
         self._last_inputs: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
         self._service_names: list[str] = []
-        self._awaits_peer = False  # whether the list also depends on the peers
         self._disks = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last request sent to the watcher process
         self._errors: Mapping[Watch, str] = {}  # a new watch reports no end of a former one's problem
@@ -114,8 +129,8 @@ class ReservationWatch(Child):
     def follow(self, state: NodeState) -> None:
         """Update the watched disks from the services that run here now. Never blocks."""
         config, instances = self._last_inputs
-        if state.config is config and state.instances is instances and not self._awaits_peer:
-            return
+        if state.config is config and state.instances is instances and not config.replicated:
+            return  # only the orders for replicas depend on the peers
         if state.config is not config:
             services = sorted(state.config.services.items())
             self._service_names = [
@@ -124,11 +139,6 @@ class ReservationWatch(Child):
                 if service.replicates or (service.reserves and len(service.nodes) > 1)
             ]
         self._last_inputs = (state.config, state.instances)
-        self._awaits_peer = any(
-            is_catching_up(state, state.instances[name])
-            for name in state.config.replicated
-            if name in state.instances
-        )
         wanted_disks = disks_to_watch(state, self._service_names) if self._service_names else WatchedDisks()
         if wanted_disks != self._disks:
             self._disks = wanted_disks

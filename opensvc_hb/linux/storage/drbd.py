@@ -10,8 +10,6 @@ import re
 from pathlib import Path
 from typing import Mapping, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import strict_text_of
-
 QUERY_TIMEOUT_S = 10.0
 UP_TO_DATE = "UpToDate"
 OUTDATED = "Outdated"
@@ -20,8 +18,8 @@ DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD has given up connecting, for example because its address was away
 CONNECTED = "Connected"
 SCRATCH_RESOURCE = "opensvc-hb-test"  # of `hbmgr guard test`; it has no data, and is never primary
-_SECTOR_BYTES = 512  # the unit of sizes in sysfs
 _DOUBTED = "after a power cut or a restore, all blocks are compared"
+_UNPROVEN = "after a power cut, the stamps of both replicas are compared first"
 _DISK_PROBLEMS: Mapping[str, str] = {
     OUTDATED: "its data here are old",
     "Consistent": "its data here may be old: the other node was not seen since the boot",
@@ -45,6 +43,7 @@ class Volume(NamedTuple):
     unsynced: Optional[float] = None
     minor: str = ""  # the N of /dev/drbdN
     unsynced_kib: int = 0
+    written_kib: int = 0  # to this node's disk, since it was attached
 
 
 class DrbdStatus(NamedTuple):
@@ -57,6 +56,7 @@ class DrbdStatus(NamedTuple):
     is_split: bool = False  # whether DRBD has reported a split brain; its state does not show that
     is_peer_primary: bool = False
     is_doubted: bool = False  # whether the replica must still be compared: `drbd_doubt`
+    is_unproven: bool = False  # whether a comparison of the stamps may be enough for that
 
     @property
     def is_primary(self) -> bool:
@@ -85,6 +85,14 @@ class DrbdStatus(NamedTuple):
     @property
     def unsynced_kib(self) -> int:
         return sum(volume.unsynced_kib for volume in self.volumes)
+
+    @property
+    def written_kib(self) -> int:
+        return sum(volume.written_kib for volume in self.volumes)
+
+    @property
+    def is_inconsistent(self) -> bool:
+        return any(volume.disk == "Inconsistent" for volume in self.volumes)
 
     @property
     def is_verifying(self) -> bool:
@@ -136,7 +144,7 @@ class DrbdStatus(NamedTuple):
         if not syncing:
             return ""
         is_paused = any(volume.replication.startswith("Paused") for volume in syncing)
-        verb = "done" if self.is_doubted else "copied"
+        verb = "done" if self._compares_blocks else "copied"
         note = "a copy is under way" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are {verb}"
         return f"{note}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else note
 
@@ -145,14 +153,20 @@ class DrbdStatus(NamedTuple):
         for volume in self.volumes:
             if volume.disk != UP_TO_DATE:
                 problem_text = _DISK_PROBLEMS.get(volume.disk, f"its disk here is {volume.disk}")
-                if self.is_doubted and self.resync_text:
+                if self._compares_blocks and self.resync_text:
                     problem_text = _DOUBTED
                 return f"{problem_text} ({self.resync_text})" if self.resync_text else problem_text
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
             return "both copies have changed (split brain)"
-        return _DOUBTED if self.awaits_comparison else ""
+        if not self.awaits_comparison:
+            return ""
+        return _DOUBTED if self._compares_blocks else _UNPROVEN
+
+    @property
+    def _compares_blocks(self) -> bool:
+        return self.is_doubted and not self.is_unproven
 
 
 def status_argv(resource: str) -> list[str]:
@@ -162,32 +176,6 @@ def status_argv(resource: str) -> list[str]:
 def split_brain_flag(runtime: str, resource: str) -> Path:
     """Return the file that keeps DRBD's verdict until the replicas connect. After a boot DRBD repeats it."""
     return Path(runtime) / f"{resource}.split-brain"
-
-
-def size_record(top: Path, minor: str) -> Path:
-    """Return the file in which DRBD's tools record the size of the device below a volume."""
-    return top / f"var/lib/drbd/drbd-minor-{minor}.lkbd"
-
-
-def has_unrecorded_growth(volume: Volume, top: Path) -> bool:
-    """Tell whether the attached device below a volume is larger than DRBD's tools have recorded.
-
-    The kernel moves the metadata to the new end at a resize on either node, and at a reconnection. It leaves
-    the old metadata valid. Only a resize on this node updates the record. If an attach finds no metadata at
-    the end, as after a further growth, it takes those at the recorded place, however old they are.
-    Without a record, as with external metadata, it takes none. An unreadable record raises OSError.
-
-    Source: drbd-utils, lk_bdev_save and v08_check_for_resize.
-    """
-    record = size_record(top, volume.minor)
-    try:
-        recorded_bytes = record.read_text(encoding="ascii", errors="replace").partition("\t")[0]
-    except FileNotFoundError:
-        return False
-    if not recorded_bytes.isdecimal():
-        return False
-    sizes = map(strict_text_of, top.glob(f"sys/block/drbd{volume.minor}/slaves/*/size"))
-    return any(size.isdecimal() and int(size) * _SECTOR_BYTES > int(recorded_bytes) for size in sizes)
 
 
 def unnoticed_loss_s(settings: str) -> float:
@@ -225,9 +213,10 @@ def parse(text: str) -> Optional[DrbdStatus]:
         unsynced_fraction = _fraction(unsynced_text, device.get("size", ""))
         unsynced_kib = int(unsynced_text) if unsynced_text.isdecimal() else 0
         replication = peer_device.get("replication", "")
-        volumes.append(
-            Volume(*disk_states, replication, unsynced_fraction, device.get("minor", ""), unsynced_kib)
-        )
+        minor = device.get("minor", "")
+        written_text = device.get("written", "")
+        written_kib = int(written_text) if written_text.isdecimal() else 0
+        volumes.append(Volume(*disk_states, replication, unsynced_fraction, minor, unsynced_kib, written_kib))
     resource = objects_by_type["resource"][0]
     connection = objects_by_type.get("connection", [{}])[0]
     return DrbdStatus(

@@ -1,4 +1,4 @@
-"""May a DRBD replica have gone back in time? Then all its blocks are compared before it counts.
+"""Examines a DRBD replica before it is attached: one that may have gone back in time does not count yet.
 
 DRBD names its data by a generation, and a primary begins a new one when it loses its peer. If the peer
 returns with the last generation, DRBD copies only what was written since the loss. A snapshot from any
@@ -6,16 +6,19 @@ earlier moment of that generation looks the same.
 
 So only one replica is trusted: one whose metadata say that it was a disconnected secondary. Its generation is
 ended before anything more is written (`end_generation`). The other node keeps that fact, so DRBD itself
-copies everything if that state of the disk comes back later. Any other replica gets all bits of its bitmap
-set before it is attached. Those bits survive a power cut, and the next resync clears them.
+copies everything if that state of the disk comes back later.
+
+Any other replica is in doubt. If it has a stamp (`drbd_stamp`), the daemon compares that with the other
+node's. Otherwise it gets all bits of its bitmap set before it is attached. Those bits survive a power cut,
+and the next resync clears them.
 
 If two replicas of one generation meet, DRBD 9 clears those bits without a resync. So there the mark counts
 only once its resync was seen.
 
 A replica that was attached in another way than by `attach` is in doubt too.
 
-If both replicas are in doubt, the last owner's counts. So the owner notes on its root disk how far the
-replica's ext4 has got. A replica that is behind that note has gone back, and is marked as unusable.
+Each node also notes its replica's stamp on its root disk. A replica that is behind that note has gone back,
+and is marked as unusable.
 
 Source: DRBD 8.4 and 9, drbd_uuid_compare in drbd_receiver.c; drbd-utils, m_set_uuid in drbdmeta.c.
 """
@@ -36,11 +39,14 @@ from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import DrbdStatus, parse, status_argv
 from opensvc_hb.linux.storage.drbd_devices import is_version_9
-from opensvc_hb.linux.storage.ext4_journal import commits_since_mount, is_before, next_transaction
+from opensvc_hb.linux.storage.drbd_stamp import Parting, parse_parting
+from opensvc_hb.linux.storage.log_stamp import Stamp, parse_stamp, read_stamp
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 
 COMMAND_TIMEOUT_S = 60.0
 _ANY_ATTACHMENT = "*"  # stands for the attachment that `attach` is about to make
+_ANY_GENERATION = "*"  # stands for the generation in which the other node has written alone
+_BLIND = "blind"  # follows a noted stamp that does not move with the data
 _ONE_BLOCK = ("of=/dev/null", "bs=4096", "count=1", "iflag=direct")  # past the cache
 _MOST = 0.5  # of a volume's blocks
 _GENERATIONS = 4  # `get-gi` prints these identifiers first, and then the flags
@@ -50,9 +56,9 @@ _FLAGS_OF_9 = (
     *("connected", "peer outdated", "fencing", "full", "peer seen"),
 )
 _SIGNS_OF_USE = ("primary", "connected", "full", "crashed")
-# Sets the flag for a full resync. Also clears the flags of a primary that has crashed: by those, DRBD would
-# copy from the snapshot of a primary to a newer secondary.
-_MARK = {"primary": "0", "connected": "0", "full": "1", "crashed": "0"}
+# By the flags of a primary that has crashed, DRBD would copy from its snapshot to a newer secondary.
+_MARK_IDLE = {"primary": "0", "connected": "0", "crashed": "0"}
+_MARK = {**_MARK_IDLE, "full": "1"}  # for a full resync
 # DRBD then calls the replica Inconsistent, and never copies from it.
 _MARK_UNUSABLE = {**_MARK, "consistent": "0", "up to date": "0", "peer outdated": "0"}
 
@@ -61,6 +67,7 @@ class _Metadata(NamedTuple):
     """What `get-gi` prints for one volume."""
 
     generation: int  # without the lowest bit, which only tells the role
+    parent: int  # the generation from which the bitmap counts; 0 unless this replica was written alone
     flags: Mapping[str, str]  # in DRBD's order
 
     def setting(self, mark: Mapping[str, str]) -> str:
@@ -74,6 +81,7 @@ class Doubt(enum.Enum):
     NONE = "none"
     MARKED = "marked"  # all bits of DRBD's bitmap were set
     UNCONFIRMED = "unconfirmed"  # they were set, but DRBD 9 may have dropped them
+    UNPROVEN = "unproven"  # no bits were set, because the other node's stamp may end the doubt
     UNMARKED = "unmarked"  # the replica was attached without an examination
 
 
@@ -86,15 +94,17 @@ class ReplicaHistory:
         self.name = name
         self.folder = Path(var, "hb/replicas", name)  # missing until this release first sees the replica
         self._run = run
-        self._top = Path(top)
+        self.top = Path(top)
         self._examined = Path(runtime, f"{name}.examined")  # the attachment, and its doubt
         self._due = self.folder / "due"  # carries a doubt that DRBD may not know to the next attachment
         self._parted = self.folder / "parted"  # the generations in which the replica was idle and apart
-        self._reached = self.folder / "reached"  # a transaction number that the replica's ext4 has reached
+        self._reached = self.folder / "reached"  # a stamp that the replica has reached
+        self._parting = self.folder / "parting"
+        self.unverified = self.folder / "unverified"  # exists from a proof by stamps until a verification
 
     @property
     def is_version_9(self) -> bool:
-        return is_version_9(self._top / "sys")
+        return is_version_9(self.top / "sys")
 
     def _status(self) -> Optional[DrbdStatus]:
         return parse(self._run(status_argv(self.name), COMMAND_TIMEOUT_S).stdout)
@@ -118,6 +128,10 @@ class ReplicaHistory:
         with contextlib.suppress(OSError, WriteError):
             self.folder.mkdir(parents=True, exist_ok=True)
             replace_file(path, text.encode(), 0o644)
+
+    def _drop(self, path: Path) -> None:
+        with contextlib.suppress(OSError):
+            remove_file(path)
 
     def forget(self) -> None:
         """A new replica has no past, and DRBD fills it anyway."""
@@ -148,23 +162,37 @@ class ReplicaHistory:
         if not volumes or len(volumes) != len(drbdmetas):
             return Doubt.UNMARKED
         was_in_use = any(volume.flags[name] == "1" for volume in volumes for name in _SIGNS_OF_USE)
-        self.keep(self._parted, _generations(volumes))
-        has_gone_back = self._has_gone_back()
+        self.keep(self._parted, f"{_generations(volumes)} {_ANY_GENERATION}")
+        stamp = self.read_stamp()
+        noted_text, _, remark = text_of(self._reached).partition(" ")
+        noted = parse_stamp(noted_text)
+        has_gone_back = stamp is not None and noted is not None and stamp.is_behind(noted)
+        has_parting = self._renew_parting(volumes[0], None if has_gone_back else stamp)
         if not was_in_use and not has_gone_back and not self._due.exists():
             return Doubt.NONE
+        is_version_9 = any("v09" in drbdmeta for drbdmeta in drbdmetas)
+        if has_parting and noted is not None and remark != _BLIND and not is_version_9 and self._defer():
+            self.run_ok([*drbdmetas[0], "set-gi", volumes[0].setting(_MARK_IDLE), "--force"])
+            return Doubt.MARKED if volumes[0].flags["full"] == "1" else Doubt.UNPROVEN
         for drbdmeta, volume in zip(drbdmetas, volumes):
             setting = volume.setting(_MARK_UNUSABLE if has_gone_back else _MARK)
             self.run_ok([*drbdmeta, "set-gi", setting, "--force"])
         if has_gone_back:
-            self.forget_progress()  # a person may now force this replica into use
-        return Doubt.UNCONFIRMED if any("v09" in drbdmeta for drbdmeta in drbdmetas) else Doubt.MARKED
+            self._drop(self._reached)  # a person may now force this replica into use
+        return Doubt.UNCONFIRMED if is_version_9 else Doubt.MARKED
+
+    def _defer(self) -> bool:
+        """Tell whether the root disk keeps the doubt from now on, and has no graver one."""
+        if not self._due.exists():
+            self.keep(self._due, Doubt.UNPROVEN.value)
+        return text_of(self._due) == Doubt.UNPROVEN.value
 
     def _attachment(self, status: Optional[DrbdStatus]) -> str:
         """Identify an attachment: the kernel makes a new link to the backing device for each one."""
         links = []
         for volume in () if status is None else status.volumes:
             with contextlib.suppress(OSError):  # it is being detached
-                slaves = self._top.glob(f"sys/block/drbd{volume.minor}/slaves/*")
+                slaves = self.top.glob(f"sys/block/drbd{volume.minor}/slaves/*")
                 links += [link.lstat().st_ino for link in slaves]
         return ",".join(map(str, sorted(links)))
 
@@ -193,43 +221,83 @@ class ReplicaHistory:
             self.folder.mkdir(parents=True, exist_ok=True)
             if doubt in (Doubt.UNMARKED, Doubt.UNCONFIRMED):
                 self.keep(self._due, "")
-            else:
+            elif doubt is not Doubt.UNPROVEN:
                 remove_file(self._due)
+            if doubt is Doubt.MARKED:
+                remove_file(self.unverified)
         self._examined.parent.mkdir(parents=True, exist_ok=True)
         replace_file(self._examined, text.encode(), 0o644)
 
     def compare(self, status: DrbdStatus, is_source: bool) -> None:
-        """Have DRBD compare all blocks of connected replicas; it refuses while another resync begins."""
+        """Have DRBD compare all blocks of the replicas; it refuses while another resync begins."""
+        if not status.is_connected:
+            self.drbdadm("disconnect")  # it also refuses while it tries to connect
         self.drbdadm("invalidate-remote" if is_source else "invalidate")
         self.note(status, Doubt.MARKED)
 
-    # -- the file system's progress ---------------------------------------------------------------
+    def acquit(self, status: DrbdStatus) -> None:
+        """The stamps agree. They do not show the very last writes, so a verification follows."""
+        self.keep(self.unverified, "")
+        self.note(status, Doubt.NONE)
 
-    def next_transaction(self) -> Optional[int]:
-        """Read the backing device of the first volume, which answers even while DRBD suspends writes."""
+    # -- the stamp --------------------------------------------------------------------------------
+
+    def read_stamp(self) -> Optional[Stamp]:
+        """Read the backing device, which answers even while DRBD suspends writes."""
         devices = self.drbdadm("sh-ll-dev").split()
-        return next_transaction(devices[0], self._run) if devices else None
+        return read_stamp(devices[0]) if len(devices) == 1 else None
 
-    def commits(self, status: DrbdStatus) -> Optional[int]:
-        return commits_since_mount(f"drbd{status.volumes[0].minor}", self._top)
+    def note_progress(self, stamp: Optional[Stamp], is_blind: bool) -> None:
+        text = f"{stamp} {_BLIND}" if is_blind else str(stamp)
+        if stamp is None:
+            self._drop(self._reached)
+        elif text != text_of(self._reached):
+            self.keep(self._reached, text)
 
-    def note_progress(self, number: int) -> None:
-        self.keep(self._reached, str(number))
+    @property
+    def parting(self) -> Optional[Parting]:
+        return parse_parting(text_of(self._parting))
 
-    def forget_progress(self) -> None:
-        with contextlib.suppress(OSError):
-            remove_file(self._reached)
+    def note_parting_stamp(self) -> None:
+        for volume in self._metadata()[:1]:
+            self._renew_parting(volume, self.read_stamp())
 
-    def _has_gone_back(self) -> bool:
-        known = text_of(self._reached)
-        number = self.next_transaction() if known.isdecimal() else None
-        return number is not None and is_before(number, int(known))
+    def _renew_parting(self, volume: _Metadata, stamp: Optional[Stamp]) -> bool:
+        """Tell whether `parting` is now the last state that this replica had in common with the other one."""
+        known = self.parting
+        wanted = None
+        if stamp is not None and volume.flags["consistent"] == "1":
+            wanted = Parting(volume.generation, stamp)
+        if wanted is not None and volume.parent:
+            wanted = known if known is not None and known.generation == volume.parent else None
+        elif wanted != known and self._due.exists():
+            self.keep(self._due, "")  # a resync may have given a restored replica the newest stamp
+            if text_of(self._due):
+                wanted = None
+        if wanted != known:
+            self._drop(self._parting)
+        if wanted is not None and wanted != known:
+            self.keep(self._parting, str(wanted))
+        return wanted is not None and self.parting == wanted
+
+    def is_unchanged_since(self, parting: Parting) -> bool:
+        """Tell whether this replica was neither written alone nor the target of a resync."""
+        return [volume.generation for volume in self._metadata()] == [parting.generation]
 
     # -- the generation ---------------------------------------------------------------------------
 
-    def note_parting(self) -> None:
-        """Remember the generation of an idle replica without its peer: either disk may be copied now."""
-        generations = _generations(_parse_metadata(self.drbdadm("get-gi")))
+    def _metadata(self) -> list[_Metadata]:
+        return _parse_metadata(self.drbdadm("get-gi"))
+
+    def note_parting(self, is_long: bool) -> None:
+        """Remember the generation of an idle replica without its peer: either disk may be copied now.
+
+        After a long parting or a boot, the next generation ends too. DRBD would take a snapshot that the
+        other node made in it, while alone, for the newer replica.
+        """
+        generations = _generations(self._metadata())
+        if is_long or _ANY_GENERATION in text_of(self._parted):
+            generations += f" {_ANY_GENERATION}"
         if generations:
             self.keep(self._parted, generations)
 
@@ -245,14 +313,15 @@ class ReplicaHistory:
             return False
         if not (status.is_established or wait_until(self._is_established, wait_s, 0.2)):
             return False
-        is_same = not set(parted).isdisjoint(_generations(_parse_metadata(self.drbdadm("get-gi"))).split())
+        is_same = not set(parted).isdisjoint(_generations(self._metadata()).split())
+        is_due = is_same or (_ANY_GENERATION in parted and not status.is_primary)
         try:
             self._parted.unlink()
         except OSError:  # the start and the watcher both get here, and one of them is enough
             return False
-        if is_same:
+        if is_due:
             self.reconnect()
-        return is_same
+        return is_due
 
     def _is_established(self) -> bool:
         status = self._status()
@@ -295,7 +364,8 @@ def _parse_metadata(text: str) -> list[_Metadata]:
         values = fields[_GENERATIONS:]
         for names in (_FLAGS_OF_8, _FLAGS_OF_9):
             if len(values) == len(names) and set(values) <= {"0", "1"}:
-                volumes.append(_Metadata(int(fields[0], 16) & ~1, dict(zip(names, values))))
+                generation, parent = (int(field, 16) & ~1 for field in fields[:2])
+                volumes.append(_Metadata(generation, parent, dict(zip(names, values))))
     return volumes
 
 

@@ -26,8 +26,9 @@ from opensvc_hb.linux import selinux
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.locks import lock_within, open_lock
 from opensvc_hb.linux.process.table import SYSTEM_PATH
-from opensvc_hb.linux.storage.drbd import OUTDATED, SCRATCH_RESOURCE, parse, size_record, status_argv
+from opensvc_hb.linux.storage.drbd import OUTDATED, SCRATCH_RESOURCE, parse, status_argv
 from opensvc_hb.linux.storage.drbd_devices import is_version_9
+from opensvc_hb.linux.storage.drbd_growth import size_record
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 

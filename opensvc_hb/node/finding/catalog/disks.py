@@ -116,7 +116,15 @@ ALARMS = {
             "it could not start here: {reason}; DRBD keeps trying to reach {peer}; if that lasts, see why:",
             "DRBD on {node} does not reach {peer}, so its replica of {service} may be old.",
             "{node} cannot take over.",
-            "If its log says 'Unrelated data', see docs/3-run/drbd.md. The log:",
+            "For 'Unrelated data', the older node needs hbmgr replica discard. The log:",
+        ),
+        Case(
+            "choose",
+            "neither replica has the newest data, so none is overwritten. To keep this node's data and LOSE "
+            "those of {peer}, run here:",
+            "Neither replica of {service} has the newest data.",
+            "It starts when you have chosen one.",
+            "To keep the data of {node} and LOSE those of {peer}:",
         ),
         Case(
             "disk",

@@ -1,18 +1,16 @@
 """The DRBD driver, with the output of DRBD 8.4 and 9."""
 
 import json
-from pathlib import Path
 
 import pytest
 
+from opensvc_hb.agent.replica_stamps import StampKeeper
 from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.resource import (
     ActionError,
     Holding,
     HoldingKind,
-    Occasion,
     PersonNeededError,
-    Severity,
     Status,
 )
 from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE, parse
@@ -138,7 +136,14 @@ def test_writable_device_of_drbd_9_is_held_only_in_the_role_primary(disk, tmp_pa
     assert disk.held()
 
 
-def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
+@pytest.fixture
+def no_stamps(monkeypatch):
+    """Their threads would take lines of the transcript."""
+    for name in ("note_progress", "note_parting"):
+        monkeypatch.setattr(StampKeeper, name, lambda *_: None)
+
+
+def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk, no_stamps):
     look = ReplicaCheck([disk], outdate=False)
     disk.recorder.transcript = [
         (LOOK, says()),
@@ -153,11 +158,12 @@ def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
     report = json.loads(lost[1])
     assert report.pop("connected_at") > 0
     assert report.pop("condition") == "disconnected"
+    assert report.pop("stamps") == ""
     assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_ahead": False, "is_split": False}
     assert "hbmgr replica attach web" in json.loads(absent[1])["lacks"]
 
 
-def test_replica_is_marked_outdated_only_when_disconnected(disk):
+def test_replica_is_marked_outdated_only_when_disconnected(disk, no_stamps):
     look = ReplicaCheck([disk], outdate=True)
     disk.recorder.transcript = [(LOOK, says()), SHOW]
     assert json.loads(look()[1])["lacks"] == ""
@@ -175,6 +181,7 @@ def test_replica_is_marked_outdated_only_when_disconnected(disk):
         "connected_at": None,
         "is_ahead": False,
         "condition": "outdated",
+        "stamps": "",
     }
 
 
@@ -194,7 +201,7 @@ def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
     assert json.loads(look()[1])["lacks"] == "its data here are old"
 
 
-def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_path):
+def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_path, no_stamps):
     (tmp_path / "run/opensvc/web.drbd").unlink()
     begin = ("systemctl start drbd@web.target", DONE)
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, ABSENT), (LOOK, ABSENT)]
@@ -336,45 +343,3 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
     assert 'global_filter = [ "r|^/dev/sdb$|" ]' in concern
     assert concern.prevents
     assert findings_for("/dev/drbd0") == ()
-
-
-@pytest.mark.parametrize(
-    ("record", "sectors", "warns"),
-    [
-        ("1048576\t/dev/vg0/web\nuuid:\t7B9F76B04C562D2D\n", 4096, True),
-        ("2097152\t/dev/vg0/web\nuuid:\t7B9F76B04C562D2D\n", 4096, False),
-        pytest.param("1048576\t/dev/vg0/web\n", None, False, id="detached"),
-        pytest.param(None, 4096, False, id="external metadata"),
-        pytest.param("", 4096, False, id="empty record"),
-    ],
-)
-@pytest.mark.parametrize("role", ["Primary", "Secondary"])
-def test_growth_that_drbd_has_not_recorded_is_a_warning(disk, monkeypatch, role, record, sectors, warns):
-    files = {"var/lib/drbd/drbd-minor-0.lkbd": record, "sys/block/drbd0/slaves/dm-0/size": sectors}
-    for name, content in files.items():
-        if content is not None:
-            Path(disk.top, name).parent.mkdir(parents=True)
-            Path(disk.top, name).write_text(str(content))
-    found = [
-        (finding.fix, finding.severity, finding.is_advisory)
-        for finding in _findings_of_a_round(disk, monkeypatch, role)
-    ]
-    assert found == [("drbdadm -- --assume-clean resize web", Severity.WARNING, True)] * warns
-
-
-def test_unreadable_record_of_the_size_is_unknown(disk, monkeypatch):
-    Path(disk.top, "var/lib/drbd/drbd-minor-0.lkbd").mkdir(parents=True)
-    [finding] = _findings_of_a_round(disk, monkeypatch, "Secondary")
-    assert finding.severity is Severity.UNKNOWN
-    assert "drbd-minor-0.lkbd" in finding.cause
-
-
-def _findings_of_a_round(disk, monkeypatch, role):
-    monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
-    disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk,))
-    disk.recorder.transcript = [
-        ("drbdadm dump web", (0, DUMP, "")),
-        (" ".join(module("disk._drbd_settings").units_argv("web")), (0, units(), "")),
-        (LOOK, says(role)),
-    ]
-    return list(disk.findings(Occasion.ROUND))

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent import replica_watch
+from opensvc_hb.agent.replica_care import ReplicaOrders
 from opensvc_hb.agent.replica_watch import ReplicaCheck, condition_of
 from opensvc_hb.cli.hbmgr import drbd_handler
 from opensvc_hb.cli.hbmgr.alarm_lines import alarm_lines
@@ -26,6 +27,7 @@ from opensvc_hb.daemon.watchers.reservation_watch import disks_to_watch
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.drbd import parse
+from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, YIELDED
 from opensvc_hb.node.finding.entries import make_entries
 from tests.core_builders import NOW, make_entry, only
 from tests.unit.core.cluster.replica_node import node
@@ -44,7 +46,7 @@ class Watched:
         self.is_held = False
         self.connected_at = []
         disk.context = disk.context._replace(run=self._run)
-        self._check = ReplicaCheck([disk], outdate=False, is_held=lambda: self.is_held)
+        self._check = ReplicaCheck([disk], outdate=False, orders=lambda: ReplicaOrders(self.is_held))
 
     def _run(self, argv, _limit_s):
         if argv[1] == "connect":
@@ -249,3 +251,24 @@ def test_restored_last_owner_yields_but_nobody_yields_to_a_restored_peer(is_peer
     state = node(State.STOPPED, report, table=table, is_restored=is_peer_restored)
     state = replace(state, run_time=RunTime(10, 500))
     assert bool(disks_to_watch(state, ["svc1"]).yielding) is not is_peer_restored
+
+
+@pytest.mark.parametrize(
+    ("liveness", "run_time", "word"),
+    [
+        (Liveness.ALIVE, RunTime(10, 10), "A0:stamp"),
+        (Liveness.UNKNOWN, RunTime(10, 10), NOT_READ),
+        pytest.param(Liveness.ALIVE, RunTime(10, 500), "", id="a restored node proves nothing by stamps"),
+    ],
+)
+def test_watcher_gets_the_stamp_of_a_live_peer(liveness, run_time, word):
+    table = {"svc1": make_entry(State.STARTED, replica_stamps="A0:stamp")}
+    state = node(State.STOPPED, ReplicaReported("svc1"), liveness=liveness, table=table)
+    request = json.loads(disks_to_watch(replace(state, run_time=run_time), ["svc1"]).line)
+    assert list(request["stamps"].values()) == [word]
+
+
+def test_operator_chooses_if_both_replicas_have_gone_back():
+    table = {"svc1": make_entry(State.STOPPED, file_digest=COPY_IS_OLD, replica_stamps=YIELDED)}
+    (alarm,) = alarms_of(node(State.STOPPED, report_of("Inconsistent", "Inconsistent"), table=table))
+    assert (alarm.variant, "primary --force" in alarm.command) == ("choose", True)

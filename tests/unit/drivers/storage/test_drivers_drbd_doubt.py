@@ -1,6 +1,7 @@
 """A replica that may have gone back in time is compared before it counts, and replicas are verified."""
 
 import json
+import os
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,8 +15,11 @@ from opensvc_hb.cli.hbmgr import replica_commands
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.selinux import LOAD_MODULE
+from opensvc_hb.linux.storage import drbd_doubt
 from opensvc_hb.linux.storage.drbd_doubt import Doubt
+from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, YIELDED
 from opensvc_hb.linux.storage.drbd_verification import DAY_S
+from opensvc_hb.linux.storage.log_stamp import Position, Stamp
 from tests.unit.driver_loader import module
 from tests.unit.drivers.storage import drbd_disk as drbd
 from tests.unit.drivers.storage.drbd_disk import LOST, says
@@ -36,7 +40,8 @@ READ = "dd if=/dev/drbd0 of=/dev/null bs=4096 count=1 iflag=direct"
 CRASHED_9 = "1:1:1:1:0:0:0:1:0:1:0:1"
 CLEAN_9 = "1:0:0:0:1:0:0:0:0:1:0:1"
 AHEAD = {**LOST, "peer": "Outdated"}
-QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust", "sh-ll-dev", "logdump")
+STANDALONE = says(**{**LOST, "connection": "StandAlone"})
+QUERIES = ("events2", "get-gi", "show", "apply-al", "dump", "adjust", "sh-ll-dev")
 
 
 class Node:
@@ -53,13 +58,19 @@ class Node:
             "get-gi": f"drbdsetup-84 get-gi 0\n{DRBDMETA} get-gi\n",
             "attach": f"{DRBDMETA} apply-al\n{ATTACH} --c-max-rate=1G --c-min-rate=10M\n",
         }
-        self.dump = self.journal = ""
+        self.dump = ""
+        self.parent = 0
+        self.stamp = None
         self.modules = (0, "", "")
-        self.may_yield = self.is_held = False
+        self.may_yield = self.is_held = self.is_off = False
+        self.peer_word = ""
         self._changes = []
         self._links = 0
         disk.context = disk.context._replace(run=self._run)
-        self._check = ReplicaCheck([disk], False, lambda: self.is_held, lambda: self.may_yield)
+        self._check = ReplicaCheck([disk], False, self._orders)
+
+    def _orders(self):
+        return replica_care.ReplicaOrders(self.is_held, self.is_off, self.may_yield, self.peer_word)
 
     def _run(self, argv, _limit_s):
         line = " ".join(argv)
@@ -75,10 +86,9 @@ class Node:
         if "adjust" in argv and self.answer is ABSENT:
             self.attach_by_hand(says(disk="Consistent", **LOST))
         outputs = {
-            "get-gi": f"{self.generation:016X}{':0000000000000000' * 3}:{self.flags}\n",
+            "get-gi": f"{self.generation:016X}:{self.parent:016X}{':0000000000000000' * 2}:{self.flags}\n",
             "dump": self.dump,
             "sh-ll-dev": "/dev/sdb\n",
-            "logdump": self.journal,
         }
         return CommandResult(tuple(argv), 0, "".join(outputs.get(word, "") for word in argv), "")
 
@@ -101,10 +111,11 @@ class Node:
         for _ in range(seconds):
             self.now += 1
             report = json.loads(self._check()[1])
+            care = self._check._cares[0]
+            for thread in (care.stamps.thread, care.growth_thread):
+                if thread.is_alive():
+                    thread.join()
         return report
-
-    def wait_for_note(self):
-        self._check._cares[0].progress.thread.join()
 
     def changes(self):
         changes, self._changes = self._changes, []
@@ -120,6 +131,7 @@ disk = drbd.disk
 @pytest.fixture
 def node(disk, monkeypatch):
     made = Node(disk)
+    monkeypatch.setattr(drbd_doubt, "read_stamp", lambda _device: made.stamp)
     monkeypatch.setattr(replica_watch, "boottime", lambda: made.now)
     monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
     monkeypatch.setattr(module("disk.drbd"), "CONNECT_WAIT_S", 0.01)
@@ -155,42 +167,220 @@ def test_replica_that_was_in_use_is_marked_before_it_is_attached(node, flags):
     assert node.changes() == [MARK]
 
 
-def test_clean_reboot_costs_no_comparison(node):
+def test_clean_reboot_costs_no_comparison_and_ends_the_generation_of_the_lone_primary(node):
     assert node.boot(CLEAN) is Doubt.NONE
     node.generation += 16
     assert node.poll(says(peer_role="Primary"))["lacks"] == ""
-    assert node.changes() == []
+    assert node.changes() == RECONNECT
+    node.poll(says(disk="Outdated", **LOST), 3)
+    node.generation += 16
+    node.poll(says(peer_role="Primary"), 3)
+    assert node.changes() == [], "a reconnection of our own causes no further one"
 
 
-def journal(last, end="No magic number at block 9: end of journal."):
-    commit = f"Found expected sequence {last}, type 2 (commit block) at block 8"
-    return f"Journal starts at block 1, transaction 2\n{commit}\n{end}\n"
+def at(transaction):
+    return Stamp("0000abcd", (Position(transaction - 1, transaction),))
+
+
+def word(transaction, generation=0xA0):
+    return f"{generation:X}:{at(transaction)}"
+
+
+def lose_power(node, found=150, noted=140, flags="1:1:0:1:0:0:0"):
+    """Return the doubt after the boot of a node whose daemon has last noted that transaction."""
+    node.attach_by_hand(says(peer_role="Primary"))
+    node.stamp = at(noted)
+    node.poll(says(peer_role="Primary"), 11)
+    node.stamp = at(found)
+    doubt = node.boot(flags)
+    node.poll(says(disk="Consistent", **LOST))
+    node.marks = node.changes()
+    return doubt
 
 
 @pytest.mark.parametrize(
-    ("found", "later_answer", "is_unusable"),
+    ("found", "doubt", "setting"),
+    [(139, Doubt.MARKED, "::::0:0:0:0:1:0:0"), (140, Doubt.UNPROVEN, "::::::0:0:::0")],
+)
+def test_replica_behind_its_nodes_note_is_marked_as_unusable(node, found, doubt, setting):
+    assert lose_power(node, found) is doubt
+    assert node.marks == [f"{DRBDMETA} set-gi {setting} --force"]
+
+
+def test_disk_that_loses_its_newest_writes_has_not_gone_back(node):
+    node.attach_by_hand(says("Primary"))
+    for transaction in (100, 200):
+        node.stamp = at(transaction)
+        node.poll(says("Primary"), 5)
+    node.stamp = at(190)
+    assert node.boot("1:1:1:1:0:0:0") is Doubt.UNPROVEN
+
+
+@pytest.mark.parametrize("peers", [149, 150, 151])
+def test_stamps_that_agree_end_the_doubt_and_a_slow_verification_follows(node, peers):
+    lose_power(node)
+    node.generation += 16
+    node.peer_word = NOT_READ
+    report = node.poll(says(peer_role="Primary"), 30)
+    assert (report["stamps"], node.changes()) == (word(150), [])
+    assert "stamps" in report["lacks"]
+    node.peer_word = word(peers)
+    assert node.poll(says(peer_role="Primary"))["lacks"] == ""
+    assert node.changes() == RECONNECT
+    node.poll(says(peer_role="Primary"), 62)
+    assert "drbdsetup verify 0 --start=0" in node.changes()
+    node.poll(says(peer_role="Primary"))
+    assert not node.disk.history.unverified.exists()
+
+
+@pytest.mark.parametrize(
+    ("peer_word", "seconds"),
     [
-        pytest.param(journal(120), says("Primary"), True, id="restored"),
-        pytest.param("Journal starts at block 0, transaction 121\n", says(), True, id="restored and clean"),
-        pytest.param(journal(139), says("Primary"), False, id="one transaction is no proof"),
-        pytest.param(journal(150), says("Primary"), False, id="power cut"),
-        pytest.param(journal(120, end=""), says("Primary"), False, id="truncated output"),
-        pytest.param(journal(120), says(peer_role="Primary"), False, id="the peer has written since"),
+        pytest.param(word(152), 1, id="restored"),
+        pytest.param(word(148), 1, id="the primary was restored, and has started alone"),
+        pytest.param(word(150, 0xC0), 1, id="another generation"),
+        pytest.param(word(150).replace("abcd", "dcba"), 1, id="another file system"),
+        pytest.param("", 1, id="an older release"),
+        pytest.param(NOT_READ, 61, id="no word"),
     ],
 )
-def test_replica_behind_the_owners_note_is_marked_as_unusable(node, found, later_answer, is_unusable):
+def test_all_blocks_are_compared_unless_the_stamps_agree(node, peer_word, seconds):
+    lose_power(node)
+    node.generation += 16
+    node.peer_word = peer_word
+    assert node.poll(says(peer_role="Primary"), seconds)["lacks"]
+    assert node.changes() == ["drbdadm invalidate web"]
+    assert node.poll(says(disk="Inconsistent", replication="SyncTarget", **ALL_MARKED))["stamps"] == YIELDED
+
+
+def test_second_power_cut_keeps_the_proof_only_if_no_resync_has_renewed_the_stamp(node):
+    lose_power(node)
+    assert node.boot(CLEAN) is Doubt.UNPROVEN
+    node.generation += 16
+    node.stamp = at(900)
+    assert node.boot(CLEAN) is Doubt.MARKED
+
+
+def test_doubt_that_a_full_root_disk_cannot_keep_is_marked_on_the_replica(node, monkeypatch):
+    lose_power(node)
+    node.peer_word = word(150)
+    node.poll(says())
+    monkeypatch.setattr(drbd_doubt.ReplicaHistory, "keep", lambda *_: None)
+    assert node.boot("1:1:0:1:0:0:0") is Doubt.MARKED
+
+
+def test_stamp_that_stands_still_while_the_data_change_proves_nothing(node):
     node.attach_by_hand(says("Primary"))
-    info = Path(node.disk.top, "proc/fs/jbd2/drbd0-8/info")
-    info.parent.mkdir(parents=True)
-    node.journal = journal(100)
-    for commits in (10, 50):
-        info.write_text(f"{commits} transactions (9 requested), each up to 2048 blocks\n")
-        node.poll(says("Primary"), 5)
-        node.wait_for_note()
-    node.poll(later_answer)
-    node.journal = found
-    node.boot("1:1:1:1:0:0:0")
-    assert node.changes() == [f"{DRBDMETA} set-gi ::::0:0:0:0:1:0:0 --force" if is_unusable else MARK]
+    node.stamp = at(100)
+    for written in range(15):
+        status, text, error = says("Primary")
+        node.poll((status, text.replace("read:0", f"written:{written}"), error), 5)
+    assert node.boot("1:1:1:1:0:0:0") is Doubt.MARKED
+
+
+@pytest.mark.parametrize(("parent", "doubt"), [(0xA0, Doubt.UNPROVEN), (0x90, Doubt.MARKED)])
+def test_survivor_tells_its_stamp_of_the_parting_also_after_its_own_power_cut(node, parent, doubt):
+    node.attach_by_hand(says("Primary"))
+    node.stamp = at(150)
+    node.poll(says("Primary"))
+    assert node.poll(says("Primary", **LOST))["stamps"] == word(150)
+    node.generation, node.parent, node.stamp = 0xB0, parent, at(900)
+    assert node.poll(says("Primary", **AHEAD), 9)["stamps"] == word(150)
+    assert node.boot("1:1:1:0:0:1:0") is doubt
+
+
+@pytest.mark.parametrize(
+    ("peers", "may_yield", "may_start", "changes"),
+    [
+        pytest.param(160, False, False, ["drbdadm invalidate web"], id="the last owner was restored"),
+        pytest.param(151, True, False, [], id="only the peer has the last write"),
+        pytest.param(150, True, True, [], id="equal"),
+        pytest.param(149, True, True, [], id="only this node has the last write"),
+        pytest.param(120, True, False, [], id="the peer was restored"),
+    ],
+)
+def test_stamps_choose_the_replica_after_both_lose_power(node, peers, may_yield, may_start, changes):
+    lose_power(node)
+    node.peer_word = word(peers)
+    node.may_yield = may_yield
+    assert (node.poll(says())["lacks"] == "", node.changes()) == (may_start, changes)
+
+
+def test_source_of_a_whole_comparison_needs_no_second_one(node):
+    lose_power(node)
+    node.peer_word = YIELDED
+    node.poll(says(peer="Inconsistent", replication="SyncSource", **ALL_MARKED))
+    assert (node.poll(says())["lacks"], node.changes()) == ("", [])
+
+
+def test_good_replica_of_a_service_that_is_off_stays_apart_from_an_older_one(node):
+    node.attach_by_hand(says())
+    node.stamp = at(150)
+    node.is_off = True
+    node.peer_word = NOT_READ
+    node.poll(says(**LOST))
+    assert node.changes() == ["drbdadm disconnect web"]
+    node.peer_word = word(120)
+    node.poll(STANDALONE, 10)
+    assert node.changes() == []
+    node.peer_word = YIELDED
+    node.poll(STANDALONE, 4)
+    assert node.changes() == ["drbdadm connect web"]
+
+
+def test_older_replica_that_drbdadm_has_attached_yields_before_it_connects(node):
+    node.boot(CLEAN)
+    node.stamp = at(120)
+    node.is_off = True
+    node.peer_word = word(150)
+    node.attach_by_hand(says(disk="Consistent", **LOST))
+    node.poll(says(disk="Consistent", **LOST))
+    assert node.changes() == ["drbdadm disconnect web", "drbdadm invalidate web"]
+
+
+@pytest.mark.parametrize(
+    ("record", "magic", "is_recorded"),
+    [
+        ("4096\t/dev/vg0/web\nuuid:\t7B9F76B04C562D2D\n", b"\x83\x74\x02\x6c", True),
+        pytest.param("4096\t/dev/vg0/web\n", bytes(4), False, id="the kernel has not moved the metadata"),
+        pytest.param("8192\t/dev/vg0/web\n", b"\x83\x74\x02\x6c", False, id="recorded"),
+        pytest.param("", b"\x83\x74\x02\x6c", False, id="external metadata"),
+    ],
+)
+def test_new_place_of_the_metadata_is_recorded(node, monkeypatch, record, magic, is_recorded):
+    monkeypatch.setattr(os, "O_DIRECT", 0)  # the tests' folder may be in memory
+    files = {
+        "var/lib/drbd/drbd-minor-0.lkbd": record.encode(),
+        "sys/block/drbd0/slaves/dm-0/size": b"16",
+        "dev/dm-0": (bytes(4096 + 60) + magic).ljust(8192),
+    }
+    for name, content in files.items():
+        Path(node.disk.top, name).parent.mkdir(parents=True, exist_ok=True)
+        Path(node.disk.top, name).write_bytes(content)
+    node.poll(says())
+    assert node.changes() == ["drbdsetup check-resize 0"] * is_recorded
+
+
+def discard(node, peer_state, obstacle, has_consent=True):
+    instances = {"n1": {"state": peer_state}, "n2": {"state": "STOPPED"}}
+    service = {"service": "shop", "instances": instances, "cannot_start": {"n1": obstacle, "n2": ""}}
+    status = {"node": "n2", "peers": {"n1": {"liveness": "alive"}}, "services": {"shop": service}}
+    options = SimpleNamespace(format="json", name="shop", yes=has_consent)
+    replica_commands._discard(options, status, [node.disk])
+
+
+def test_unrelated_replica_is_discarded_only_with_consent_and_if_the_other_node_has_the_data(node):
+    node.attach_by_hand(STANDALONE)
+    with pytest.raises(ActionError, match="no other node is known to have the data"):
+        discard(node, "STOPPED", "its data here are old")
+    with pytest.raises(ActionError, match="if you add --yes"):
+        discard(node, "STARTED", "it runs", has_consent=False)
+    assert node.changes() == []
+    discard(node, "STARTED", "it runs")
+    assert node.changes() == ["drbdadm down web", "drbdadm create-md --force web"]
+    node.answer = says(disk="Inconsistent", replication="SyncTarget")
+    discard(node, "STARTED", "it runs")
+    assert node.changes() == []
 
 
 def test_metadata_of_unknown_form_are_not_trusted(node):
@@ -261,6 +451,7 @@ def test_start_ends_the_generation_in_which_a_clean_snapshot_may_have_been_made(
     node.boot(CLEAN)
     node.poll(says())
     node.generation = generation
+    node.answer = says("Primary")
     node.disk.start()
     node.poll(says("Primary"), 2)
     assert node.changes() == ["drbdadm primary web", *changes]
