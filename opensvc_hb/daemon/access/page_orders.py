@@ -24,14 +24,15 @@ class Button(enum.Enum):
     STANDBY = "standby"
     ONLINE = "online"
     DISMISS = "dismiss"
+    UNFREEZE = "unfreeze"  # only after the resource monitor's freeze, which guards no data
 
 
 class PageOrder(NamedTuple):
     """A button that somebody has pressed."""
 
     button: Button
-    service: str = ""  # for a switch or a retry
-    node: str = ""  # the target of a switch, or the node of a standby or of its end
+    service: str = ""  # for a switch, a retry or an unfreeze
+    node: str = ""  # the node to which a switch or a retry moves the service; or that of standby or online
     visitor: str = ""  # the browser's address, as the page states it
 
     @classmethod
@@ -44,7 +45,7 @@ class PageOrder(NamedTuple):
             names = ", ".join(button.value for button in Button)
             raise WrongInvocation(f"an order of the page names its visitor, and one of: {names}") from None
         order = cls(button, str(fields.get("service") or ""), str(fields.get("node") or ""), str(visitor))
-        if button in (Button.SWITCH, Button.RETRY) and not order.service:
+        if button in (Button.SWITCH, Button.RETRY, Button.UNFREEZE) and not order.service:
             raise WrongInvocation(f"{button.value}: the service is missing")
         if button in (Button.SWITCH, Button.STANDBY, Button.ONLINE) and not order.node:
             raise WrongInvocation(f"{button.value}: the node is missing")
@@ -52,6 +53,12 @@ class PageOrder(NamedTuple):
 
     def as_fields(self) -> dict[str, object]:
         return {**self._asdict(), "request": PAGE_REQUEST, "button": self.button.value}
+
+    @property
+    def steps(self) -> list[PageOrder]:
+        """The orders for the daemon. A retry starts nothing on a spare node, so a switch follows it."""
+        is_trial = self.button is Button.RETRY and self.node
+        return [self, self._replace(button=Button.SWITCH)] if is_trial else [self]
 
     @property
     def origin(self) -> str:
@@ -62,6 +69,8 @@ class PageOrder(NamedTuple):
         """Return the daemon's own request for this order."""
         if self.button is Button.SWITCH:
             return {"request": "command", "verb": "switch", "services": [self.service], "to": self.node}
+        if self.button is Button.UNFREEZE:
+            return {"request": "command", "verb": "unfreeze", "services": [self.service]}
         if self.button is Button.RETRY:
             # Under `takeover = ask`, a typed retry also says that a silent node is dead. No button may.
             retry = {"verb": "retry", "services": [self.service], "reason": RETRY_REASON, "consent": False}

@@ -26,10 +26,11 @@ from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.services.failed_start import has_other_node
+from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.core.storage.reservations import may_reserve_in_place, must_lock_out, runs_here
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
-from opensvc_hb.daemon.access.page_orders import PAGE_REQUEST, PageOrder
+from opensvc_hb.daemon.access.page_orders import PAGE_REQUEST, Button, PageOrder
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on, peers_with_resources
@@ -330,6 +331,10 @@ class RequestHandler:
             refusal = f"{client.name} may only read; for a page that acts: hbmgr web enable --buttons"
             raise _Refused(ExitCode.REFUSED, refusal)
         order = PageOrder.of_fields(request)
+        if order.button is Button.UNFREEZE:
+            freeze = _instance_named(self._state(), request).freeze
+            if freeze is not None and freeze.who != FROZEN_BY_MONITOR:
+                raise _Refused(ExitCode.REFUSED, f"this freeze needs a shell: hbmgr unfreeze {order.service}")
         command = order.as_command()
         _COMMANDS[str(command["request"])](self, command, replace(client, acts_for=order.origin), reply)
 

@@ -22,9 +22,11 @@ class FixKind(enum.Enum):
     """The orders that an output offers or treats specially; the value is the verb of `hbmgr`."""
 
     DISMISS = "dismiss"
+    DRILL = "drill"
     ON = "on"
     ONLINE = "online"
     RETRY = "retry"
+    SWITCH = "switch"
     UNFREEZE = "unfreeze"
 
 
@@ -40,8 +42,14 @@ class Fix(NamedTuple):
 
     @property
     def kind(self) -> Optional[FixKind]:
-        """The order, if the fix is one without options. It follows from the words, which each peer sends."""
-        return None if self.words[3:] else _KINDS.get(self.words[:2])
+        """The first order, if it has no option but `--to`. It follows from the words, which peers send."""
+        is_plain = self.words[3:4] in ((), ("--to",)) or self.words[3:5] == ("&&", "hbmgr")
+        return _KINDS.get(self.words[:2]) if is_plain else None
+
+    @property
+    def to(self) -> str:
+        """The node that a switch names; "" if it names none."""
+        return self.words[-1] if self.words[3:4] == ("--to",) else ""
 
     @property
     def target(self) -> str:

@@ -53,6 +53,7 @@ def test_finding_of_another_release_is_shown_in_its_own_words():
         ("hbmgr retry web", FixKind.RETRY, "web"),
         ("hbmgr dismiss", FixKind.DISMISS, ""),
         ("hbmgr retry web && ls", None, ""),
+        ("hbmgr retry web && hbmgr drill web", FixKind.RETRY, "web"),
         ("hbmgr on $SVC", None, ""),
         ("hbmgr events web", None, ""),
     ],

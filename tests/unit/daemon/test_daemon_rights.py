@@ -15,8 +15,12 @@ import pytest
 
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.events import CommandGiven, OrderGiven
+from opensvc_hb.core.model.instance import Freeze
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage
 from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
+from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.access.rights import READ_BIT, ROOT_ONLY, AccessRights, is_reader, restrict_access
 from opensvc_hb.daemon.control.answers import _COMMANDS, NAMES_MAX, RequestHandler, Sources
@@ -188,6 +192,18 @@ def test_page_order_names_the_page_and_has_no_force_and_no_consent():
     assert (retry.verb, retry.force, retry.gives_consent) == (Verb.RETRY, False, False)
     assert standby.order.stage is Stage.ENTERING
     assert switch.who == retry.who == standby.order.who == "the web page (192.0.2.7)"
+
+
+@pytest.mark.parametrize(
+    ("who", "verbs"), [(FROZEN_BY_MONITOR, [Verb.UNFREEZE]), (BY_SPLIT_BRAIN, []), ("root", [])]
+)
+def test_page_may_end_only_the_freeze_of_the_resource_monitor(who, verbs):
+    frozen = replace(make_instance(State.FROZEN_STOP, "svc1"), freeze=Freeze(who, "", ""))
+    sources = Sources(lambda: make_node(make_config(), [frozen]), dict, None, None, lambda: NOW, None)
+    requests = []
+    handler = RequestHandler(SimpleNamespace(put=requests.append), sources, PAGE_RIGHTS)
+    handler.handle({**PAGE_ORDER, "button": "unfreeze"}, PAGE_WITH_BUTTONS, [].append)
+    assert [request.event.verb for request in requests] == verbs
 
 
 def test_command_records_calling_user_and_sanitized_reason():

@@ -6,14 +6,15 @@ A button is only an offer. The daemon judges the order as it judges a typed one,
 from __future__ import annotations
 
 from html import escape
-from typing import NamedTuple, Sequence
+from itertools import product
+from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.admin.services.move_outcome import move_warnings
 from opensvc_hb.daemon.access.page_orders import Button, PageOrder
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.entries import Entry
-from opensvc_hb.node.finding.record import FixKind
+from opensvc_hb.node.finding.record import Finding, Fix, FixKind
 from opensvc_hb.node.findings import awaits_retry, entries_of
 from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
 
@@ -32,13 +33,35 @@ class Preview(NamedTuple):
 def cell_button(status: NodeStatus, name: str, node: str) -> str:
     """Return the HTML of the button for a service on a node; "" if there is nothing to order."""
     service = status["services"][name]
-    states = states_of(service)
-    if states.get(node) in _FAILED_STATES or awaits_retry(service, node):
-        return _button("Retry", Button.RETRY, name)
-    is_spare = states.get(node) == "STOPPED" and node not in status.get("standby", ())
-    if is_spare and "STARTED" in states.values():
-        return _button("Switch here", Button.SWITCH, name, node)
-    return ""
+    if states_of(service).get(node) in _FAILED_STATES or awaits_retry(service, node):
+        return _retry_button(status, "Retry", name, node)
+    return (
+        _button(f"Switch to {short_name(status, node)}", Button.SWITCH, name, node)
+        if _can_take(status, name, node)
+        else ""
+    )
+
+
+def _can_take(status: NodeStatus, name: str, node: str, own_states: Sequence[str] = ("STOPPED",)) -> bool:
+    """Tell whether a switch could move a service to a node."""
+    states = states_of(status["services"][name]) if name in status["services"] else {}
+    return (
+        states.get(node) in own_states
+        and "STARTED" in states.values()
+        and node not in status.get("standby", ())
+    )
+
+
+def _retry_button(status: NodeStatus, label: str, name: str, failed_node: str) -> str:
+    """If a start has failed on a spare node, only a move to that node can prove the repair."""
+    needs_move = _can_take(status, name, failed_node, ("STOPPED", "START_FAILED"))
+    return _button(label, Button.RETRY, name, failed_node if needs_move else "")
+
+
+def short_name(status: NodeStatus, node: str) -> str:
+    """Return a node's name without its domain, unless only the domain tells it from another node."""
+    short_names = [name.partition(".")[0] for name in (status["node"], *status["peers"])]
+    return node.partition(".")[0] if len(set(short_names)) == len(short_names) else node
 
 
 def node_button(status: NodeStatus, node: str) -> str:
@@ -48,17 +71,35 @@ def node_button(status: NodeStatus, node: str) -> str:
 
 
 def alarm_buttons(status: NodeStatus, entry: Entry) -> str:
-    """Return the buttons that do what an alarm advises. Only its own daemon can dismiss a node's alarm."""
-    buttons = []
-    for finding in entry.findings:
-        if finding.fix_kind is FixKind.RETRY:
-            buttons.append(_button(f"Retry {finding.service}", Button.RETRY, finding.service))
-    for node in _nodes_to_dismiss(entry):
-        if node == status["node"]:
-            buttons.append(_button("Dismiss", Button.DISMISS))
-        else:
-            buttons.append(page_link(status, node, f"Dismiss it on the page of {node}"))
+    """Return the buttons that do what the findings of an alarm advise."""
+    buttons = [button for finding in entry.findings for button in _remedy_buttons(status, finding)]
     return "".join(dict.fromkeys(buttons))
+
+
+def _remedy_buttons(status: NodeStatus, finding: Finding) -> Iterator[str]:
+    fix = finding.fix or Fix()
+    node = fix.node or finding.node
+    if fix.kind is FixKind.RETRY:
+        yield _retry_button(status, f"Retry {fix.target}", fix.target, node)
+    elif fix.kind is FixKind.ONLINE:
+        yield _button(f"Bring {fix.target or node} online", Button.ONLINE, node=fix.target or node)
+    elif fix.kind in (FixKind.SWITCH, FixKind.DRILL):
+        for name, spare in product(
+            fix.target.split(","), [fix.to] if fix.to else [status["node"], *status["peers"]]
+        ):
+            if _can_take(status, name, spare):
+                yield _button(f"Switch {name} to {spare}", Button.SWITCH, name, spare)
+    elif fix.kind is FixKind.DISMISS:
+        yield _local_button(status, "Dismiss", Button.DISMISS, "", node)
+    elif fix.kind is FixKind.UNFREEZE and finding.id == "frozen-by-monitor":
+        yield _local_button(status, "Unfreeze", Button.UNFREEZE, fix.target, node)
+
+
+def _local_button(status: NodeStatus, verb: str, button: Button, service: str, node: str) -> str:
+    """Return the button for an order that only one node's daemon can obey, or a link to that node's page."""
+    if node == status["node"]:
+        return _button(f"{verb} {service}".rstrip(), button, service)
+    return page_link(status, node, f"{verb} {service or 'it'} on the page of {node}")
 
 
 def page_link(status: NodeStatus, node: str, label: str) -> str:
@@ -143,17 +184,32 @@ def _standby_preview(status: NodeStatus, order: PageOrder) -> Preview:
 def _online_preview(_status: NodeStatus, order: PageOrder) -> Preview:
     effects = [
         f"{order.node} can run services again, and starts those that wait for it.",
-        "A running service moves there only if its own settings ask for that, as failback does.",
+        "A running service moves only if its own settings ask for that, as failback does.",
     ]
     return Preview(f"Bring {order.node} online?", "Online", effects)
 
 
-def _retry_preview(_status: NodeStatus, order: PageOrder) -> Preview:
+def _retry_preview(status: NodeStatus, order: PageOrder) -> Preview:
+    if order.node:
+        name = order.service
+        move = _switch_preview(status, order)
+        effects = [f"Only a start on {order.node} can prove the repair, so this retry moves {name}."]
+        effects += [*move.effects, f"If the start fails again, {name} goes back."]
+        return Preview(f"Retry {name} on {order.node}?", "Retry and switch", effects, move.warnings)
     effects = [
         f"The cluster forgets the failures of {order.service}, and tries the failed start or stop again.",
         "If the cause is not repaired, it will fail again.",
     ]
     return Preview(f"Retry {order.service}?", "Retry", effects)
+
+
+def _unfreeze_preview(status: NodeStatus, order: PageOrder) -> Preview:
+    node = status["node"]
+    effects = [
+        f"{node} may run {order.service} again, and starts it now if it runs on no other node.",
+        "This does not test the repair. A switch does.",
+    ]
+    return Preview(f"Unfreeze {order.service} on {node}?", "Unfreeze", effects)
 
 
 def _dismiss_preview(status: NodeStatus, _order: PageOrder) -> Preview:
@@ -169,5 +225,6 @@ _PREVIEWS = {
     Button.STANDBY: _standby_preview,
     Button.ONLINE: _online_preview,
     Button.RETRY: _retry_preview,
+    Button.UNFREEZE: _unfreeze_preview,
     Button.DISMISS: _dismiss_preview,
 }

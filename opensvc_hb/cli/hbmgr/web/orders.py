@@ -28,7 +28,7 @@ from opensvc_hb.parsing.printable import escape_document, sanitize
 RUNNING_MAX = 8  # the unit limits the threads
 KEPT_MAX = 100
 _MOVES = (Button.SWITCH, Button.STANDBY)
-_UNKNOWN_TEXT = "The result is not known here: see the state on the page, or hbmgr events"
+_UNKNOWN_TEXT = "The result is not known: see the state on the page, or hbmgr events"
 
 
 @dataclass
@@ -57,9 +57,10 @@ class Orders:
     def _give(self, fields: Mapping[str, object], visitor: str) -> Mapping[str, object]:
         order = PageOrder.of_fields({**fields, "visitor": visitor})
         status = query_status(self._root)  # a daemon that is down or starts gets no order
-        if order.button in _MOVES:
+        button = order.steps[-1].button
+        if button in _MOVES:
             require_current_daemon(self._root, status)
-        given = _GivenOrder(order, MoveTrial(self._root, status) if order.button is Button.SWITCH else None)
+        given = _GivenOrder(order, MoveTrial(self._root, status) if button is Button.SWITCH else None)
         ticket = secrets.token_hex(8)
         with self._lock:
             ended = [key for key, each in self._given.items() if each.result.done()]
@@ -75,17 +76,21 @@ class Orders:
         is_done = False
         lines = [_UNKNOWN_TEXT]
         try:
-            answer = query_daemon(self._root, given.order.as_fields(), COMMAND_LIMIT_S)
+            for step in given.order.steps:
+                answer = query_daemon(self._root, step.as_fields(), COMMAND_LIMIT_S)
+                if not answer.get("ok"):
+                    break
             is_done = bool(answer.get("ok"))
             lines = [str(answer.get("text") or answer.get("error") or "Done.")]
             if is_done and given.trial is not None:
                 exit_code, failures = given.trial.watch(_services_of(given.order))
                 is_done = exit_code is ExitCode.DONE
                 lines += failures
-            if not is_done and given.order.button in _MOVES:
+            if not is_done and step.button in _MOVES:
                 with contextlib.suppress(HbError):  # the answer itself is known
                     lines += failed_start_lines(lambda: query_status(self._root), _services_of(given.order))
         except HbError as error:
+            is_done = False
             lines.insert(0, str(error))
         finally:
             given.result.set_result({"has_ended": True, "ok": is_done, "text": sanitize("\n".join(lines))})

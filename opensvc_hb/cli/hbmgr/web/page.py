@@ -13,7 +13,7 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button, page_link
+from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button, page_link, short_name
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.reporting.history import History, Outage, OutageKind, group_by_event, last_outages
@@ -88,12 +88,6 @@ def _template_fields(document: NodeStatus, nodes: Sequence[str], now_s: float) -
     return defaultdict(str, node=escape(node), now=now, others="".join(links))
 
 
-def _short_name(document: NodeStatus, node: str) -> str:
-    """Return a node's name without its domain, unless only the domain tells it from another node."""
-    short_names = [name.partition(".")[0] for name in (document["node"], *document["peers"])]
-    return node.partition(".")[0] if len(set(short_names)) == len(short_names) else node
-
-
 def _colour(level: str, conditions: Mapping[str, str]) -> str:
     """Return the verdict's CSS class. Red is kept for a service that its users miss, or that is in danger."""
     if level == WELL:
@@ -114,7 +108,7 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
         return f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
     for node, peer in document["peers"].items():
         if peer["liveness"] != "alive" and node not in document.get("standby", ()):
-            return f"{_short_name(document, node)} is {peer_text(peer['liveness'])}"
+            return f"{short_name(document, node)} is {peer_text(peer['liveness'])}"
     findings = list(map(decode_status, findings_of(document)))
     if findings and not any(finding.is_alarm or finding.prevents for finding in findings):
         return caveat_text(findings).capitalize()
@@ -129,7 +123,7 @@ def _node_heading(document: NodeStatus, node: str, has_buttons: bool) -> str:
         css = "warn"
     service_count = sum(node in runs_on(service) for service in document["services"].values())
     text = state if css else f"up, runs {service_count}"
-    label = f"<span>{escape(_short_name(document, node))}<small>{escape(text)}</small></span>"
+    label = f"<span>{escape(short_name(document, node))}<small>{escape(text)}</small></span>"
     return f'<div class="node {css}">{label}{node_button(document, node) if has_buttons else ""}</div>'
 
 

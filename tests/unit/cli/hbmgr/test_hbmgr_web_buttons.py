@@ -2,12 +2,13 @@
 
 import re
 import threading
+from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.admin.services import move_trial
 from opensvc_hb.cli.hbmgr.web import orders
-from opensvc_hb.cli.hbmgr.web.buttons import preview_of
+from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, preview_of
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.daemon.access.page_orders import Button, PageOrder
@@ -52,11 +53,37 @@ def test_silent_node_gets_no_switch_and_its_standby_has_a_warning(cluster):
     assert "n2 may not be able" in preview_of(status, PageOrder(Button.STANDBY, node="n1")).warnings[0]
 
 
-def test_failed_start_gets_the_button_retry(cluster):
+def test_retry_of_a_failed_start_on_the_spare_offers_the_move_that_proves_the_repair(cluster):
     cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.command("n1", "web", Verb.SWITCH)
     cluster.world.run(10)
-    assert "retry web" in buttons_of(cluster.status("n1"))
+    status = cluster.status("n1")
+    assert buttons_of(status) == {"retry web n2", "standby n1", "standby n2"}
+    order = PageOrder(Button.RETRY, "web", "n2")
+    assert preview_of(status, order).effects[0].startswith("Only a start on n2 can prove the repair")
+    assert [step.as_command()["verb"] for step in order.steps] == ["retry", "switch"]
+    cluster.world.kill("n1")
+    cluster.world.run(20)
+    assert "retry web" in buttons_of(cluster.status("n2"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "node", "words", "shown"),
+    [
+        ("frozen-by-monitor", "n1", "unfreeze web", 'data-button="unfreeze" data-service="web"'),
+        ("frozen-by-monitor", "n2", "unfreeze web", "Unfreeze web on the page of n2"),
+        ("frozen-after-split-brain", "n1", "unfreeze web", ""),
+        ("start-failed-earlier", "n2", "drill web", "Switch web to n2"),
+        ("start-failed-earlier", "n2", "switch web --to n2", "Switch web to n2"),
+        ("start-failed-earlier", "n2", "switch web --force", ""),
+        ("service-rule", "n2", "online", 'data-button="online" data-service="" data-node="n2"'),
+    ],
+)
+def test_alarm_has_the_button_of_its_remedy_if_that_is_safe(cluster, kind, node, words, shown):
+    finding = Finding.of(kind, WARNING, command("hbmgr", *words.split()), service="web")._replace(node=node)
+    buttons = alarm_buttons(cluster.status("n1"), SimpleNamespace(findings=[finding]))
+    assert shown in buttons
+    assert bool(shown) == bool(buttons)
 
 
 @pytest.mark.parametrize(("node", "has_button"), [("n1", True), ("n2", False)])
