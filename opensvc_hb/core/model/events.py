@@ -209,6 +209,7 @@ class ResourcesReported(Event):
     # time of the wall clock, so only its change means something.
     copy_stamps: Optional[Mapping[str, Optional[float]]] = None
     is_copy_late: bool = False  # whether a copy of the data is missing, overdue or incomplete
+    previous_at: Optional[float] = None  # when the evaluation before this one began, if that is known
 
 
 @dataclass(frozen=True)

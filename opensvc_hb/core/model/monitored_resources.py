@@ -59,6 +59,7 @@ class WatchedResource:
     awaits_start: bool = False  # whether the resource was stopped cleanly, and no restart has ended since
     cause: Optional[Cause] = None  # why the resource is down, if that is known
     link_lost_at: Optional[float] = None  # since when the resource has no link, or its disk waits
+    changed_after: Optional[float] = None  # the time of the last probe before it went down, or came up
 
     @property
     def status_text(self) -> str:
@@ -148,6 +149,13 @@ def record_probe(
     return replace(
         resource, status=status, downs_count=downs_count, detail=detail, restarts_spent=is_spent, cause=cause
     )
+
+
+def record_change(resource: WatchedResource, status: ProbeStatus, previous_at: float) -> WatchedResource:
+    """Before a probe is recorded, note since when its result may have been true."""
+    if (resource.status in (None, ProbeStatus.UP)) != (status is ProbeStatus.UP):
+        return replace(resource, changed_after=previous_at)
+    return replace(resource, changed_after=None) if resource.status is None else resource
 
 
 def record_link(resource: WatchedResource, now: float) -> WatchedResource:

@@ -29,6 +29,7 @@ from opensvc_hb.core.model.monitored_resources import (
     clear_probes,
     forget_restart,
     new_manager_restarts,
+    record_change,
     record_link,
     record_manager_gave_up,
     record_move,
@@ -88,6 +89,7 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     reports = {report.rid: report for report in event.resources}
     records = instance.monitored
     restarted = set()
+    previous_at = max(event.previous_at or turn.now - turn.config.policies.monitor_interval_s, instance.since)
     for monitored in turn.config.services[instance.service].monitoring.resources:
         report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
         record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
@@ -98,10 +100,13 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         ):
             records = replace(records, seen_up=records.seen_up | {monitored.rid})
             turn.persist()
+        record = record_change(record, status, previous_at)
         record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
         if new_manager_restarts(record, report.manager_restarts):
             restarted.add(monitored.rid)
-        record = _count_manager_restarts(turn, instance, monitored, record, report.manager_restarts)
+        record = _count_manager_restarts(
+            turn, instance, monitored, record, report.manager_restarts, previous_at
+        )
         if monitored.is_address and _was_restored(record):
             record = replace(record, restarts=())  # each restart of the network removes a healthy address
         records = records.with_resource(record_series(record_link(record, turn.now), turn.now))
@@ -126,7 +131,12 @@ def _was_restored(record: WatchedResource) -> bool:
 
 
 def _count_manager_restarts(
-    turn: Turn, instance: Instance, resource: Monitored, record: WatchedResource, total: Optional[int]
+    turn: Turn,
+    instance: Instance,
+    resource: Monitored,
+    record: WatchedResource,
+    total: Optional[int],
+    previous_at: float,
 ) -> WatchedResource:
     """Count the restarts that a resource's own manager has made since the last probe."""
     count = new_manager_restarts(record, total)
@@ -141,7 +151,7 @@ def _count_manager_restarts(
         attempt_text = _attempt_text(resource, len(record.restarts))
         reason = _LOOP_NOTE if record.series.is_loop else ""
         # No probe may have seen it down. It has then failed at some time since the previous probe.
-        facts = Facts(part=resource.rid, after=REVIVED, seconds=turn.config.policies.monitor_interval_s)
+        facts = Facts(part=resource.rid, after=REVIVED, seconds=round(turn.now - previous_at, 3))
         facts = NO_FACTS if record.status is ProbeStatus.DOWN else facts
         turn.journal(instance.service, "monitor", f"{text}: restart {attempt_text}", reason, facts=facts)
     if record.status is ProbeStatus.DOWN and record.cause is None:
@@ -151,6 +161,7 @@ def _count_manager_restarts(
     # The manager is quicker than our probes, so its count stands for the failure that they have missed.
     _probe(turn, instance)
     detail = "; ".join(filter(None, ("it has failed again, and its manager has restarted it", record.detail)))
+    record = record_change(record, ProbeStatus.DOWN, previous_at)
     return replace(record, status=ProbeStatus.DOWN, downs_count=2, detail=detail, cause=Cause.RESTARTING)
 
 
@@ -387,7 +398,9 @@ def _journal(
         ("moves", f"{move_count} of {monitor_config.moves_max} in {monitor_config.move_window_s:g} s"),
         *decision_inputs(turn, instance),
     )
-    journal_facts = Facts(part=resource.rid, after=new_status.value)
+    changed_after = resource_state.changed_after
+    unseen_s = None if changed_after is None else round(turn.now - changed_after, 3)
+    journal_facts = Facts(part=resource.rid, after=new_status.value, seconds=unseen_s)
     turn.journal(instance.service, kind, text, rule.sentence, rule.id, rule_inputs, journal_facts)
 
 

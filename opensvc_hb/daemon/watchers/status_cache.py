@@ -203,11 +203,14 @@ class StatusCache(Worker):
         if self._probe_errors.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
+        previous = self._statuses.get(answer.svcname)
         self._statuses[answer.svcname] = cached_doc
         if cached_doc.holds is not None:
             self.on_holdings(answer.svcname, cached_doc.holds)
         self._is_snapshot_stale = True
-        self._pending_reports.append(cached_doc.report)
+        self._pending_reports.append(
+            replace(cached_doc.report, previous_at=previous.began_at if previous else None)
+        )
 
     def _read_answer(self, svcname: str, text: str, began_at: float) -> _CachedStatus:
         name = self._name_by_svcname[svcname]

@@ -1,6 +1,6 @@
 """A server that answers with its pid, until a client tells it to hang or to serve only that client.
 
-Arguments: its port on loopback, and the seconds between its listen and its first accept.
+Arguments: its port, the seconds between its listen and its first accept, and an address other than loopback.
 """
 
 import os
@@ -10,8 +10,8 @@ import sys
 import time
 
 
-def serve(port: int, start_s: float) -> None:
-    listener = socket.create_server(("127.0.0.1", port))
+def serve(port: int, start_s: float, host: str = "127.0.0.1") -> None:
+    listener = socket.create_server((host, port))
     time.sleep(start_s)
     while True:
         with listener.accept()[0] as connection:
@@ -25,4 +25,4 @@ def serve(port: int, start_s: float) -> None:
 
 
 if __name__ == "__main__":
-    serve(int(sys.argv[1]), float(sys.argv[2]))
+    serve(int(sys.argv[1]), float(sys.argv[2]), *sys.argv[3:])
