@@ -12,7 +12,7 @@ MONITOR = "monitor"  # the action is skipped: the daemon's resource monitor deci
 REFUSED = "refused"
 
 MEANINGS = {
-    ORDER: "start stop restart switch takeover move giveback shutdown freeze thaw",
+    ORDER: "start stop restart switch takeover move giveback clear shutdown freeze thaw",
     WHEN_OFF: "delete deploy provision purge unprovision",
     WHEN_IDLE: "boot",
     MONITOR: "resource_monitor toc",

@@ -15,8 +15,6 @@ STARTED = os.path.dirname(SOCKET) + "/%s.started"
 """The daemon's flag of a service that runs here: see `linux/tracking/started_flag.py`."""
 IDLE = ("STOPPED", "FROZEN_STOP")
 PROTOCOL = 1
-USAGE = 2
-"""The code with which the daemon answers an unknown request."""
 NO_SUCH_SERVICE = 3
 STARTS_UP = 8
 """The code with which the daemon answers while it starts."""
@@ -42,10 +40,6 @@ class DaemonSlow(DaemonError):
     """The daemon did not answer in time, and may still carry out the request."""
 
 
-class UnknownVerb(DaemonError):
-    """This release of the daemon has no such verb."""
-
-
 class Daemon(object):
     """The daemon of this node, asked once for all the services that this process looks at."""
 
@@ -56,6 +50,8 @@ class Daemon(object):
 
     def ask(self, request, wait_s):
         """Return the answer to one request; raise DaemonError when there is none."""
+        if os.environ.get("SUDO_USER", "root") != "root":
+            request = dict(request, who=os.environ["SUDO_USER"])
         deadline = time.time() + wait_s
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -107,8 +103,7 @@ class Daemon(object):
         reply = self.ask(request, ORDER_S)
         self.asked_at = None
         if not reply.get("ok"):
-            error_class = UnknownVerb if reply.get("code") == USAGE else DaemonError
-            raise error_class(reply.get("error") or reply.get("text") or "refused by the heartbeat daemon")
+            raise DaemonError(reply.get("error") or reply.get("text") or "refused by the heartbeat daemon")
         return reply.get("text") or ""
 
 

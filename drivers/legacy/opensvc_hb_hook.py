@@ -18,10 +18,10 @@ CALLER = "OPENSVC_HB_CALLER"
 """Set in the environment of the commands that our daemon runs."""
 GROUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hb")
 BY_ITSELF = ".by-itself"
-"""Suffix for the name of a node's frozen flag: the agent froze the node, not a person."""
-ALONE = ("init", "orchestrator_auto_grace", "merge_node_frozen")
-"""Where the agent's daemon freezes its node: another one is missing after an upgrade or 90 s after a start, or was
-frozen meanwhile. Whether a service may start then the heartbeat judges by its own rules."""
+"""Suffix for the name of a frozen flag: the agent froze the node or the service, not a person."""
+ALONE = ("init", "orchestrator_auto_grace", "merge_node_frozen", "init_new_service", "install_svc_conf_from_data")
+"""Where the agent freezes a new service, or its node: another one is missing after an upgrade or 90 s after a
+start, or was frozen meanwhile. Whether a service may start then the heartbeat judges by its own rules."""
 WATCH_INTERVAL_S = 2
 """How often `om mon --watch` is drawn. By itself it waits for the agent's events, and our daemon's end is none."""
 
@@ -121,29 +121,33 @@ def with_permission(module):
 
 
 def with_reasons(module):
-    """Patch `core.freezer`: leave a mark when the agent's daemon, not a person, freezes the node.
+    """Patch `core.freezer`: leave a mark when the agent, not a person, freezes the node or a service.
 
     A thaw also ends the standby that a drain began.
     """
-    freeze = module.Freezer.node_freeze
     thaw = module.Freezer.node_thaw
 
-    def node_freeze(self):
-        flag_path = self.node_flag + BY_ITSELF
-        try:
-            if sys._getframe(1).f_code.co_name not in ALONE:
-                os.unlink(flag_path)
-            elif not os.path.exists(self.node_flag):
-                open(flag_path, "w").close()
-        except OSError:  # the mark is missing or unwritable, so the freeze counts as an operator's
-            pass
-        return freeze(self)
+    def with_mark(freeze, flag_name):
+        def marking_freeze(self):
+            flag_path = getattr(self, flag_name)
+            try:
+                if sys._getframe(1).f_code.co_name not in ALONE:
+                    os.unlink(flag_path + BY_ITSELF)
+                elif not os.path.exists(flag_path):
+                    os.makedirs(os.path.dirname(flag_path), exist_ok=True)
+                    open(flag_path + BY_ITSELF, "w").close()
+            except OSError:  # the mark is missing or unwritable, so the freeze counts as an operator's
+                pass
+            return freeze(self)
+
+        return marking_freeze
 
     def node_thaw(self):
         thaw(self)
         refuses("thaw", "order_node", "online")
 
-    module.Freezer.node_freeze = node_freeze
+    module.Freezer.freeze = with_mark(module.Freezer.freeze, "flag")
+    module.Freezer.node_freeze = with_mark(module.Freezer.node_freeze, "node_flag")
     module.Freezer.node_thaw = node_thaw
 
 
@@ -158,7 +162,14 @@ def with_checks(module):
             return 1
         if verb == "daemon_status":
             table_with_rows(self.options)
-        return original_action(self, verb, options)
+        status = original_action(self, verb, options)
+        if verb == "freeze" and not (status or self.options.local or self.options.server or self.options.node):
+            # The agent's daemon skips each node that it has frozen by itself, and that node would keep its mark.
+            self.freezer.node_freeze()
+            for node in self.cluster_nodes:
+                if self.daemon_node_action("freeze", {"local": True}, node=node, action_mode=False):
+                    sys.stderr.write("%s may not be frozen: run om node freeze --local there\n" % node)
+        return status
 
     def create_service(self, paths, options):
         # `deploy` and `original_create` overwrite the service's file (with an empty one if no source is given).
@@ -296,6 +307,9 @@ def on_service(service, verb, options, by_agent):
     if verb in ("start", "stop") and group_action and not any(word.startswith("--rid") for word in sys.argv):
         verb = group_action  # the agent's parser has turned `stopapp` into `stop --rid app`
         set_options.pop("rid", None)
+    if verb == "print_status":
+        with contextlib.suppress(Exception):  # the agent reports a bad file itself
+            owners_of(service)  # builds [hb#N], which drops a kept status that is outdated
     if actions.meaning_of(verb, set_options)[0] == actions.AGENT and not verb.startswith("start"):
         return by_agent()  # these must work on a bad file too
     owners = owners_of(service)

@@ -1,22 +1,24 @@
-"""How is a person's action in an OpenSVC agent carried out for a service of the heartbeat?
+"""Carries out a person's action in an OpenSVC agent for a service of the heartbeat.
 
 `opensvc_hb_actions.py` says what the action means. Runs in the agent's processes, with Python 2.6, 2.7 or 3.
 """
 
 import glob
 import os
+import subprocess
 
 import opensvc_hb_actions as actions
 import opensvc_hb_detached as detached
 from opensvc_hb_daemon import ANSWER_S, DAEMON, IDLE, NO_SUCH_SERVICE, NOT_RUNNING, ORDER_S, STARTED
-from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb, has_started_flag, is_halting, refusal
+from opensvc_hb_daemon import DaemonError, DaemonSlow, has_started_flag, is_halting, refusal
 from opensvc_hb_permission import COMMAND, PROBED_WITHIN_S, must_be_off
 
 DRAIN = "om node drain"  # the standby reason that marks a drain; `om node thaw` ends only such a standby
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
+FAILED = ("START_FAILED", "STOP_FAILED")
 BOTH_NODES = {"start": "on", "stop": "off"}
-"""Verbs that apply to the service on any node; an older daemon does not know them."""
+"""The verbs that apply to the service on any node."""
 
 
 def run_command(action, steps):
@@ -76,42 +78,42 @@ def give_order(name, action, options, log, by_agent):
             raise DaemonError("name the node: move --to NODE")
         log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else local_node)))
     elif action == "giveback":
-        log.info(DAEMON.order(action, name, reason))
+        log.info(give_back(name, reason))
+    elif action == "clear":
+        if set(states_of(name).values()).intersection(FAILED):
+            log.info(DAEMON.order("retry", name, reason))
     elif is_local and action in ("stop", "restart") and known(name).get("state") in IDLE:
         log.info("%s does not run here: nothing was done" % name)
-    elif action == "restart":
-        log.info(restart(name, reason, by_agent))
+    elif action == "restart" and set(states_of(name).values()).intersection(RUNS_HERE):
+        restart(name, reason)
     else:
-        log.info(carry_out("stop" if action == "shutdown" else action, name, is_local))
-    return action in ("freeze", "thaw", "shutdown")  # OpenSVC still handles its flag and standby resources
+        log.info(carry_out({"shutdown": "stop", "restart": "start"}.get(action, action), name, is_local))
+    return action in ("clear", "freeze", "thaw", "shutdown")  # the agent has its own flags and standby resources
 
 
-def restart(name, reason, by_agent):
-    """Stop a service and start it on the same node; `off` and `on` alone would prefer the primary node."""
-    state = known(name).get("state")
-    active_node = runs_elsewhere(name)
-    if state == "STARTED":
-        DAEMON.order("hold", name, reason)
-        try:
-            stop_status = by_agent("stop")
-        finally:
-            reply_text = DAEMON.order("on", name, reason)  # "on" starts the stopped resources on this node
-        if stop_status:
-            problem = "the stop has failed, so what had stopped was started again (%s)" % reply_text
-            raise DaemonError("%s: repair the error above, and type restart again" % problem)
-        return reply_text
-    must_freeze = active_node and state == "STOPPED"
-    if must_freeze:
-        DAEMON.order("freeze-stop", name, reason)
+def restart(name, reason):
+    """Restart a service where it runs. It stays STARTED and keeps its target, so a takeover remains possible."""
+    environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/local/bin:/usr/bin")
     try:
-        carry_out("stop", name)
-        reply_text = carry_out("start", name)
-    finally:
-        if must_freeze:
-            DAEMON.order("unfreeze", name, reason)
-    if active_node and runs_elsewhere(name) != active_node:  # a third node has started the service first
-        return DAEMON.order("switch", name, reason, to=active_node)
+        status = subprocess.call(["hbmgr", "restart", name, "--all", "--reason", reason], env=environment)
+    except OSError as error:
+        raise DaemonError("hbmgr cannot be run: %s" % error)
+    if status:
+        raise DaemonError("%s was not restarted: see hbmgr status %s" % (name, name))
+
+
+def give_back(name, reason):
+    """The daemon is content with the best node that is left. For an agent, a giveback without a move has failed."""
+    states = states_of(name)
+    reply_text = DAEMON.order("giveback", name, reason)
+    if states_of(name) == states and next(iter(states.values()), "") not in RUNS_HERE:
+        raise DaemonError(reply_text)
     return reply_text
+
+
+def states_of(name):
+    """Return a service's state on each of its nodes, the primary node first."""
+    return (DAEMON.instance_now(name) or {}).get("nodes") or {}
 
 
 def leave_node(is_drain):
@@ -155,7 +157,7 @@ def shut_down(name, reason, is_drained):
 def runs_elsewhere(name):
     """Return another node that runs a service; "" if the daemon knows none, or does not answer."""
     try:
-        nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
+        nodes = states_of(name)
     except DaemonError:
         return ""
     return next((node for node in nodes if node != os.uname()[1].lower() and nodes[node] in RUNS_HERE), "")
@@ -185,7 +187,8 @@ def carry_out(request, name, is_local=False):
     """Give the daemon the orders for start, stop, freeze or thaw; return the daemon's answer."""
     instance = known(name)
     state = str(instance.get("state"))
-    target_state = (instance.get("wish") or {}).get("word")
+    target = instance.get("wish") or {}
+    target_state = target.get("word")
     reason = "svcmgr %s" % request
     if request in ("freeze", "thaw") and target_state in ("off", "held"):
         if request == "thaw" and state in FROZEN:
@@ -194,16 +197,16 @@ def carry_out(request, name, is_local=False):
             except DaemonError:  # nothing to unfreeze: only the target state (off or held) froze the instance
                 pass
         return "%s is to be %s in the heartbeat until somebody starts it" % (name, target_state)
-    if request == "stop" and target_state != "held":
-        nodes = (DAEMON.instance_now(name) or {}).get("nodes") or {}
+    if target_state == "held":
+        hold = ": ".join(filter(None, (target.get("who"), target.get("why"))))
+        raise DaemonError("{0} is held ({1}): only hbmgr on {0} or hbmgr off {0} ends that".format(name, hold))
+    if request == "stop":
+        nodes = states_of(name)
         frozen = sorted(node for node in nodes if nodes[node] == "FROZEN_START")
         if frozen:  # the daemon would defer the order, and stop the service at the thaw
             raise DaemonError("%s is frozen on %s, and was not stopped: thaw it first" % (name, frozen[0]))
     if request in BOTH_NODES and not is_local:
-        try:
-            return DAEMON.order(BOTH_NODES[request], name, reason)
-        except UnknownVerb:
-            pass  # an older daemon: the verbs below apply to this node only
+        return DAEMON.order(BOTH_NODES[request], name, reason)
     verbs = {"stop": ["freeze-stop"], "thaw": ["unfreeze"]}.get(request, [request])
     if request == "freeze":
         verbs = ["freeze-start" if state in RUNS_HERE else "freeze-stop"]
@@ -221,7 +224,10 @@ def let_programs_wait(service):
     """Patch the [app#N] of agents 1.8 and 2.1, which skip a start or stop while a status has their lock."""
 
     def with_timeout(lock):
-        return lambda action=None: lock(action, timeout=5 if action in ("start", "stop") else 0)
+        def waiting_lock(action=None, **options):
+            return lock(action, **(dict(options, timeout=5) if action in ("start", "stop") else options))
+
+        return waiting_lock
 
     for rid, resource in getattr(service, "resources_by_id", {}).items():
         if str(rid).startswith("app#") and hasattr(resource, "lock"):  # in OpenSVC 1.5 a rid may be None

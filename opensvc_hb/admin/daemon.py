@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node import daemon_queries
@@ -55,6 +56,10 @@ def wait_for_first_reports(root: Root, name: str) -> None:
 
 def give_order(root: Root, verb: str, service: str, reason: str, **arguments: object) -> str:
     """Give the daemon an order, and wait for its end; return the daemon's words about it."""
+    target = query_service(root, service).get("wish") if verb in ("on", "off") else None
+    if target is not None and target["word"] == "held":
+        hold = ": ".join(filter(None, (target["who"], target["why"])))
+        raise Refused(f"{service} is held ({hold}): end that first, by hbmgr on {service}")
     order = {"request": "command", "verb": verb, "services": [service], "reason": reason, **arguments}
     return str(daemon_queries.query(root, order, COMMAND_LIMIT_S).get("text", ""))
 

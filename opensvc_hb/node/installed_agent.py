@@ -23,8 +23,7 @@ from opensvc_hb.parsing.values import Kind, parse_value
 
 # The directories where an agent may be installed; the first is that of the distributions' packages.
 AGENT_DIRS = ("usr/share/opensvc", "opt/opensvc")
-# The suffix of a file next to the node's flag. Our hook creates it if agent 2.1, not a person, froze the
-# node.
+# The suffix of a file next to a freeze flag. Our hook creates it if agent 2.1, not a person, set the flag.
 AUTO_SUFFIX = ".by-itself"
 AUTO_S = 5.0  # a freeze flag set within this time of our hook's is agent 2.1's, not an operator's
 CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
@@ -119,12 +118,7 @@ class InstalledAgent(NamedTuple):
     @property
     def is_node_frozen(self) -> bool:
         """Tell whether an operator froze the node; a freeze by agent 2.1 itself does not count."""
-        flag = self.node_flag
-        try:
-            flag_mtime = flag.stat().st_mtime
-            return not 0 <= flag_mtime - flag.with_name(f"{flag.name}{AUTO_SUFFIX}").stat().st_mtime < AUTO_S
-        except FileNotFoundError:
-            return flag.exists()
+        return _is_set_by_person(self.node_flag)
 
     def service_flag(self, svcname: str) -> Path:
         """Return the flag file that exists while a service is frozen."""
@@ -138,13 +132,28 @@ class InstalledAgent(NamedTuple):
 
     def is_frozen(self, svcname: str) -> bool:
         """Tell whether an operator froze the service or the node, so that the agent refuses to act."""
-        return self.service_flag(svcname).exists() or self.is_node_frozen
+        return _is_set_by_person(self.service_flag(svcname)) or self.is_node_frozen
+
+    def thaw_if_new(self, svcname: str) -> None:
+        """Remove the flag that agent 2.1 gives each new service; raises OSError."""
+        flag = self.service_flag(svcname)
+        if flag.exists() and not _is_set_by_person(flag):
+            flag.unlink()
+            flag.with_name(f"{flag.name}{AUTO_SUFFIX}").unlink()
 
     def action_lock(self, svcname: str) -> Path:
         """Return the lock file that the agent holds during an action on a service."""
         if self.family is Family.V2:
             return self._service_var_dir(svcname) / "lock.generic"
         return self.var / "lock" / svcname
+
+
+def _is_set_by_person(flag: Path) -> bool:
+    try:
+        flag_mtime = flag.stat().st_mtime
+        return not 0 <= flag_mtime - flag.with_name(f"{flag.name}{AUTO_SUFFIX}").stat().st_mtime < AUTO_S
+    except FileNotFoundError:
+        return flag.exists()
 
 
 class AgentChoice(NamedTuple):

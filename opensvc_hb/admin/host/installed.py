@@ -13,7 +13,12 @@ import shutil
 from pathlib import Path
 from typing import Iterator
 
-from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, value_of
+from opensvc_hb.agent.adapters.installed_sections import (
+    applications_of,
+    holdings_of,
+    units_of_script,
+    value_of,
+)
 from opensvc_hb.agent.config.names import list_services, make_heartbeat_command, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
@@ -121,6 +126,7 @@ def remove_links(agent: InstalledAgent, config: ResolvedConfig) -> None:
     links, stub_scripts = _planned_links(agent, config)
     scripts_dir = Path(config.file.path).with_suffix(".d")
     ours = [link for link, target in links.items() if link.is_symlink() and str(link.readlink()) == target]
+    ours += [link for link in links if link not in ours and units_of_script(str(link))]
     for path in (*stub_scripts, *(link for link in ours if link != scripts_dir)):
         remove_file(path)
     with contextlib.suppress(OSError):
@@ -133,21 +139,43 @@ def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[
     """Return the links with their targets, and the scripts with their texts."""
     name = config.svcname
     folder = Path(config.file.path).with_suffix(".d")
-    hbmgr = shutil.which("hbmgr") or "/usr/bin/hbmgr"
     links = {folder.with_name(name): str(agent.command)} if agent.family is Family.V1 else {}
     links.update({folder: f"{name}.dir"} if agent.is_1_5 else {})
     stub_scripts = {}
     for sequence_number, (script, is_unit) in enumerate(start_scripts(config), 10):
-        if is_unit and agent.family is Family.V1:  # agent 1.x resolves symlinks, so use a stub script
+        if is_unit:
             links[folder / script] = f"{script}.d/hbmgr"
-            line = f'{LAUNCHER_VARIABLE}={shlex.quote(str(folder / script))} exec {shlex.quote(hbmgr)} "$@"'
-            stub_scripts[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"
-        elif is_unit:
-            links[folder / script] = hbmgr
+            stub_scripts[folder / links[folder / script]] = _unit_script(folder / script)
         if agent.is_1_5:  # it runs only S*, K* and C* links
             for link_prefix in "SKC":
                 links[folder / f"{link_prefix}{sequence_number}{Path(script).name}"] = script
     return links, stub_scripts
+
+
+def _unit_script(link: Path) -> str:
+    """Return the script that stands for a unit. Agents 1.x resolve a link, so the script names it."""
+    hbmgr = shlex.quote(shutil.which("hbmgr") or "/usr/bin/hbmgr")
+    unit = shlex.quote(link.name)
+    return (
+        "#!/bin/sh\n"
+        f'[ ! -x {hbmgr} ] || {LAUNCHER_VARIABLE}={shlex.quote(str(link))} exec {hbmgr} "$@"\n'
+        f'[ "$1" = status ] || exec systemctl "$1" -- {unit}\n'
+        f"systemctl --quiet is-active -- {unit} || exit 1\n"
+    )
+
+
+def renew_unit_scripts(agent: InstalledAgent) -> None:
+    """Replace each plain link to `hbmgr` with a script that also works without our package."""
+    for pattern in ("*.d/*", "namespaces/*/svc/*.d/*"):
+        for link in agent.etc.glob(pattern):
+            if link.is_symlink() and units_of_script(str(link)):
+                script = Path(f"{link}.d/hbmgr")
+                script.parent.mkdir(exist_ok=True)
+                replace_file(script, _unit_script(link).encode(), 0o755)
+                new_link = script.with_name("link")
+                new_link.unlink(missing_ok=True)
+                new_link.symlink_to(f"{link.name}.d/hbmgr")
+                new_link.replace(link)
 
 
 def make_command_links(root: Root, node: str, name: str) -> None:

@@ -27,7 +27,7 @@ from opensvc_hb.agent.adapters.installed_needs import pings_addresses
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, is_held, moving
 from opensvc_hb.agent.adapters.installed_sections import has_trigger
-from opensvc_hb.agent.adapters.installed_status import Document, Judgement, is_known, judge
+from opensvc_hb.agent.adapters.installed_status import Document, Judgement, added_rids, is_known, judge
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
@@ -39,6 +39,7 @@ from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_program
 from opensvc_hb.core.model.effects import DataCopy
@@ -127,9 +128,13 @@ class InstalledAdapter(Agent):
         if refusal:
             ServiceLog(svcname).error(refusal)
             return 1
-        self._calls.wait_until_idle(svcname)
-        with engine_turn(self._readable_service(svcname), str(self._root.run)), self._address_proof(svcname):
-            return self._start_now(svcname) if may_begin() else 1
+        with service_lock(self._root, svcname, action="start"):
+            self._calls.wait_until_idle(svcname)
+            with (
+                engine_turn(self._readable_service(svcname), str(self._root.run)),
+                self._address_proof(svcname),
+            ):
+                return self._start_now(svcname) if may_begin() else 1
 
     def _disk_refusal(self, svcname: str) -> str:
         """Return which device is known to be another disk; a volume that the agent activates is not seen."""
@@ -192,7 +197,7 @@ class InstalledAdapter(Agent):
 
     def _stop(self, svcname: str, times: StopTimes) -> int:
         try:
-            with self._calls.freeze_suspended(svcname):
+            with service_lock(self._root, svcname, action="stop"), self._calls.freeze_suspended(svcname):
                 exit_code = self._stop_all(svcname, times)
         except HbError as error:
             self._log_error(svcname, error)
@@ -283,6 +288,15 @@ class InstalledAdapter(Agent):
             return exit_code
 
         return self._with_service(svcname, run_action)
+
+    def restart_programs(self, svcname: str, rids: Sequence[str], may_begin: Callable[[], bool]) -> int:
+        """Restart these sections for a person. What a failed stop has ended is started again."""
+        service = self.loader().service(svcname)
+        self._calls.wait_until_idle(svcname)
+        for member in service.members:
+            member.resource.stays_here = True
+        stop_exit_code = self._calls.stop(svcname, service, self._calls.stop_times(svcname), rids)
+        return (self._calls.act(svcname, "start", service, rids) or stop_exit_code) if may_begin() else 1
 
     def _stop_to_restart(self, service: Service, member: ServiceResource) -> int:
         resource = member.resource
@@ -407,13 +421,17 @@ class InstalledAdapter(Agent):
         return installed_commands.kept_status(self._agent, svcname)
 
     def _save_changed_file(self, service: Service) -> bool:
-        """Save a running service's new file and return True, if nothing is left of its old sections."""
+        """Save a running service's new file and return True, if the service runs as that file says."""
         saved_path = saved_config.find(self._root, service.name)
         if saved_path is not None and saved_config.has_same_content(saved_path, service.path):
             return False
         old_sections = (*service.of_group("earlier"), *installed_recovery.removed_resources(service))
         if probe_leftovers(service._replace(members=old_sections), stop_failed=True).avail is not Avail.DOWN:
             return False
+        statuses = (self._kept_status(service.name) or {"resources": {}})["resources"]
+        for rid in added_rids(self.loader(), service):
+            if statuses.get(rid, {}).get("status") not in ("up", "n/a"):
+                return False
         try:
             if file_digest(self.loader().read_config(service.name)) != file_digest(service.config):
                 return False

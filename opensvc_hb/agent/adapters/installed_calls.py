@@ -17,6 +17,7 @@ from opensvc_hb.agent.adapters.declaration import read_timeout_s
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, moving
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME
+from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.log import ServiceLog
@@ -55,7 +56,7 @@ class AgentCalls:
         self._error_lines: list[str] = []  # the error lines of the last action
 
     def is_busy(self, svcname: str) -> bool:
-        return _is_locked(self._agent.action_lock(svcname))
+        return is_svc_busy(self._root, svcname) or _is_locked(self._agent.action_lock(svcname))
 
     def wait_until_idle(self, svcname: str) -> None:
         _is_locked(self._agent.action_lock(svcname), waits=True)

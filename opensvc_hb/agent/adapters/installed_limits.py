@@ -11,18 +11,15 @@ from typing import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
 from opensvc_hb.agent.adapters.installed_names import AgentContainer
-from opensvc_hb.agent.adapters.installed_recovery import removed_resources
 from opensvc_hb.agent.adapters.installed_sections import is_disabled, is_set, tags_of, value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.resource import ActionError, Severity
-from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.node.installed_agent import InstalledAgent
-from opensvc_hb.parsing.ini import DEFAULT
 
 _SHORT_IMAGE_ID = re.compile(r"[0-9a-f]{12}")
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
@@ -43,15 +40,6 @@ def limit_findings(agent: InstalledAgent, service: Service) -> Iterator[tuple[st
             yield from ((member.rid, finding) for finding in _outdated_container(agent, member.resource))
     if agent.is_1_8:
         yield from _of_agent_1_8(agent, service)
-
-
-def edit_findings(agent: InstalledAgent, loader: Loader, svcname: str) -> Iterator[tuple[str, DriverFinding]]:
-    """Report that a running service still has a resource that its file has lost."""
-    if loader.started_version(svcname) is None:
-        return
-    for member in removed_resources(loader.running(svcname))[:1]:
-        cause = f"it runs with its former {member.rid}: {agent.name} applies no edit to a running service"
-        yield DEFAULT, DriverFinding(cause, f"hbmgr off {svcname} && hbmgr on {svcname}", Severity.ADVICE)
 
 
 def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> Iterator[tuple[str, str]]:

@@ -97,6 +97,11 @@ def judge(
     members = [member for member in service.members if not member.removed and member.group != "earlier"]
     as_started = _still_as_started(loader, service, is_sought, limit_s)
     members = [as_started.get(member.rid, member) for member in members]
+    unstarted_rids = added_rids(loader, service)
+    members = [
+        member._replace(disable=True) if _section_of(member) in unstarted_rids else member
+        for member in members
+    ]
     known = [member for member in members if is_known(service, member)]
     foreign_rids = _foreign_rids(service, members, known)
     foreign_rids.update([_WITHOUT_SECTION] if _may_lack_sections(service, agent) else [])
@@ -115,6 +120,15 @@ def judge(
     resources = tuple(by_rid[member.rid] for member in members if member.rid in by_rid)
     document = status_document(status._replace(resources=resources, totals=aggregate(resources)), began_at)
     return Judgement(document, frozenset(foreign_rids - by_rid.keys()), frozenset(doubted_rids))
+
+
+def added_rids(loader: Loader, service: Service) -> set[str]:
+    """Return the sections that a running service's file has gained since the start. They have not failed."""
+    started = loader.started_version(service.name)
+    if started is None:
+        return set()
+    in_file = {_section_of(member) for member in service.enabled if not member.removed}
+    return in_file - {_section_of(member) for member in started.enabled}
 
 
 def _still_as_started(

@@ -15,7 +15,7 @@ from opensvc_hb.agent.adapters.comparison.probes import probe
 from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed_bridges import bridge_findings
-from opensvc_hb.agent.adapters.installed_limits import edit_findings, limit_findings
+from opensvc_hb.agent.adapters.installed_limits import limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.repairs import requirement_command
@@ -264,8 +264,8 @@ class _NodeChecker:
         findings += self._of_agents_tools(service)
         findings += self._of_jobs(config, service)
         findings += self._of_mount_points(service)
+        findings += _unapplied_changes(self._loader, svcname)
         if self._choice.active is None:
-            findings += _unapplied_changes(self._loader, svcname)
             for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):
                 findings.append(_located(config, rid, finding))
         else:
@@ -273,7 +273,6 @@ class _NodeChecker:
             for rid, finding in (
                 *limit_findings(agent, service),
                 *bridge_findings(agent, self._loader, service.config),
-                *edit_findings(agent, self._loader, svcname),
             ):
                 located = _located(config, rid, finding)
                 findings.append(
@@ -418,6 +417,8 @@ def _unapplied_changes(loader: Loader, svcname: str) -> Iterator[Finding]:
                 "start the new ones; to change them now"
             )
             fix = f"svcmgr -s {svcname} syncnodes --force"
+            if isinstance(loader, InstalledLoader):
+                fix = f"hbmgr restart {svcname} --all"
             yield check_finding(svcname, "unapplied", Severity.WARNING, cause, fix)._replace(is_advisory=True)
 
 

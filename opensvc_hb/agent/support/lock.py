@@ -36,6 +36,8 @@ _ACTION_WIDTH = 24  # the action's name is cut to this length
 
 _LINE_BYTES_MAX = 256
 
+_restarting: dict[tuple[int, str], int] = {}  # the descriptor of each restart's lock, by pid and path
+
 
 @dataclass(frozen=True)
 class Holder:
@@ -71,15 +73,22 @@ def service_lock(root: Root, svcname: str, wait_s: float = LOCK_WAIT_S, action: 
     """Hold the service's lock; yield its descriptor, which a forked child may close.
 
     A holder in `SYNC_ACTIONS` is terminated unless `action` is in it too. Raises LockHeldError after
-    `wait_s`.
+    `wait_s`. The stop and the start of a `restart` share its lock.
     """
     path = f"{root.locks}/{svcname}"
+    key = (os.getpid(), path)
+    if key in _restarting:
+        yield _restarting[key]
+        return
     lock_fd = open_lock_in_new_folder(path)
     try:
         _take_lock(lock_fd, path, svcname, wait_s, action)
         _write_holder(lock_fd, action)
+        if action == "restart":
+            _restarting[key] = lock_fd
         yield lock_fd
     finally:
+        _restarting.pop(key, None)
         os.close(lock_fd)
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
+from opensvc_hb.admin.host.installed import renew_unit_scripts
 from opensvc_hb.agent.adapters.installed_commands import python_argv
 from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
 from opensvc_hb.cli.hbmgr import drop_in
@@ -125,6 +126,8 @@ def remove(root: Root) -> str:
     # Our marker says who froze the node; keep it while the node is frozen, for a later install.
     if agent is not None and not agent.node_flag.exists():
         Path(f"{agent.node_flag}{installed_agent.AUTO_SUFFIX}").unlink(missing_ok=True)
+    if agent is not None:
+        renew_unit_scripts(agent)
     _remove_up_command(root)
     driver_changes = _read_driver_changes(root) or _find_installed_driver(root)
     if driver_changes is None:

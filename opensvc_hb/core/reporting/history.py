@@ -500,6 +500,9 @@ class HistoryBuilder:
             service.prolong_run(node, at_s)
         elif record.kind == HANG and facts.seconds is not None:
             service.hangs[node] = Moment(at_s - facts.seconds, at_s - facts.seconds, at_s)
+        elif record.kind == "resources" and facts.after == "up":  # whoever has repaired them
+            repaired = service.ongoing.pop(node, {}).values()
+            service.rid_outages.extend(outage._replace(end=_exact_time(at_s)) for outage in repaired)
         elif record.kind == "adopt":
             self._on_adoption(service, node, at_s, facts)
         elif facts.who:

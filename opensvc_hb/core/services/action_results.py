@@ -180,8 +180,10 @@ def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
         instance = instance_health.note_lost_storage(instance, event.has_lost_storage)
         instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
     has_changed = previous is not instance.resources
-    if has_changed and instance.state is State.STARTED and not instance.monitored.has_loop:
-        turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
+    is_repaired = instance.state in UP and instance.resources is Avail.UP  # also during a hold
+    if has_changed and (instance.state is State.STARTED or is_repaired) and not instance.monitored.has_loop:
+        text = f"{previous.value} -> {instance.resources.value}"
+        turn.journal(event.service, "resources", text, facts=Facts(after=instance.resources.value))
     if instance.health.force_started and event.avail is Avail.UP:
         instance = turn.put(instance_health.note_forced_start(instance, False))
     on_resource_report(turn, instance, event)

@@ -58,9 +58,12 @@ class AgentScreens(Worker):
                 idle_services[name] = state.config.services[name].svcname
                 shown[name] = (
                     instance.state,
+                    instance.target,
                     protection_of(name),
                     *heartbeat_warnings(state, name, links_down),
                 )
+                if instance.target is not None and self._shown.get(name) != shown[name]:
+                    self.submit(partial(self._thaw_if_new, idle_services[name]))
         self._idle_services = idle_services
         for name, lines in shown.items():
             if self._shown.get(name) != lines:
@@ -72,6 +75,12 @@ class AgentScreens(Worker):
         if self._agent is not None and self._reports.get(report.service, report) != report:
             self.submit(partial(self._refresh_soon, report.service))
         self._reports[report.service] = report
+
+    def _thaw_if_new(self, svcname: str) -> None:
+        """A service that has got an order is no longer new. Its flag only misleads on the agent's screens."""
+        assert self._agent is not None, "without an agent nothing is submitted"
+        with contextlib.suppress(OSError):
+            self._agent.thaw_if_new(svcname)
 
     def _refresh_soon(self, name: str) -> None:
         self._due_at[name] = min(self._due_at.get(name, math.inf), boottime() + SETTLE_S)

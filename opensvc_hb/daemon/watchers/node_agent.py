@@ -83,15 +83,16 @@ class NodeAgent:
 
     def _report_frozen(self) -> None:
         with self._lock:
-            all_frozen = self._node_flag_path.exists() if self._agent is None else self._agent.is_node_frozen
-            services = self._services.values()
-            frozen = (
-                service.name for service in services if all_frozen or self._flag(service.svcname).exists()
-            )
+            frozen = (service.name for service in self._services.values() if self._is_frozen(service.svcname))
             event = AgentFlagsSeen(frozenset(frozen))
             if event != self._reported_flags:
                 self._reported_flags = event
                 self._put_event(event)
+
+    def _is_frozen(self, svcname: str) -> bool:
+        if self._agent is not None:
+            return self._agent.is_frozen(svcname)
+        return self._node_flag_path.exists() or self._flag(svcname).exists()
 
     @property
     def _node_flag_path(self) -> Path:

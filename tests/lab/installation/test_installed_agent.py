@@ -6,6 +6,7 @@ On stand-ins for agents 1.8 and 2.1; on a real agent by `make test-agents AGENT=
 import json
 import re
 import signal
+import sys
 from pathlib import Path
 from uuid import UUID
 
@@ -17,6 +18,7 @@ from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL, make_tree
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import guardian_log
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]
@@ -40,6 +42,7 @@ def lab(request, workdir, needs_root, tmp_path, timeout_s):
         web = ProbeService("web", address="10.99.99.1", interface=device)
         made.configure(timeout_s=timeout_s, services=[web])
         for node in made.nodes:
+            node.machine.environment["PATH"] += f":{Path(sys.executable).parent}"  # the driver calls hbmgr
             node.install_driver()
             node.start_agent()
         made.start_daemons()
@@ -126,32 +129,97 @@ def _edit(lab, old, new):
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_service_commands_work_from_either_node_when_opensvc_agent_is_installed(lab):
+def test_each_command_of_the_manual_has_its_effect_on_both_screens_and_keeps_the_protection(lab):
     assert not REAL or "agent " in lab.nodes[0].hbmgr("logs", "web").check().out  # a stand-in has no log
     n1, n2 = lab.nodes
+    ssh = SshNodes(lab)
+    for node in lab.nodes:
+        ssh.start(node, has_own_etc=True)
+    # Where it is typed, the words, the exit status, and where the service runs afterwards.
     steps = [
-        (n2, "switch --to n2", "n2"),
-        (n2, "switch --to n2", "n2"),
-        (n1, "switch --to n2", "n2"),
-        (n2, "restart", "n2"),
-        (n1, "restart", "n2"),
-        (n1, "switch", "n1"),
-        (n2, "restart", "n1"),
+        (n2, "switch --to n2", 0, "n2"),
+        (n1, "switch --to n2", 0, "n2"),
+        (n2, "restart", 0, "n2"),
+        (n1, "restart", 0, "n2"),
+        (n1, "switch", 0, "n1"),
+        (n2, "stop", 0, ""),
+        (n2, "restart", 0, "n1"),
+        (n2, "start", 0, "n1"),
+        (n1, "stopapp", 1, "n1"),
+        *[(n1, "provision", 1, "n1")] * (not lab.is_early),
     ]
     if lab.kind.family is Family.V2:
         steps += [
-            (n2, "shutdown --local", "n1"),
-            (n2, "stop --local", "n1"),
-            (n2, "takeover", "n2"),
-            (n2, "move --to n1", "n1"),
-            (n1, "shutdown --local", "n2"),
+            (n2, "shutdown --local", 0, "n1"),
+            (n2, "stop --local", 0, "n1"),
+            (n2, "takeover", 0, "n2"),
+            (n2, "giveback", 0, "n1"),
+            (n2, "clear", 0, "n1"),
+            (n2, "move --to n2", 0, "n2"),
+            (n2, "shutdown --local", 0, "n1"),
         ]
-    for node, words, place in steps:
+    for node, words, status, place in steps:
         result = node.agent("web", *words.split())
-        assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
-    if not lab.is_early:  # agent 1.5 has no such action
-        _assert_refused(n1.agent("web", "provision"), "first run hbmgr off web")
-    assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
+        assert (result.status, _runs_on(lab)) == (status, place.split()), f"{node.name}: {words}: {result}"
+        if place:
+            spare = lab.peer_of(place).name
+            lab.wait_states(node, "web", {place: "STARTED", spare: "STOPPED"})
+            _wait_shown(lab, **{place: "up", spare: "down"})
+            lab.wait(lambda: not n2.ask(request="instance", service="web")["warnings"], f"protected: {words}")
+    n1.kill()
+    lab.wait_state("n2", "web", "STARTED")
+    assert lab.overlaps("web") == []
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [5.0])
+@pytest.mark.parametrize("trigger", ["pre_stop", "pre_start"])
+@pytest.mark.parametrize("fault", ["power cut", "killed daemon", "killed command"])
+def test_service_runs_again_after_a_fault_in_the_middle_of_its_restart(lab, trigger, fault):
+    n1 = lab.node("n1")
+    gate = "[ -e /run/gate ] || exit 0\ntouch /run/reached\nwhile [ -e /run/gate ]; do sleep 0.1; done\n"
+    for node in lab.nodes:
+        node.write("opt/gate", f"#!/bin/sh\n{gate}", 0o755)
+    _edit(lab, "[ip#1]\n", f"[ip#1]\nmonitor = true\nrestart = 1\n{trigger} = /opt/gate\n")
+    _edit(lab, "[app#1]\n", "[app#1]\nmonitor = true\nrestart = 1\n")
+    [first] = lab.living("web")
+    n1.write("run/gate", "")
+    restart = n1.spawn(["env", "hbmgr", "restart", "web", "--all"])
+    lab.wait(lambda: (n1.root / "run/reached").exists(), "the restart is in its middle")
+    if fault == "power cut":
+        n1.kill()
+    else:
+        if fault == "killed daemon":
+            n1.stop_daemon(signal.SIGKILL)
+            n1.launch_daemon()
+        else:
+            restart.signal(signal.SIGKILL)
+        (n1.root / "run/gate").unlink()
+
+    def runs_again():
+        spans = [span for span in lab.living("web") if (span.node, span.pid) != (first.node, first.pid)]
+        node = lab.node(spans[0].node) if spans else None
+        return node and node.state("web") == "STARTED" and "10.99.99.1/" in node.run(["ip", "address"]).out
+
+    lab.wait(runs_again, "web runs again")
+    assert lab.overlaps("web") == []
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_added_address_is_pending_until_a_restart_and_no_command_ends_a_hold(lab):
+    n1, _ = lab.nodes
+    address = "[ip#2]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\nmonitor = true\nrestart = 0\n"
+    _edit(lab, "[app#1]\n", f"{address}[app#1]\n")
+    lab.wait(lambda: "hbmgr restart web --all" in n1.hbmgr("status", "--all").out, "the change is pending")
+    assert (len(lab.spans("web")), n1.state("web")) == (1, "STARTED")
+    n1.hbmgr("hold", "web", "--reason", "keep out").check()
+    _assert_refused(n1.agent("web", "stop"), "keep out")
+    n1.agent("web", "restart").check()
+    assert "10.99.99.2/" in n1.run(["ip", "address"]).out
+    assert "keep out" in n1.hbmgr("status", "web").out
 
 
 @pytest.mark.nightly

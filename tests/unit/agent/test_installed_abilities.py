@@ -461,7 +461,15 @@ def test_check_says_that_an_edit_is_not_applied_to_a_running_service(node):
     node.write(MOUNT, is_started=False)
     assert node.adapter.start("web") == 0
     node.write("")
-    assert "hbmgr off web && hbmgr on web" in [finding.command for finding in node.findings()]
+    assert "hbmgr restart web --all" in [finding.command for finding in node.findings()]
+
+
+def test_section_that_was_added_to_a_running_service_has_not_failed(node):
+    node.write(MOUNT, is_started=False)
+    assert node.adapter.start("web") == 0
+    node.write(MOUNT + ADDRESS)
+    assert [node.statuses()["ip#1"] for _ in range(2)] == ["n/a", "n/a"]
+    assert "hbmgr restart web --all" in [finding.command for finding in node.findings()]
 
 
 @pytest.mark.parametrize(("mounted_on", "expected"), [("/nowhere/web", "up"), ("", "down")])

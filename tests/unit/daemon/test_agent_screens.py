@@ -28,7 +28,7 @@ class Screens:
 
     def follow(self, state, action=None):
         config = SimpleNamespace(services={"web": SimpleNamespace(svcname="web")})
-        instances = {"web": SimpleNamespace(state=state, action=action)}
+        instances = {"web": SimpleNamespace(state=state, action=action, target=None)}
         self.worker.follow(SimpleNamespace(config=config, instances=instances), lambda _name: "protected")
 
     def refreshes(self):

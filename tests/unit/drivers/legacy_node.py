@@ -23,7 +23,7 @@ PYTHON_2 = next(
 
 
 class Daemon:
-    """Answers on a control socket; `orders` are the verbs that it was given, `verbs` those that it has."""
+    """Answers on a control socket; `orders` are the verbs that it was given."""
 
     def __init__(self, path):
         self.path = str(path)
@@ -33,7 +33,6 @@ class Daemon:
         self.standby = {}
         self.status = {}  # further keys of the status
         self.target, self.warnings, self.changes = None, [], 0
-        self.verbs = set("on off hold start stop switch giveback freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen(16)
@@ -79,8 +78,6 @@ class Daemon:
             nodes = {os.uname().nodename.lower(): self.state, "n2": self.peer}
             places = [node for node, state in nodes.items() if state != "FROZEN_STOP"]
             return {"ok": True, "nodes": nodes, "may_run_on": places, **one}
-        if request.get("verb") not in self.verbs:
-            return {"ok": False, "code": 2, "error": "unknown verb"}
         self.orders.append(
             " ".join(filter(None, (request["verb"], request.get("to"), request.get("force") and "force")))
         )

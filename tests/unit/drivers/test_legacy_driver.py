@@ -69,11 +69,10 @@ def test_manual_agent_action_is_forwarded_to_daemon(tmp_path, version, python):
     assert node.svcmgr("start")[0] == 0
     daemon.state = "STARTED"
     assert node.svcmgr("switch", "--to", "n2")[0] == 0
-    assert node.svcmgr("restart")[0] == 0
-    assert daemon.orders == ["off", "on", "switch n2", "hold", "on"]
+    assert daemon.orders == ["off", "on", "switch n2"]
     assert node.svcmgr("--cluster", "start")[0] == 0
     assert node.svcmgr("stopfs")[0] == 1
-    assert len(daemon.orders) == 5
+    assert len(daemon.orders) == 3
     daemon.error = "web: no other node can take it"
     status, output = node.svcmgr("switch")
     assert (status, daemon.error in output) == (1, True)
@@ -91,17 +90,6 @@ def test_provision_action_requires_stopped_service_but_no_cluster_option(tmp_pat
     assert (status, "first run hbmgr off web" in output) == (1, True)
     daemon.state = daemon.peer = "FROZEN_STOP"
     assert node.svcmgr("provision")[0] == 0
-
-
-def test_older_daemon_without_on_and_off_commands_gets_per_node_commands(tmp_path, python):
-    """As during an upgrade: the driver may be newer than the daemon that runs."""
-    node = Node(tmp_path, "1.8", python)
-    daemon = Daemon(node.socket)
-    daemon.verbs -= {"on", "off"}
-    assert node.svcmgr("stop")[0] == 0
-    daemon.state = "FROZEN_STOP"
-    assert node.svcmgr("start")[0] == 0
-    assert daemon.orders == ["freeze-stop", "unfreeze", "start"]
 
 
 def test_freeze_and_thaw_in_opensvc_agent_1_8_also_apply_to_cluster_daemon(tmp_path, python):
@@ -282,15 +270,21 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web start local", "start"),
         ("FROZEN_STOP STARTED", "web start local", "refused"),
         ("STOPPED", "web start disable_rollback", "refused"),
-        ("STARTED", "web restart", "hold, on, agent, changed"),
-        ("STOPPED STARTED", "web restart", "freeze-stop, off, on, unfreeze"),
-        ("FROZEN_STOP STARTED", "web restart", "off, on"),
-        ("FROZEN_STOP FROZEN_STOP", "web restart", "off, on"),
+        ("STARTED", "web restart", "hbmgr restart"),
+        ("STOPPED STARTED", "web restart", "hbmgr restart"),
+        ("FROZEN_START FROZEN_STOP", "web restart held", "hbmgr restart"),
+        ("FROZEN_START FROZEN_STOP", "web stop held", "refused"),
+        ("FROZEN_STOP FROZEN_STOP", "web start held", "refused"),
+        ("FROZEN_STOP FROZEN_STOP", "web restart held", "refused"),
+        ("FROZEN_STOP FROZEN_STOP", "web restart", "on"),
+        ("STOPPED START_FAILED", "web clear", "retry, agent, changed"),
+        ("STARTED", "web clear", "agent, changed"),
         ("STOPPED", "web restart local", ""),
         ("STOPPED", "web takeover", f"switch {HERE}"),
         ("STOPPED", "web switch", f"switch {HERE}"),
         ("STARTED", "web switch", "switch"),
-        ("STOPPED", "web giveback", "giveback"),
+        ("STARTED", "web giveback", "giveback"),
+        ("START_FAILED STARTED", "web giveback", "giveback, refused"),
         ("STOPPED", "web move to=n2", "switch n2"),
         ("STARTED", "web move", "refused"),
         ("STARTED", "web shutdown local", "switch force, agent, changed"),
@@ -346,6 +340,9 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
         f"#!/bin/sh\necho {'stopping' if 'halting' in typed else 'running'}\n"
     )
     (tmp_path / "systemctl").chmod(0o755)
+    (tmp_path / "hbmgr").write_text('#!/bin/sh\necho "hbmgr $*"\n')
+    (tmp_path / "hbmgr").chmod(0o755)
+    daemon.target = {"word": "held", "who": "ann"} if "held" in typed else None
     (tree / "core/node").mkdir()
     (tree / "core/node/node.py").write_text(NODE)
     environment = {
@@ -358,6 +355,7 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
     ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
     assert "Traceback" not in ended.stderr, ended.stderr
     more = {"agent": "by the agent" in ended.stdout, "changed": daemon.changes, "refused": ended.returncode}
+    more["hbmgr restart"] = "hbmgr restart web --all" in ended.stdout
     assert ", ".join([*daemon.orders, *(word for word in more if more[word])]) == result
 
 
@@ -379,13 +377,14 @@ class Service(object):
 for action in ("status", "stop", "start"):
     opensvc_hb_orders.let_programs_wait(Service)
     Service.resources_by_id["app#1"].lock(action)
+Service.resources_by_id["app#1"].lock("start", timeout=1, delay=0.2)  # as later releases of 2.1 call it
 """
 
 
 def test_application_start_or_stop_waits_for_running_status_check(python):
     """An agent that met a running check skipped the program, and still unmounted its file system."""
     output = subprocess.check_output([python, "-B", "-E", "-c", LOCKED], cwd=DRIVER.parent, text=True)
-    assert output == "status 0, stop 5, start 5, "
+    assert output == "status 0, stop 5, start 5, start 5, "
 
 
 NAMED = """
@@ -410,6 +409,9 @@ FREEZER = """
 import os
 class Freezer(object):
     node_flag = os.environ["FLAG"]
+    flag = os.environ["SERVICE_FLAG"]
+    def freeze(self):
+        open(self.flag, "a").close()
     def node_thaw(self): pass
     def node_freeze(self):
         open(self.node_flag, "a").close()
@@ -432,8 +434,15 @@ def test_automatic_node_freeze_by_agent_2_1_does_not_count_as_operator_freeze(tm
     def agent_runs(program):
         paths = f"{tree}:{DRIVER.parent}"
         environment = {**os.environ, "PYTHONPATH": paths, "FLAG": str(agent.node_flag)}
+        environment["SERVICE_FLAG"] = str(agent.service_flag("web"))
         subprocess.run([sys.executable, "-c", program], env=environment, check=True)
 
+    agent_runs(
+        MISSING.replace("orchestrator_auto_grace", "init_new_service").replace("node_freeze", "freeze")
+    )
+    assert (agent.service_flag("web").exists(), agent.is_frozen("web")) == (True, False)
+    agent.thaw_if_new("web")
+    assert not agent.service_flag("web").exists()
     agent_runs(MISSING)
     assert (agent.node_flag.exists(), agent.is_frozen("web")) == (True, False)
     os.utime(
@@ -450,7 +459,7 @@ DRAINED = """
 import types, opensvc_hb_hook, opensvc_hb_orders
 opensvc_hb_orders.is_halting = lambda: False
 opensvc_hb_orders.leave_node(True)
-Freezer = type("Freezer", (), {"node_freeze": None, "node_thaw": lambda self: print("thawed")})
+Freezer = type("Freezer", (), dict(freeze=None, node_freeze=None, node_thaw=lambda self: print("thawed")))
 opensvc_hb_hook.with_reasons(types.SimpleNamespace(Freezer=Freezer))
 Freezer().node_thaw()
 """
@@ -600,22 +609,6 @@ def test_restart_outlives_its_shell_and_uses_nothing_in_the_shells_directory(tmp
         )
         ours.settimeout(LIMIT_S)
         assert ours.recv(100) == b"uses []"
-
-
-FAILED_STOP = """
-import opensvc_hb_orders
-try:
-    opensvc_hb_orders.restart("web", "a test", lambda verb: 1)
-except opensvc_hb_orders.DaemonError as error:
-    print(error)
-"""
-
-
-def test_restart_whose_stop_fails_says_that_the_service_was_started_again(tmp_path, python):
-    """Otherwise the operator would take it for down."""
-    environment = {"OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
-    output = subprocess.check_output([python, "-B", "-c", FAILED_STOP], cwd=DRIVER.parent, env=environment)
-    assert b"the stop has failed, so what had stopped was started again" in output
 
 
 PINGS = """

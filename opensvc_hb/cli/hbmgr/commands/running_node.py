@@ -8,9 +8,8 @@ from typing import Sequence
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.requests import must_be_root
-from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.node import select_agent
+from opensvc_hb.agent.adapters.restart_order import restart, restart_obstacle
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import remote
@@ -22,11 +21,8 @@ from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
 from opensvc_hb.node.daemon_queries import query
-from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import UP
-
-_PROGRAM_GROUPS = ("app", "container")
 
 
 def _locate(root: Root, name: str) -> tuple[str, list[str]]:
@@ -53,45 +49,44 @@ def _restart(options: argparse.Namespace, root: Root) -> ExitCode:
         place = " and ".join(nodes) or "no node that is heard"
         raise Refused(f"nothing was restarted: {name} runs on {place}; see: hbmgr status {name}")
     if nodes != [node_name()]:
-        return _run_there(nodes[0], options, [f"--reason={options.reason}"])
-    _restart_programs(root, svcname, options.reason)
+        return _run_there(nodes[0], options, [f"--reason={options.reason}", *["--all"] * options.all])
+    _restart_here(root, svcname, options.all, options.reason)
     text = f"{name}: restarted on {node_name()}"
     print_result(options, {"ok": True, "code": 0, "text": text}, f"{text}\n")
     return ExitCode.DONE
 
 
-def _restart_programs(root: Root, svcname: str, reason: str) -> None:
-    """While we hold the service's lock, the daemon takes no resource for failed. It still guards the node."""
-    loader = Loader(root, node_name())
-    rids: tuple[str, ...] = ()
-    agent = choose_agent(root)
-    if agent.driver is Driver.EMBEDDED and find_script_service(root, svcname) is None:
-        # A changed file may name disks that are not mounted yet.
-        service = loader.started_version(svcname) or loader.service(svcname, cluster=True)
-        rids = tuple(member.rid for member in service.enabled if member.group in _PROGRAM_GROUPS)
-    if not rids:
-        cause = f"{svcname} has no application or container that our agent runs"
-        if agent.active is not None:
-            cause = f"{agent.active.name} runs {svcname}, and only the embedded agent restarts in place"
+def _restart_here(root: Root, svcname: str, is_whole: bool, reason: str) -> None:
+    if find_script_service(root, svcname) is not None:
         raise Refused(
-            f"nothing was restarted: {cause}; "
-            f"to restart all of it, on any node: hbmgr off {svcname} && hbmgr on {svcname}"
+            f"nothing was restarted: no agent runs {svcname}; "
+            f"to restart it, on any node: hbmgr off {svcname} && hbmgr on {svcname}"
         )
+    agent = select_agent(root, node_name(), Loader(root, node_name()))
+    obstacle = restart_obstacle(agent, svcname, is_whole)
+    if obstacle:
+        raise Refused(f"nothing was restarted: {obstacle}")
+    has_begun = False
 
     def may_begin() -> bool:
-        if _locate(root, svcname)[1] != [node_name()]:  # a stop may have had the lock before us
+        nonlocal has_begun
+        runs_here = _locate(root, svcname)[1] == [node_name()]
+        if has_begun:  # a new daemon finds the service stopped, and starts it by its own rules
+            return runs_here
+        if not runs_here:  # a stop may have had the lock before us
             raise Refused(f"nothing was restarted: {svcname} has left this node; see: hbmgr status {svcname}")
         query(root, {"request": "restart-begins", "service": svcname, "reason": reason})
+        has_begun = True
         return True
 
-    action_options = Options(cluster=True, by_hand=True, rids=rids)
-    if run_action(loader, service, "restart", action_options, may_begin=may_begin) != 0:
+    if restart(agent, svcname, is_whole, may_begin) != 0:
         raise HbError(f"the restart of {svcname} has failed; see: hbmgr status {svcname}")
 
 
 def _add_restart_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
     add_value(parser, "--node", "NODE", "only if it runs on this node", type=str.lower)
+    add_flag(parser, "--all", "also its addresses and disks, as its file has them now")
     add_reason(parser)
 
 

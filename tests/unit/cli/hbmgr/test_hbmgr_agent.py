@@ -160,3 +160,20 @@ def test_agent_1_8_validates_our_keywords_before_any_file_has_a_heartbeat(root):
     assert "OpenHA" in subprocess.check_output([sys.executable, "-E", "-c", query], cwd=library, text=True)
     run(["agent", "remove"])
     assert not (library / "svcDict").exists()
+
+
+def test_link_of_a_unit_still_starts_that_unit_after_our_package_is_gone(root, monkeypatch):
+    tools = root.top / "tools"
+    tools.mkdir()
+    for name in ("hbmgr", "systemctl"):
+        (tools / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
+        (tools / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tools))
+    link = root.etc / "web.d/nginx.service"
+    link.parent.mkdir()
+    link.symlink_to(tools / "hbmgr")
+    for _ in range(2):
+        assert run(["agent", "remove"]) is ExitCode.DONE
+    assert subprocess.check_output([link, "start"]) == b"hbmgr start\n"
+    (tools / "hbmgr").unlink()
+    assert subprocess.check_output([link, "start"]) == b"systemctl start -- nginx.service\n"

@@ -6,6 +6,7 @@ import pytest
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.commands import running_node
+from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 
 HERE = {"n1": "STARTED", "n2": "STOPPED"}
@@ -24,13 +25,15 @@ def restart(tmp_path, monkeypatch):
     monkeypatch.setenv("OSVC_NODENAME", "n1")
     monkeypatch.setattr(running_node, "must_be_root", lambda: None)
 
-    def run(*states, has_app=True):
+    def run(*states, has_app=True, is_whole=False):
         app = f"[app#1]\nscript = {script}\nstart = 10\nstop = 10\n"
         (root.etc / "web.env").write_text(head + app * has_app)
         answers = [{"service": "web", "nodes": nodes} for nodes in states]
-        monkeypatch.setattr(running_node, "query", lambda _root, _message: answers.pop(0) if answers else {})
+        monkeypatch.setattr(
+            running_node, "query", lambda _root, sent: answers.pop(0) if sent["request"] == "instance" else {}
+        )
         running_node.COMMANDS["restart"].run(
-            Namespace(service="web", node=None, reason="", format="text"), root
+            Namespace(service="web", node=None, reason="", format="text", all=is_whole), root
         )
 
     run.calls = calls
@@ -56,3 +59,11 @@ def test_nothing_is_touched_unless_an_application_runs_on_this_node_alone(restar
     with pytest.raises(Refused, match="nothing was restarted"):
         restart(*states, has_app=has_app)
     assert not restart.calls.exists()
+
+
+def test_whole_restart_starts_again_only_if_the_service_is_still_this_nodes(restart):
+    restart(HERE, HERE, HERE, is_whole=True)
+    assert restart.calls.read_text().split() == ["stop", "start"]
+    with pytest.raises(HbError, match="has failed"):
+        restart(HERE, HERE, {"n1": "STOPPING", "n2": "STOPPED"}, is_whole=True)
+    assert restart.calls.read_text().split() == ["stop", "start", "stop"]

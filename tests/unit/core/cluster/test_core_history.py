@@ -212,6 +212,17 @@ def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_s
     assert not outage.cause.is_planned
 
 
+def test_repair_by_hand_ends_the_outage_of_a_resource_so_a_later_move_does_not_inherit_it():
+    records = [
+        change("n1", 10, "STARTING", "STARTED"),
+        entry("n1", 100, "monitor", Facts(part="app#1", after="down"), "web"),
+        entry("n1", 110, "resources", Facts(after="up"), "web"),
+        change("n1", 600, "STARTED", "STOPPING"),
+    ]
+    outages = histories([records, [change("n2", 620, "STARTING", "STARTED")]])["web"].outages
+    assert [outage.away_s(BEGAN + 700) for outage in outages] == [10, 20]
+
+
 def test_resource_restart_appears_in_history_without_move():
     def look(at_s, state, text, rule="M4"):
         record = entry("n1", at_s, "monitor", Facts(part="app#1", after=state), "web", rule=rule)
