@@ -105,7 +105,7 @@ vm-clean: ## remove the image of the VM tier's machines and the kept clusters (u
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*
 
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
-	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
+	$(BIN)/python -m tests.sim.many_seeds $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
 bench: venv setup-slow ## measure and write the tables of docs/5-reference/performance.md (root; an hour; PART=, FULL=1, AGENT=DIR)
 	@tests/bench/install-peers

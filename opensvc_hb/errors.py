@@ -1,8 +1,8 @@
 """The one root of every error an operator may see.
 
-Expected situations are values; operators' mistakes are exceptions below `HbError`, one
-class per situation; programmers' mistakes are assertions. Nothing below `cli` prints or
-exits: a command turns an `HbError` into its one line and its exit code.
+Expected situations are values; operators' mistakes are an `HbError`, with a subclass only for another exit
+code or for a handler; programmers' mistakes are assertions. Nothing below `cli` prints or exits:
+a command turns an `HbError` into its one line and its exit code.
 """
 
 from __future__ import annotations
@@ -47,6 +47,12 @@ class WrongInvocation(HbError):
     """The words of the command line do not fit together."""
 
     exit_code = ExitCode.USAGE
+
+
+class NotFound(HbError):
+    """The service or the event that a command asks for is not known."""
+
+    exit_code = ExitCode.NOT_RUNNING
 
 
 class ActionError(HbError):

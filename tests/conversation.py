@@ -18,7 +18,7 @@ stands at the end. `perform` gives the whole file back with the answers of today
     run 20s
     at 12.5                      up to this moment
 
-and everything that `opensvc_hb.sim.scenarios.script` knows how to do.
+and everything that `MixedScriptRunner` knows how to do.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
-from opensvc_hb.sim.scenarios.script import ScriptRunner
 from tests.core_builders import make_config, rule_ids
+from tests.sim.openha_node import MixedScriptRunner, boot_openha
 
 SEPARATOR = "----"
 
@@ -179,7 +179,7 @@ class Play:
 
     def _begin(self, world, *hands, **how):
         self.world = world
-        self.hands = ScriptRunner(world, *hands, **how)
+        self.hands = MixedScriptRunner(world, *hands, **how)
         if self._notes_rules:
             self.world.on_step = self._note_rules
 
@@ -192,7 +192,7 @@ class Play:
     def _do_booted(self):
         for node in self.world.hosts:
             if node in self._openha:
-                self.world.boot_openha(node)
+                boot_openha(self.world, node)
             else:
                 self.world.boot(node)
         self.world.run(1)

@@ -8,23 +8,17 @@ import time
 from itertools import chain
 from typing import Sequence
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.support.daemon_link import compare_nodes
-from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.tracking.busy import shell_in
 from opensvc_hb.node.paths import Root, node_name
 
 SHELL_WARNING_S = 10.0
 
 
-class StopRefused(HbError):
-    """The stop would fail, or would end the caller's shell."""
-
-    exit_code = ExitCode.REFUSED
-
-
 def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False) -> None:
-    """Raise StopRefused if the caller's shell stands in a service's data, or, on request, for `obstacles`.
+    """Raise Refused if the caller's shell stands in a service's data, or, on request, for `obstacles`.
 
     A stop `by_daemon` completes without the shell. So a person at a terminal is only warned, and may cancel.
     """
@@ -40,7 +34,7 @@ def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obs
     if mount_point and not (by_daemon and sys.stdin.isatty()):
         problems.append(f"{shell_warning}: cd / first")
     if problems:
-        raise StopRefused(f"nothing was stopped: {'; '.join(problems)}")
+        raise Refused(f"nothing was stopped: {'; '.join(problems)}")
     if mount_point:
         print(f"{shell_warning}: press Ctrl-C within {SHELL_WARNING_S:g} s, and cd / first", file=sys.stderr)
         time.sleep(SHELL_WARNING_S)

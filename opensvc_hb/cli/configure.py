@@ -40,10 +40,10 @@ _PLAIN_ERRORS = (
     _RefusedError,
     file_text.MissingSectionError,
     file_text.MissingKeyError,
-    file_text.UnwritableError,
+    HbError,
     file_change.RefusedTextError,
     file_change.ChangedMeanwhileError,
-    file_change.ServiceExistsError,
+    HbError,
     file_change.BadNameError,
 )
 

@@ -27,24 +27,20 @@ RETRY_PROMPT = "(e)dit again or (d)iscard? "
 DEFAULT_EDITOR = "vi"
 
 
-class BadEditorError(HbError):
-    """The variable that names the editor cannot be split into words."""
-
-
 def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str], int]]:
     return {"edit_config": lambda svcname: edit(loader, svcname, cmdline.has("dry-run"))}
 
 
 def editor_argv(environment: Mapping[str, str]) -> list[str]:
     """Return the operator's editor and its arguments: VISUAL, EDITOR, else vi."""
-    # Raises BadEditorError if a variable cannot be split as a shell would.
+    # Raises HbError if a variable cannot be split as a shell would.
     for env_name in ("VISUAL", "EDITOR"):
         editor_text = environment.get(env_name, "")
         try:
             argv = shlex.split(editor_text)
         except ValueError as error:
             problem = f"'{editor_text}' cannot be split into words: {str(error).lower()}"
-            raise BadEditorError(f"{env_name}: {problem}") from None
+            raise HbError(f"{env_name}: {problem}") from None
         if argv:
             return argv
     return [DEFAULT_EDITOR]

@@ -11,6 +11,7 @@ import sys
 from dataclasses import dataclass
 from typing import Any, Mapping, Optional
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
@@ -18,7 +19,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support import daemon_link, frozen, remote
 from opensvc_hb.agent.support.progress import Progress
-from opensvc_hb.cli.before_stop import StopRefused, check_stop
+from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking.started_flag import is_started
 
@@ -111,7 +112,7 @@ class Handover:
         status = self._request({"request": "status"}).get("status")
         stale_text = stale_daemon_text(self.loader.root, status) if status else ""
         if stale_text:
-            raise StopRefused(f"nothing was stopped: {stale_text}")
+            raise Refused(f"nothing was stopped: {stale_text}")
 
     def _request(self, message: Mapping[str, Any]) -> Mapping[str, Any]:
         if self.loader.send is not None:

@@ -1,6 +1,6 @@
 """Our core and the C program, each on one node: never two instances, whatever operators and power do.
 
-The C side is a model made from what OpenHA was seen to do (`sim.openha_node`). Links deliver every
+The C side is a model made from what OpenHA was seen to do (`tests/sim/openha_node.py`). Links deliver every
 beat: with all of them cut OpenHA starts on both sides, and nothing of ours can change that. Nor can
 it where we begin what OpenHA says it has stopped while its own start script runs, which it does when
 commands come during its offer: such a double is `denied`, and the rest of that play says nothing.
@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.core.model.states import State
 from opensvc_hb.sim.cluster.world import World
-from opensvc_hb.sim.scenarios.script import ScriptRunner
 from tests.core_builders import NODES, make_config
+from tests.sim.openha_node import MixedScriptRunner
 
 TIMEOUT_S = 5.0
 CALM_S = 60.0
@@ -53,7 +53,7 @@ class Pair:
         configs = tuple(replace(make_config(node), protocol=Protocol.BOTH) for node in NODES)
         self.world = World(configs)
         self.world.on_occupied = self.watch
-        self.hands = ScriptRunner(self.world)
+        self.hands = MixedScriptRunner(self.world)
         self.openha = set(openha)
         self.doubles = []
         self.denied = False

@@ -6,10 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
+from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 from opensvc_hb.core.model.events import OpenHaBeatReceived
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.states import State
+from opensvc_hb.errors import HbError
 from opensvc_hb.links.openha.codec import OpenHaReader
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
 from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
@@ -81,5 +82,5 @@ def test_decode_command_prints_text_or_one_line_error_for_any_file(tmp_path_fact
     path.write_bytes((data + damaged(PLAIN, position, data) + data).ljust(length, b"\0"))
     try:
         assert decoded_text(decode_file(path, path.parent / "key")).endswith("\n")
-    except CannotDecode as refused:
+    except HbError as refused:
         assert "\n" not in str(refused)  # noqa: PT017 - either outcome is right

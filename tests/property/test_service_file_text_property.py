@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.config.edit_text import UnwritableError, delete_sections, set_value, unset_keyword
-from opensvc_hb.errors import ConfigurationErrors
+from opensvc_hb.agent.config.edit_text import delete_sections, set_value, unset_keyword
+from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.parsing.ini import parse
 
 NAMES = st.sampled_from(["a", "b", "a@n1", "key word"])
@@ -35,7 +35,7 @@ def says(text):
 @pytest.mark.slow
 @given(TEXTS, SECTIONS, NAMES, st.text(max_size=8))
 def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, key, value):
-    with contextlib.suppress(UnwritableError, ConfigurationErrors):
+    with contextlib.suppress(HbError, ConfigurationErrors):
         before = says(text)
         after = set_value(text, section, key, value, may_add_section=True)
         stripped = "\n".join(part.strip() for part in value.split("\n"))

@@ -9,7 +9,8 @@ import sys
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.simulate import CannotSave, simulate, simulated_text
+from opensvc_hb.cli.hbmgr.simulate import simulate, simulated_text
+from opensvc_hb.errors import HbError
 from opensvc_hb.sim.campaign import Run
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -75,5 +76,5 @@ def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invarian
 
 @pytest.mark.nightly
 def test_simulate_reports_unwritable_output_file_in_one_line(tmp_path):
-    with pytest.raises(CannotSave, match="No such file or directory"):
+    with pytest.raises(HbError, match="No such file or directory"):
         simulate(Profile.CHAOS, 1, 1000, tmp_path / "nowhere" / "failure.txt", None, failing_run)

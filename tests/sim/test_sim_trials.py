@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.sim import __main__ as sim_command
-from opensvc_hb.sim.campaign import campaign, node_count_for, run
+from opensvc_hb.sim.campaign import run
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.disks import Disk
 from opensvc_hb.sim.conversation import format_replay_script
@@ -21,6 +20,8 @@ from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.shrink import FailureShrinker, without_lines
 from opensvc_hb.sim.trial import Trial, draw_trial, execute_trial, run_trial
 from tests.conversation import Play, parse_spec
+from tests.sim import many_seeds
+from tests.sim.many_seeds import campaign, node_count_for
 from tests.sim.mutants import Mutant, applied
 
 MADE_SHORT_ONCE = pytest.mark.xdist_group("made short")
@@ -83,9 +84,9 @@ def test_make_sim_draws_new_seeds_unless_one_is_given_and_covers_each_profile_an
         runs.append({(profile, seed, node_count_for(seed)) for profile in profiles for seed in seeds})
         return ()
 
-    monkeypatch.setattr(sim_command, "campaign", recorded)
+    monkeypatch.setattr(many_seeds, "campaign", recorded)
     for arguments in ([], [], ["--seed", "7", "--steps", "1000"]):
-        assert sim_command.main(arguments) == 0
+        assert many_seeds.main(arguments) == 0
     assert runs[0].isdisjoint(runs[1])
     assert min(seed for _, seed, _ in runs[2]) == 7
     assert "the same again: make sim SEED=7 STEPS=1000\n" in capsys.readouterr().out
@@ -100,7 +101,7 @@ def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
             "always offer", "a running peer forbids a start", Profile.QUIET, row="S4", verdict=Verdict.START
         )
     ):
-        assert sim_command.main(["--seed", "1", "--steps", "1", "--processes", "1", "--nodes", "2"]) == 1
+        assert many_seeds.main(["--seed", "1", "--steps", "1", "--processes", "1", "--nodes", "2"]) == 1
         failure, replay = capsys.readouterr().out.splitlines()[-2:]
         options = replay.split(" simulate ")[1].split()
         values = dict(zip(options[::2], options[1::2]))

@@ -11,11 +11,12 @@ from contextlib import closing
 from functools import partial
 from typing import NamedTuple, Optional, Sequence
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.disks import DISK_TIMEOUT_S, SLOT_EXTENT, disk_content, read_extent
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
+from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.disk.content_check import ForeignDataError, extents_to_erase
 from opensvc_hb.links.host_check import device_facts
@@ -27,12 +28,6 @@ from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.storage.disk_file import DiskFile
 from opensvc_hb.node.paths import Root, node_name
-
-
-class NotCleared(HbError):
-    """A disk is left as it is."""
-
-    exit_code = ExitCode.REFUSED
 
 
 def disk_obstacles(root: Root, files: ClusterFiles, node: str) -> list[str]:
@@ -82,16 +77,16 @@ class Clearing(NamedTuple):
                     file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
                 file.sync()
         except OSError as error:
-            raise NotCleared(f"{self.device}: {error_text(error)}") from error
+            raise Refused(f"{self.device}: {error_text(error)}") from error
 
 
 def needed_clearing(root: Root, device: str) -> Optional[Clearing]:
     """Return None if a disk holds nothing but heartbeats. Changes nothing."""
     facts = device_facts(device)
     if isinstance(facts, str):
-        raise NotCleared(f"{device} {facts}")
+        raise Refused(f"{device} {facts}")
     if facts.in_use_by:
-        raise NotCleared(f"{device} is {facts.in_use_by}")
+        raise Refused(f"{device} is {facts.in_use_by}")
     if not (root.hb / "monitor").exists():  # as before `hbmgr setup`
         content = disk_content(device)
         next_step = f"now: hbmgr setup NODE --disk {device}"

@@ -11,17 +11,11 @@ from dataclasses import replace
 from typing import Callable, Iterator, Mapping, Sequence
 
 from opensvc_hb.admin.cluster.files import OFFSETS, File, SharedNet, align, links_in, shared_nets
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.network import Address
 from opensvc_hb.core.model.config import Link, LinkType
-from opensvc_hb.errors import ExitCode, HbError
 
 SLOT_SPACING = OFFSETS[1]
-
-
-class CannotJoin(HbError):
-    """The new node does not fit the cluster's networks."""
-
-    exit_code = ExitCode.REFUSED
 
 
 def joined_files(
@@ -40,7 +34,7 @@ def joined_files(
     for node in sorted(set(addresses) - {new_node}):
         unicast_links = list(_unicast_links(old_links, node, new_node, addresses, routed_nets))
         if not unicast_links and has_only_unicast:
-            raise CannotJoin(
+            raise Refused(
                 f"{new_node} has no address in a network in which {node} listens to heartbeats: nothing was "
                 "changed; see ip address on both"
             )

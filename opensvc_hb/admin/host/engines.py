@@ -5,15 +5,10 @@ from __future__ import annotations
 from typing import Callable, Mapping
 
 from opensvc_hb.admin.errors import StepFailed
-from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, is_one_off
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 from opensvc_hb.linux.containers.node_engine import is_snap
-
-
-class ContainersUnclear(HbError):
-    """The containers of this node do not tell which keywords the service needs."""
 
 
 def node_engine() -> Engine:

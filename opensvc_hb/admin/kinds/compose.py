@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Callable, Collection, Iterable, Iterator, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.admin.change import ServiceChange
-from opensvc_hb.admin.host.engines import ContainersUnclear, docker_containers, node_engine, refuse_snap
+from opensvc_hb.admin.host.engines import docker_containers, node_engine, refuse_snap
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.kinds.base import ApplicationKind, Position
 from opensvc_hb.admin.service_text import quoted
@@ -21,6 +21,7 @@ from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.agent.support.findings import FindingKind
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.compose import NONE, Compose, paths_of
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, service_of
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
@@ -147,7 +148,7 @@ def _project_keywords(compose_file: str) -> dict[str, str]:
     names = sorted({container.labels[PROJECT] for container in containers})
     if len(names) > 1:
         remedy = "run only the one that the service is to have, then repeat this command"
-        raise ContainersUnclear(f"the projects {' and '.join(names)} were made from {compose_file}: {remedy}")
+        raise HbError(f"the projects {' and '.join(names)} were made from {compose_file}: {remedy}")
     if not Path(compose_file).exists():  # the compose file may be on a disk that is not mounted
         return {"project": names[0]} if names else {}
     compose = Compose(_run_as_daemon, compose_file, socket=SYSTEM_SOCKET)
@@ -188,7 +189,7 @@ def _needed_profiles(
     )
     if needed and not file_containers[0].is_alive:  # may be a one-off job, which a start must not repeat
         problem = f"{compose.project} is stopped, and has containers of the profile {needed[0]}"
-        raise ContainersUnclear(f"{problem}: start the project as usual, then repeat this command")
+        raise HbError(f"{problem}: start the project as usual, then repeat this command")
     return needed
 
 

@@ -6,14 +6,14 @@ import shutil
 from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.engines import ContainersUnclear, docker_containers, node_engine
+from opensvc_hb.admin.host.engines import docker_containers, node_engine
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.kinds.base import ApplicationKind, Position
 from opensvc_hb.admin.kinds.run_options import docker_keywords, podman_keywords
 from opensvc_hb.admin.service_text import quoted
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.errors import ActionError
+from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.containers.clients import DockerClient, PodmanClient, client_of
 from opensvc_hb.linux.containers.commands import container_command
 from opensvc_hb.linux.containers.compose import paths_of
@@ -56,10 +56,10 @@ class ContainerKind(ApplicationKind):
             if of_docker is None:
                 return {}
             if of_podman is not None and of_podman["State"]["Running"]:
-                raise ContainersUnclear(f"podman and docker each run a container {name}: rename one of them")
+                raise HbError(f"podman and docker each run a container {name}: rename one of them")
             if PROJECT in of_docker.labels:
                 compose_file = "".join(paths_of(of_docker)[:1]) or "FILE"
-                raise ContainersUnclear(f"{name} belongs to a compose project: use --compose {compose_file}")
+                raise HbError(f"{name} belongs to a compose project: use --compose {compose_file}")
             records = node_engine().full_records(of_docker)
             return docker_keywords(records.container, records.image, records.daemon)
 
@@ -120,7 +120,7 @@ def _podman_record(name: str, is_needed: bool) -> Optional[Mapping[str, Any]]:
         return PodmanClient(run).inspect(name) if _has_podman() else None
     except ActionError as error:
         if is_needed:
-            raise ContainersUnclear(f"docker runs no container {name}, and {error}") from None
+            raise HbError(f"docker runs no container {name}, and {error}") from None
         return None
 
 

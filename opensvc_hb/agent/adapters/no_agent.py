@@ -14,10 +14,6 @@ from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
 
 
-class NoAgentError(HbError):
-    """A request needs an agent, but no usable agent exists."""
-
-
 class NoAgent(Agent):
     """Stands in for a missing agent; if it `is_gone`, its services may still run and stay known."""
 
@@ -33,13 +29,13 @@ class NoAgent(Agent):
         return self._loader.renewed()
 
     def declare(self, lookup_limit_s: float = 0.0) -> Declarations:
-        """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
+        """Return no services; raises HbError if the agent is gone, as its services may still run."""
         if self._is_agent_gone:
-            raise NoAgentError(self._reason)
+            raise HbError(self._reason)
         return Declarations((), ())
 
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
-        raise NoAgentError(f"{svcname}: {self._reason}")
+        raise HbError(f"{svcname}: {self._reason}")
 
     def _refuse_action(self, svcname: str) -> int:
         ServiceLog(svcname).error(self._reason)
@@ -70,4 +66,4 @@ class NoAgent(Agent):
         return self.status(service.name)
 
     def status(self, svcname: str) -> dict[str, Any]:
-        raise NoAgentError(f"{svcname}: {self._reason}")
+        raise HbError(f"{svcname}: {self._reason}")

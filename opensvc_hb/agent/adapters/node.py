@@ -21,7 +21,7 @@ from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
-from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
+from opensvc_hb.agent.adapters.no_agent import NoAgent
 from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
 from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
@@ -94,7 +94,7 @@ class NodeAdapter:
         lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_LIMIT_S
         errors = self._unusable_agent_errors()
         if errors and self._agent.drives_services:  # a new agent has replaced the one in use
-            raise NoAgentError("\n".join(error.line for error in errors))
+            raise HbError("\n".join(error.line for error in errors))
         of_agent = self._agent.declare(lookup_s)
         ordered = self._join_services_file(of_agent)
         errors += of_agent.findings

@@ -31,20 +31,16 @@ READ_MAX_BYTES = 1 << 24  # read at most this much, even if the file is a whole 
 _PCAP_MAGICS = (b"\xd4\xc3\xb2\xa1", b"\xa1\xb2\xc3\xd4", b"\x4d\x3c\xb2\xa1", b"\x0a\x0d\x0d\x0a")
 
 
-class CannotDecode(HbError):
-    """The file is not a beat or slot that we know, or cannot be read."""
-
-
 def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
     """Return the contents of captured bytes: a datagram, a slot, or a piece of a disk."""
-    # Raises CannotDecode, with the reason, if the file has no heartbeat.
+    # Raises HbError, with the reason, if the file has no heartbeat.
     try:
         with path.open("rb") as file:
             raw_bytes = file.read(READ_MAX_BYTES)
     except OSError as error:
-        raise CannotDecode(f"{path}: cannot be read: {error.strerror}") from error
+        raise HbError(f"{path}: cannot be read: {error.strerror}") from error
     if raw_bytes.startswith(_PCAP_MAGICS):
-        raise CannotDecode(
+        raise HbError(
             f"{path}: a capture of packets: decode takes what one datagram carried; have wireshark put its "
             'fragments together and export the UDP payload ("Export Packet Bytes")'
         )
@@ -55,7 +51,7 @@ def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
         slot_docs = _find_slots(raw_bytes, key_path, keyring)
         if not slot_docs:
             reason = "no heartbeat area in it is whole" if decoded_beat is None else decoded_beat.text
-            raise CannotDecode(
+            raise HbError(
                 f"{path}: {len(raw_bytes)} bytes, not a native heartbeat or heartbeat area, nor OpenHA's "
                 f"structure: {reason}"
             )

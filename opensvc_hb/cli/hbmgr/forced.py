@@ -15,13 +15,9 @@ from opensvc_hb.node.paths import Root
 FORCED_VERBS = ("force-start", "force-stop")
 
 
-class NotPersistedError(HbError):
-    """The forced state applies now, but will be lost when the daemon restarts."""
-
-
 def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]]) -> None:
     """After force-start or force-stop, update the started flags of script-driven services."""
-    # Raises NotPersistedError if this user may not write the flag, HbError if the daemon no longer answers.
+    # Raises HbError if this user may not write the flag, or if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return
     from opensvc_hb.agent.adapters.script_services import declare_states, find_script_service
@@ -42,6 +38,6 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
             continue  # an action is running, and will set the flag correctly itself
         except OSError as error:
             reason = f"{error.filename}: {error.strerror}"
-            raise NotPersistedError(
+            raise HbError(
                 f"done, but a daemon that starts later will not know of it: {reason}: repeat it with sudo"
             ) from error

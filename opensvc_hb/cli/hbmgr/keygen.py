@@ -5,20 +5,15 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.key_rotation import rotation_refusal
 from opensvc_hb.node.paths import Root
-
-
-class KeyRefused(HbError):
-    """A node does not use the key file of the last step yet."""
-
-    exit_code = ExitCode.REFUSED
 
 
 def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -50,7 +45,7 @@ def _refuse_if_node_lags(root: Root, path: Path, keyring: keys.Keyring) -> None:
         return  # no daemon runs, so no heartbeat uses the key now
     refusal = rotation_refusal(status, path, list(keyring.key_ids))
     if refusal:
-        raise KeyRefused(refusal)
+        raise Refused(refusal)
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

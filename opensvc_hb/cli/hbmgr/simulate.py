@@ -26,10 +26,6 @@ from opensvc_hb.sim.trial import TrialResult
 SHRINK_ATTEMPTS_MAX = 200
 
 
-class CannotSave(HbError):
-    """The file for the failing schedule cannot be written."""
-
-
 def simulate(
     fault_profile: Profile,
     seed: int,
@@ -71,7 +67,7 @@ def _violation_json(sim_run: Run, save_path: Optional[Path]) -> dict[str, Any]:
         try:
             save_path.write_text(format_replay_script(shortest_trial, trial_name), encoding="utf-8")
         except OSError as error:
-            raise CannotSave(f"{save_path}: {error.strerror}") from error
+            raise HbError(f"{save_path}: {error.strerror}") from error
     return {
         "trial": sim_run.failed_trial,
         "invariant": violation.invariant,

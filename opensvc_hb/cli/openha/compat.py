@@ -70,10 +70,6 @@ class TreeRecord:
     entries: tuple[tuple[str, EntryKind, str], ...]
 
 
-class CompatError(HbError):
-    """Nothing was changed: the tree cannot be laid out, or is not there."""
-
-
 def tree_entries(root: Root, prefix: Path) -> tuple[TreeEntry, ...]:
     """Return the entries of a tree, each directory before its contents."""
     placeholders = {
@@ -106,13 +102,13 @@ def tree_entries(root: Root, prefix: Path) -> tuple[TreeEntry, ...]:
 
 def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     """Create the tree, or repair the existing one; return the record of its entries."""
-    # Raises CompatError if a foreign file is in the way; nothing is changed. Raises WriteError if a file
+    # Raises HbError if a foreign file is in the way; nothing is changed. Raises WriteError if a file
     # cannot be written; `remove` then deletes what was created.
     old_record = read_record(root)
     prefix = (prefix or (old_record.prefix if old_record else root.top / PREFIX)).absolute()
     if old_record is not None and old_record.prefix != prefix:
         remedy = "take it away first with: hbmgr compat remove"
-        raise CompatError(f"{old_record.prefix} is laid out already: {remedy}")
+        raise HbError(f"{old_record.prefix} is laid out already: {remedy}")
     entries = tree_entries(root, prefix)
     _refuse_foreign_files(prefix, entries, old_record)
     recorded_paths = [path for path, _, _ in old_record.entries] if old_record else []
@@ -141,12 +137,12 @@ def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
 
 def disable_tree(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     """Remove the tree from the daemon's settings; after a reload the daemon stops writing to it."""
-    # Raises CompatError, and changes nothing, if there is no tree or it is not at the given `prefix`.
+    # Raises HbError, and changes nothing, if there is no tree or it is not at the given `prefix`.
     record = read_record(root)
     if record is None:
-        raise CompatError("no tree with OpenHA's layout is laid out here (hbmgr compat install makes one)")
+        raise HbError("no tree with OpenHA's layout is laid out here (hbmgr compat install makes one)")
     if prefix is not None and prefix.absolute() != record.prefix:
-        raise CompatError(f"the tree is at {record.prefix}, not at {prefix}; nothing was changed")
+        raise HbError(f"the tree is at {record.prefix}, not at {prefix}; nothing was changed")
     (root.hb / "conf.d" / SETTINGS_FILE).unlink(missing_ok=True)
     return record
 
@@ -185,7 +181,7 @@ def remove(root: Root, record: TreeRecord) -> list[str]:
 def _refuse_foreign_files(prefix: Path, entries: Sequence[TreeEntry], old_tree: Optional[TreeRecord]) -> None:
     """Refuse to install if files that we did not create would be overwritten."""
     if (prefix / NMOND_BIN).exists():
-        raise CompatError(
+        raise HbError(
             f"{prefix / NMOND_BIN}: OpenHA itself is installed there: remove its package first (hbmgr import "
             f"{prefix} takes its configuration over), or choose another --prefix; nothing was changed"
         )
@@ -201,7 +197,7 @@ def _refuse_foreign_files(prefix: Path, entries: Sequence[TreeEntry], old_tree: 
             continue
         elif entry.path in recorded and _is_unchanged(target, *recorded[entry.path]):
             continue  # an earlier version of ours installed this file
-        raise CompatError(
+        raise HbError(
             f"{target} is there and is not as hbmgr compat install makes it: move it away, or choose another "
             "--prefix; nothing was changed"
         )
@@ -232,7 +228,7 @@ def _create_entry(prefix: Path, entry: TreeEntry) -> None:
 
 
 def read_record(root: Root) -> Optional[TreeRecord]:
-    """Return the record of the installed tree, None if there is none; CompatError if it is unreadable."""
+    """Return the record of the installed tree, None if there is none; HbError if it is unreadable."""
     path = root.var / TREE_RECORD_FILE
     try:
         record_json: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
@@ -244,4 +240,4 @@ def read_record(root: Root) -> Optional[TreeRecord]:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise CompatError(f"{path}: cannot be read: {error}: nobody can tell what was made") from error
+        raise HbError(f"{path}: cannot be read: {error}: nobody can tell what was made") from error

@@ -71,10 +71,6 @@ EZHA_TEXTS = ScriptTexts("EZ-HA", "Stopping")
 OPENHA_TEXTS = ScriptTexts("OpenHA", "Killing")
 
 
-class DaemonNotStarted(HbError):
-    """The daemon did not come up."""
-
-
 class DaemonStarter:
     """Starts the daemon of a root, in the background."""
 
@@ -91,7 +87,7 @@ class DaemonStarter:
                 reason = (
                     self._file_errors() or f"systemctl start {UNIT}: {Unit(UNIT, run).failure_reason(result)}"
                 )
-                raise DaemonNotStarted(reason)
+                raise HbError(reason)
             return
         environment = {name: value for name, value in os.environ.items() if name != ARGV0_ENV}
         try:
@@ -103,7 +99,7 @@ class DaemonStarter:
                     stdout=log.fileno(),
                 )
         except OSError as error:
-            raise DaemonNotStarted(f"the daemon cannot be started: {error}") from error
+            raise HbError(f"the daemon cannot be started: {error}") from error
 
     def problem(self) -> str:
         if self._process is None or self._process.poll() is None:
@@ -135,12 +131,12 @@ def has_systemd_unit(node_root: Root) -> bool:
 
 def await_daemon(daemon_starter: DaemonStarter, ask_daemon: DaemonQuery) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
-    # Raises DaemonNotStarted if the daemon exits, or does not answer in time.
+    # Raises HbError if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
         problem = daemon_starter.problem()
         if problem:
-            raise DaemonNotStarted(problem)
+            raise HbError(problem)
         try:
             answer = ask_daemon({"request": "status"}, ANSWER_LIMIT_S)
             if answer.get("ok") and answer["status"]["phase"] == "running":
@@ -148,9 +144,9 @@ def await_daemon(daemon_starter: DaemonStarter, ask_daemon: DaemonQuery) -> Node
                 return status
         except DaemonError as error:
             if time.monotonic() >= deadline:
-                raise DaemonNotStarted(str(error)) from error
+                raise HbError(str(error)) from error
         if time.monotonic() >= deadline:
-            raise DaemonNotStarted(f"the daemon does not answer after {START_LIMIT_S:g} s")
+            raise HbError(f"the daemon does not answer after {START_LIMIT_S:g} s")
         time.sleep(_POLL_INTERVAL_S)  # poll, because no event reports that the daemon is ready
 
 

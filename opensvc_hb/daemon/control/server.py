@@ -48,10 +48,6 @@ ACCEPT_RETRY_S = 1.0
 LAST_ANSWERS_S = 2.0  # the time that clients get to read their answers when the daemon ends
 
 
-class ControlSocketError(HbError):
-    """The control socket could not be made."""
-
-
 # Sends an answer (a JSON object without `version`). Any thread may call it; only the first call counts.
 ReplyCallback = Callable[[Mapping[str, object]], None]
 Handler = Callable[[Mapping[str, object], PeerCredentials, ReplyCallback], None]
@@ -74,7 +70,7 @@ class ControlServer(Worker):
 
     # The caller holds the daemon's lock. `path`: a socket left by a dead daemon is replaced.
     # `handle_request`: one call at a time; an `HbError` that it raises becomes the answer. `rights`: the
-    # groups that may connect, besides root. Raises ControlSocketError if the socket cannot be made.
+    # groups that may connect, besides root. Raises HbError if the socket cannot be made.
     def __init__(
         self, path: Path, handle_request: Handler, rights: AccessRights = ROOT_ONLY, limits: Limits = Limits()
     ) -> None:
@@ -140,7 +136,7 @@ class ControlServer(Worker):
             temp_path.replace(self._path)
         except OSError as error:
             listener.close()
-            raise ControlSocketError(f"{self._path}: cannot be made: {error.strerror or error}") from error
+            raise HbError(f"{self._path}: cannot be made: {error.strerror or error}") from error
         return listener
 
     def work(self) -> None:

@@ -29,10 +29,6 @@ class AlreadyRunning(HbError):
         super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {root}")
 
 
-class LockError(HbError):
-    """The lock's file could not be made or locked."""
-
-
 class DaemonLock:
     """The lock, held; made by `take_lock`. Forked children do not inherit it."""
 
@@ -66,14 +62,14 @@ def _try_lock(lock_fd: int) -> bool:
 def take_lock(path: Path, root: Optional[Path] = None) -> DaemonLock:
     """Take the daemon lock of a root directory; it is held until `release` or process exit."""
     # `root`: the directory to name in the refusal, default `path`. Raises AlreadyRunning if another process
-    # holds the lock, LockError if the file cannot be made or locked.
+    # holds the lock, HbError if the file cannot be made or locked.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         lock_fds = lock_singleton(path, _try_lock)
         if lock_fds is None:
             raise AlreadyRunning(pid_in(path), root or path)
     except OSError as error:
-        raise LockError(f"{path}: cannot be locked: {error.strerror or error}") from error
+        raise HbError(f"{path}: cannot be locked: {error.strerror or error}") from error
     # The pid in the file is only informative, so a full disk must not keep the daemon from starting.
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fds[0], 0)

@@ -1,7 +1,7 @@
 """The data of a simulated world: its time, machines, cut links and log.
 
-`world` changes it. The modules that simulate a daemon's shell (`inboxes`, `executor`, `reloads`) or another
-program (`openha_node`) get this shared state, and call the world through its abstract methods.
+`world` changes it. The modules that simulate a daemon's shell (`inboxes`, `executor`, `reloads`) get this
+shared state, and call the world through its abstract methods.
 """
 
 from __future__ import annotations

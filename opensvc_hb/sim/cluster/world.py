@@ -29,7 +29,6 @@ from opensvc_hb.sim.cluster.disk_threads import start_disk_threads
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.inboxes import Inboxes
 from opensvc_hb.sim.cluster.machines import new_clock, new_guardian, new_host
-from opensvc_hb.sim.cluster.openha_node import OpenHaNode
 from opensvc_hb.sim.cluster.reloads import config_seen_by_daemon
 from opensvc_hb.sim.cluster.replicas import Replicas
 from opensvc_hb.sim.cluster.reservations import DiskReservations
@@ -133,15 +132,6 @@ class World(SimState):
         random_stream = f"stuck {node}"
         host.path.stuck = [hung_io for hung_io in host.path.stuck if self.random.draw(random_stream) >= 0.5]
         self.log_line(node, "is killed")
-
-    def boot_openha(self, node: str, booted: bool = True) -> None:
-        """Start the C program on a node; `booted` means that the machine was off before."""
-        host = self.hosts[node]
-        if booted:
-            host.runner.power_off()
-            host.is_on = True
-            host.asleep = False
-        host.openha = OpenHaNode(self, node)
 
     def kill_daemon(self, node: str) -> None:
         """Kill the daemon, ours or the C program; its services keep running."""

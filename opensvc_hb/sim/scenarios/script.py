@@ -6,9 +6,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     boot NODE                    power on
     kill NODE                    power off
     copy-on NODE / copy-off NODE a machine with the name and the store of NODE is switched on beside it
-    boot-openha NODE             power on, with the C program in place of our daemon
     daemon-start NODE            the node was not off
-    openha-start NODE            the same with the C program; `daemon-kill` ends it
     daemon-stop NODE             cleanly: the services keep running
     daemon-kill NODE             without a word
     leave NODE                   a clean shutdown
@@ -103,13 +101,8 @@ def _is_awake(host: Host) -> bool:
 
 # For each script command on a node: the condition that the machine must meet, and the function to call.
 _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str], object]]] = {
-    "boot-openha": (lambda host: not host.is_on, World.boot_openha),
     "kill": (lambda host: host.is_on, World.kill),
     "daemon-start": (lambda host: _is_awake(host) and host.core is None, partial(World.boot, booted=False)),
-    "openha-start": (
-        lambda host: host.is_on and host.core is None and host.openha is None,
-        lambda world, node: world.boot_openha(node, booted=False),
-    ),
     "daemon-stop": (_has_daemon, partial(World.stop, kind=StopKind.RESTART)),
     "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.crash_daemon),
     "leave": (_has_daemon, partial(World.stop, kind=StopKind.LEAVE)),
@@ -122,10 +115,6 @@ _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str]
     "daemon-resume": (_has_daemon, World.resume_daemon),
     "rejoin": (lambda host: host.core is not None and host.core.run_time.is_restored, World.rejoin),
 }
-
-
-class UnknownCommand(HbError):
-    """A line of a schedule or conversation names an unknown command."""
 
 
 class _DoesNotApply(Exception):
@@ -183,7 +172,7 @@ class ScriptRunner:
             elif handler is not None:
                 handler(*line_args)
             else:
-                raise UnknownCommand(f"'{line}': no such deed")
+                raise HbError(f"'{line}': no such deed")
         except _DoesNotApply:
             return False
         return True

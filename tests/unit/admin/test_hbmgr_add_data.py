@@ -441,7 +441,7 @@ def test_remove_is_refused_from_shell_that_service_stop_would_kill(cluster, daem
     """The command would lose its terminal half-way."""
     cluster.add_all()
     monkeypatch.setattr(before_stop, "shell_in", lambda _holdings: "/srv/web")
-    with pytest.raises(before_stop.StopRefused, match="your shell stands in /srv/web"):
+    with pytest.raises(Refused, match="your shell stands in /srv/web"):
         removed(cluster)
 
 

@@ -21,7 +21,7 @@ from opensvc_hb.admin.cluster.files import (
     shared_disks,
     shared_nets,
 )
-from opensvc_hb.admin.cluster.joining import CannotJoin, joined_files
+from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.logins import TryLogin
 from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
 from opensvc_hb.admin.cluster.running import with_timeout
@@ -493,7 +493,7 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
         "n3 etcd http://vote:2379 /web/n3 8",
     ]
     files["monitor"] = "\n".join(line for line in monitor.splitlines() if " net " not in line)
-    with pytest.raises(CannotJoin, match="n3 has no address in a network in which n1 listens"):
+    with pytest.raises(Refused, match="n3 has no address in a network in which n1 listens"):
         joined_files(files, "n1", "n3", addresses)
 
 

@@ -17,7 +17,8 @@ from opensvc_hb.daemon.process.boot_detection import (
     save_boot_id,
     shutdown_in_progress,
 )
-from opensvc_hb.daemon.process.daemon_lock import AlreadyRunning, LockError, take_lock
+from opensvc_hb.daemon.process.daemon_lock import AlreadyRunning, take_lock
+from opensvc_hb.errors import HbError
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 
@@ -102,7 +103,7 @@ def test_lock_check_by_command_does_not_block_daemon_start(path):
 
 def test_uncreatable_lock_file_gives_error_with_its_path(tmp_path):
     (tmp_path / "run").write_text("no directory")
-    with pytest.raises(LockError, match=r"run/hb\.lock: cannot be locked: "):
+    with pytest.raises(HbError, match=r"run/hb\.lock: cannot be locked: "):
         take_lock(tmp_path / "run" / "hb.lock")
 
 

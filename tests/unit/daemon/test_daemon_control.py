@@ -22,7 +22,7 @@ import pytest
 from opensvc_hb import client
 from opensvc_hb.daemon.access.connection import PeerCredentials, read_request
 from opensvc_hb.daemon.access.rights import rights_of
-from opensvc_hb.daemon.control.server import ControlServer, ControlSocketError, Limits
+from opensvc_hb.daemon.control.server import ControlServer, Limits
 from opensvc_hb.errors import ExitCode, HbError
 from tests.left_open import nothing_left_open
 from tests.waiting import LIMIT_S, wait_for
@@ -317,7 +317,7 @@ def test_control_socket_is_root_only_unless_group_is_configured(path):
 
 def test_uncreatable_socket_gives_error_with_its_path(path):
     path.mkdir()
-    with pytest.raises(ControlSocketError, match=r"hb\.sock: cannot be made: "):
+    with pytest.raises(HbError, match=r"hb\.sock: cannot be made: "):
         ControlServer(path, lambda *_: None)
 
 

@@ -6,8 +6,9 @@ import json
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
+from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.errors import HbError
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.codec import Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
@@ -86,5 +87,5 @@ def test_decode_shows_no_lease_for_network_heartbeat(decoded):
     assert (document["kind"], "lease" in document) == ("beat", False)
     assert "lease" not in decoded_text(document).partition("\n")[2]  # the first line has the path
     for junk in (b"", bytes(SLOT_BYTES), b"junk" * 2000):
-        with pytest.raises(CannotDecode, match="not a native heartbeat or heartbeat area"):
+        with pytest.raises(HbError, match="not a native heartbeat or heartbeat area"):
             decoded(junk)

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli import before_stop
 from opensvc_hb.errors import TimedOutError
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -105,9 +106,7 @@ def test_user_shell_in_mount_point_is_not_killed_without_warning(
         assert waited == [before_stop.SHELL_WARNING_S]
         assert "press Ctrl-C within 10 s" in capsys.readouterr().err
     else:
-        with pytest.raises(
-            before_stop.StopRefused, match="nothing was stopped: your shell stands in /srv/web"
-        ):
+        with pytest.raises(Refused, match="nothing was stopped: your shell stands in /srv/web"):
             before_stop.check_stop(Root(tmp_path), [], by_daemon)
 
 
@@ -117,7 +116,7 @@ def test_node_leave_is_refused_if_service_start_on_other_node_would_fail(tmp_pat
     monkeypatch.setattr(before_stop, "compare_nodes", lambda _root: {"errors": errors})
     monkeypatch.setattr(before_stop.NodeAdapter, "stop_obstacles", lambda *_: [])
     monkeypatch.setattr(before_stop.NodeAdapter, "holdings", lambda *_: [])
-    with pytest.raises(before_stop.StopRefused, match=r"stopped: web: a start on n2 would fail$"):
+    with pytest.raises(Refused, match=r"stopped: web: a start on n2 would fail$"):
         before_stop.check_stop(Root(tmp_path), ["web"], by_daemon=True, obstacles=True)
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import argparse
 import sys
 
-from opensvc_hb.admin.cluster.heartbeat_disks import NotCleared, needed_clearing
+from opensvc_hb.admin.cluster.heartbeat_disks import needed_clearing
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.terminal import add_plan_options
@@ -35,11 +36,11 @@ def _confirm_data_loss(options: argparse.Namespace, device: str, problem: str) -
     if options.force or options.yes:
         return
     if options.format == "json" or not sys.stdin.isatty():
-        raise NotCleared(f"{problem}: nothing was cleared; if that may be lost: --force")
+        raise Refused(f"{problem}: nothing was cleared; if that may be lost: --force")
     print(f"{problem}. Another node may use it now: lsblk -f {device}, there, too.")
     print("It will be lost on all nodes. Clear it? Type yes: ", end="", flush=True)
     if sys.stdin.readline().strip() != "yes":
-        raise NotCleared(f"{device}: nothing was cleared")
+        raise Refused(f"{device}: nothing was cleared")
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

@@ -25,14 +25,13 @@ from opensvc_hb.cli.hbmgr.check.guard_handler import HandlerTest, NotTested
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, lease_check_limit_s
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
-from opensvc_hb.cli.hbmgr.status.command import NoSuchService
 from opensvc_hb.core.model.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.advice.settings import has_protection, safety_notes
 from opensvc_hb.daemon.configuration.composing import compose_config
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.watchers.fences import devices_of
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, NotFound
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
 from opensvc_hb.fencing.worker import perform
@@ -123,7 +122,7 @@ def read_context(root: Root, node: str, requested_names: Optional[Sequence[str]]
         unknown_names = [name for name in requested_names if name not in all_names]
         if unknown_names:
             known_names = ", ".join(sorted(config.services)) or "none"
-            raise NoSuchService(f"{', '.join(unknown_names)}: no such service here (have {known_names})")
+            raise NotFound(f"{', '.join(unknown_names)}: no such service here (have {known_names})")
         services = [service for service in services if {service.name, service.svcname} & set(requested_names)]
     status = ask_daemon(root, {"request": "status"}).get("status", {})
     return GuardContext(root, node, files, config, status, tuple(services))

@@ -23,7 +23,7 @@ MOVE_WARNING_S = 10.0
 
 
 def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> None:
-    """Raise StopRefused unless these services may stop."""
+    """Raise Refused unless these services may stop."""
     from opensvc_hb.cli.before_stop import check_stop
 
     if options.force:

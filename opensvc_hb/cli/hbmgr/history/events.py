@@ -15,7 +15,7 @@ from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
 from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
-from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
+from opensvc_hb.errors import ExitCode, HbError, NotFound, WrongInvocation
 from opensvc_hb.node.daemon_queries import query_daemon, query_status
 from opensvc_hb.node.paths import Root
 
@@ -25,12 +25,6 @@ if TYPE_CHECKING:
 # How long we wait for the daemon to flush its journal; that takes milliseconds unless something hangs.
 FLUSH_WAIT_S = 2.0
 SHOWN_COUNT = 50  # the number of entries shown by default
-
-
-class NoJournalEntry(HbError):
-    """The journal has no entry for a service; usually the name is misspelt."""
-
-    exit_code = ExitCode.NOT_RUNNING
 
 
 def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -57,7 +51,7 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     if names is not None:
         entries = [entry for entry in entries if entry.service in names]
         if not entries and follower is None:
-            raise NoJournalEntry(f"{options.service}: no entry for such a service in {path}")
+            raise NotFound(f"{options.service}: no entry for such a service in {path}")
     entries = _selected(entries, options, since_time)
     as_json = options.format == "json"
     if follower is not None:

@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Callable, Iterator, Mapping, Optional
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.rehearsal import for_dry_run
@@ -50,16 +51,6 @@ DAEMON_POLL_S = 0.1
 QueryDaemon = Callable[[Mapping[str, object]], Mapping[str, Any]]  # sends one request to the daemon
 
 
-class ImportRefused(HbError):
-    """The import is not possible now; nothing was written."""
-
-    exit_code = ExitCode.REFUSED
-
-
-class NothingImported(HbError):
-    """There is no record of an import."""
-
-
 @dataclass(frozen=True)
 class UnfreezeResult:
     """The result of `--unfreeze`."""
@@ -72,7 +63,7 @@ def run_import(
     openha_dir: Path, root: Root, node: str, programs: Callable[[], Programs], dry_run: bool, is_json: bool
 ) -> ExitCode:
     """Import an installation, or show the plan; print the result and return the exit code."""
-    # Raises NotOpenHA, ImportRefused, ConfigurationError, WriteError.
+    # Raises NotOpenHA, Refused, ConfigurationError, WriteError.
     try:
         openha = find_openha_setup(openha_dir, root, os.environ)
         openha_processes = programs()
@@ -116,7 +107,7 @@ def give_order(ask_daemon: QueryDaemon, verb: str, services: list[str], reason: 
 
 
 def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> None:
-    """Raise ImportRefused while OpenHA's daemons, or ours, run on this node."""
+    """Raise Refused while OpenHA's daemons, or ours, run on this node."""
     if programs:
         pid, name = programs[0]
         more_count_text = f" and {len(programs) - 1} more" if len(programs) > 1 else ""
@@ -126,10 +117,10 @@ def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> No
                 "the other node would start these services when this one falls silent; first freeze them:"
             )
             remedy = "\n".join((message, *plan.freeze_commands))
-        raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more_count_text}): {remedy}")
+        raise Refused(f"OpenHA runs here ({name}, process {pid}{more_count_text}): {remedy}")
     if is_locked(str(root.lock)):
         remedy = "systemctl stop opensvc-hb first; the services go on running"
-        raise ImportRefused(f"our daemon runs here: {remedy}")
+        raise Refused(f"our daemon runs here: {remedy}")
 
 
 def write_plan(plan: ImportPlan, root: Root) -> Optional[Path]:
@@ -214,13 +205,13 @@ def _back_up_files(plan: ImportPlan, root: Root) -> Optional[Path]:
 
 def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
     """Unfreeze the services that were not frozen in OpenHA and have not changed state since."""
-    # Raises NothingImported if there is no record. Raises ImportRefused if a peer is not heard, because this
+    # Raises HbError if there is no record. Raises Refused if a peer is not heard, because this
     # node would start its STOPPED services at once.
     states = _read_saved_states(root)
     status = _verified_status(ask_daemon)
     silent = [node for node, peer in status["peers"].items() if peer["liveness"] not in ("alive", "one-way")]
     if silent:
-        raise ImportRefused(
+        raise Refused(
             f"{', '.join(silent)} is not heard: nothing was unfrozen, since this node would start what runs "
             "there; see hbmgr links, then again"
         )
@@ -243,7 +234,7 @@ def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
     if to_thaw:
         refusal = give_order(ask_daemon, "unfreeze", to_thaw, reason)
         if refusal:
-            raise ImportRefused(refusal)
+            raise Refused(refusal)
     thawed_names = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
     if to_thaw or thawed_names:  # forget these, so that a rerun cannot undo an operator's later freeze
         _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed_names)})
@@ -258,7 +249,7 @@ def _verified_status(ask_daemon: QueryDaemon) -> NodeStatus:
         if status is not None and status["phase"] != Phase.VERIFYING.value:
             return status
         if time.monotonic() >= deadline:
-            raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")
+            raise Refused("the daemon has not checked yet what runs here: see hbmgr status, then again")
         time.sleep(DAEMON_POLL_S)
 
 
@@ -290,7 +281,7 @@ def _read_saved_states(root: Root) -> Mapping[str, str]:
     try:
         return dict(json.loads(path.read_bytes())["states"])
     except FileNotFoundError:
-        raise NothingImported(f"{path}: nothing was imported on this node: hbmgr import DIR first") from None
+        raise HbError(f"{path}: nothing was imported on this node: hbmgr import DIR first") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
         message = f"cannot be read: {error}; unfreeze by hand: hbmgr unfreeze SVC"
         raise ConfigurationError(str(path), 0, "", message) from error

@@ -8,13 +8,13 @@ from datetime import datetime
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
 from opensvc_hb.cli.hbmgr.asking import print_json
-from opensvc_hb.cli.hbmgr.history.events import NoJournalEntry, flush_journal, parse_since_option
+from opensvc_hb.cli.hbmgr.history.events import flush_journal, parse_since_option
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.journal.format import wall_clock_s
-from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
+from opensvc_hb.errors import ExitCode, HbError, NotFound, WrongInvocation
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.paths import Root
@@ -39,7 +39,7 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
     for line in journals.missing:
         print(f"hbmgr: report: {line}", file=sys.stderr)
     if not any(journals.entries):
-        raise NoJournalEntry(f"report: there is no entry in {root.log}/hb.journal")
+        raise NotFound(f"report: there is no entry in {root.log}/hb.journal")
     time_range = since_time.timestamp(), now.timestamp()
     report = build(journals.entries, _running_on(status), _read_links(root), *time_range, journals.missing)
     if options.format == "json":

@@ -12,7 +12,7 @@ from typing import Optional, Sequence
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_value, as_seconds
 from opensvc_hb.cli.hbmgr.asking import print_json, print_result, service_names
 from opensvc_hb.cli.hbmgr.text import use_colours, wrap_lines
-from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
+from opensvc_hb.errors import ExitCode, NotFound, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import query_daemon, query_status, stale_daemon_text
 from opensvc_hb.node.findings import findings_of, is_fault
@@ -21,12 +21,6 @@ from opensvc_hb.node.status_types import AlarmStatus, NodeStatus, runs_on
 
 SCREEN_LINES_MIN = 24  # a serial console reports no size
 RECENT_JOURNAL_BYTES = 512 << 10  # `status SVC` reads this much of each journal's end (1,500 entries)
-
-
-class NoSuchService(HbError):
-    """A service was named that this node does not have."""
-
-    exit_code = ExitCode.NOT_RUNNING
 
 
 def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -137,7 +131,7 @@ def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> Node
     bad_names = [name for name in requested_names if name not in names]
     if bad_names:
         known_names = ", ".join(sorted(names)) or "none"
-        raise NoSuchService(f"{', '.join(bad_names)}: no such service here (have {known_names})")
+        raise NotFound(f"{', '.join(bad_names)}: no such service here (have {known_names})")
     chosen_services = {names[name] for name in requested_names}
     matching_names = {name for name in names if names[name] in chosen_services}
 

@@ -44,10 +44,6 @@ ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104 - only compared
 _ADDRESS_PATTERN = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
 
 
-class CannotServe(HbError):
-    """The server cannot start."""
-
-
 def _run(options: argparse.Namespace, root: Root) -> ExitCode:
     for name, is_valid in _valid_options(options.what).items():
         if getattr(options, name) and not is_valid:
@@ -119,7 +115,7 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
             address, build_pages(root, options.buttons), password, tls_context, actions, may_read
         )
     except OSError as error:
-        raise CannotServe(f"web --listen {listen}: {error.strerror or error}") from error
+        raise HbError(f"web --listen {listen}: {error.strerror or error}") from error
     if not is_loopback(address[0]):
         _announce(root, server.url(node_name() if address[0] in ALL_ADDRESSES else address[0]))
     _drop_root(options.buttons)
@@ -203,12 +199,12 @@ def _drop_root(has_buttons: bool) -> None:
     try:
         user = pwd.getpwnam(WEB_USER)
     except KeyError:
-        raise CannotServe(f"web: the user {WEB_USER} is missing: useradd --system {WEB_USER}") from None
+        raise HbError(f"web: the user {WEB_USER} is missing: useradd --system {WEB_USER}") from None
     try:
         os.setgroups([grp.getgrnam(BUTTONS_GROUP).gr_gid] if has_buttons else [])
     except KeyError:
         remedy = f"groupadd --system {BUTTONS_GROUP} && hbmgr reload"
-        raise CannotServe(f"web: the group {BUTTONS_GROUP} is missing: {remedy}") from None
+        raise HbError(f"web: the group {BUTTONS_GROUP} is missing: {remedy}") from None
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)
 

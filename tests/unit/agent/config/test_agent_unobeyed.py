@@ -4,9 +4,9 @@ import shutil
 
 import pytest
 
-from opensvc_hb.agent.adapters.no_agent import NoAgentError
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 
@@ -80,7 +80,7 @@ def test_upgrade_to_unsupported_opensvc_agent_3_raises_alarm_until_a_script_mana
     (error,) = NodeAdapter(root, "n1").declare().errors
     assert "web.conf:12: hb#0: web has no failover: OpenSVC agent 3" in error
     assert error.endswith("docs/2-setup/agents.md, Version 3")
-    with pytest.raises(NoAgentError, match="web has no failover"):
+    with pytest.raises(HbError, match="web has no failover"):
         running.declare()
     root.hb.mkdir()
     (root.hb / "services").write_text("web /bin/true n1 n2 /bin/true\n")

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
+from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.errors import HbError
 from opensvc_hb.links.openha.packet import PACKET_BYTES, encode_slot
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.codec import Sealer
@@ -75,12 +76,12 @@ def test_decode_shows_openha_and_native_heartbeat_of_combined_datagram(tmp_path)
 
 
 def test_decode_refuses_pcap_file(tmp_path):
-    with pytest.raises(CannotDecode, match=r"a capture of packets: .*export the UDP payload"):
+    with pytest.raises(HbError, match=r"a capture of packets: .*export the UDP payload"):
         decode_file(CAPTURES / "mcast-deb1-fragments-eth1.pcap", tmp_path / "key")
 
 
 def test_decode_refuses_invalid_openha_packet(tmp_path):
     path = tmp_path / "captured"
     path.write_bytes(b"A" * PACKET_BYTES)
-    with pytest.raises(CannotDecode, match="the node name has no end within its 128 bytes"):
+    with pytest.raises(HbError, match="the node name has no end within its 128 bytes"):
         decode_file(path, tmp_path / "key")

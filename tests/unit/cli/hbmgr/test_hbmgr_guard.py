@@ -19,6 +19,7 @@ from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdi
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.daemon.configuration import self_check
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.errors import NotFound
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.guardian.watchdog import Facts
 from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
@@ -242,7 +243,7 @@ def test_guard_test_command_lists_pre_start_check_script_but_does_not_run_it(nod
 
 
 def test_invalid_arguments_and_files_give_one_line_error(node, capsys):
-    with pytest.raises(guards.NoSuchService, match=r"web: no such service here \(have none\)"):
+    with pytest.raises(NotFound, match=r"web: no such service here \(have none\)"):
         run(["guard", "test", "web"])
     node.conf("[fence#1]\nnode = n3\ncommand = /off\n")
     with pytest.raises(guards.HbError, match="'n3' is no node") as refused:

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.admin.cluster.heartbeat_disks import NotCleared, disk_obstacles
+from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.files import read_cluster_files
@@ -63,7 +64,7 @@ def test_non_empty_heartbeat_disk_is_reported_and_cleared_only_on_request(root, 
     [found] = obstacles(root)
     assert found.startswith(f"{root.hb}/monitor:1: device: {disk} holds an ext file system")
     assert f"hbmgr clear-disk {disk}" in found
-    with pytest.raises(NotCleared, match="file system: nothing was cleared; if that may be lost: --force"):
+    with pytest.raises(Refused, match="file system: nothing was cleared; if that may be lost: --force"):
         run(["clear-disk", str(disk)])
     assert disk.read_bytes() == before
     assert run(["clear-disk", str(disk), "--force"]) is ExitCode.DONE
@@ -79,6 +80,6 @@ def test_only_configured_heartbeat_disk_can_be_cleared(root, tmp_path):
     other.write_bytes(b"data")
     with pytest.raises(ConfigurationError, match=f"no line has the disk {other}"):
         run(["clear-disk", str(other), "--force"])
-    with pytest.raises(NotCleared, match="does not exist"):
+    with pytest.raises(Refused, match="does not exist"):
         run(["clear-disk", "/dev/nosuch", "--force"])
     assert other.read_bytes() == b"data"

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr import command as hbmgr
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
@@ -31,7 +32,7 @@ from opensvc_hb.daemon.openha.beside import has_executable_daemon
 from opensvc_hb.daemon.process import daemon_lock
 from opensvc_hb.daemon.store.spare import STORE_NAME
 from opensvc_hb.daemon.store.store_file import Store
-from opensvc_hb.errors import ConfigurationError, ExitCode, WrongInvocation
+from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 from tests.unit.openha_field import MONITOR, Field
@@ -412,7 +413,7 @@ def test_import_notes_when_opensvc_agent_already_has_service_of_same_name(field)
 
 def test_import_is_refused_while_openha_runs(field, import_here):
     before = sorted(field.top.rglob("*"))
-    with pytest.raises(hb_import.ImportRefused, match=r"OpenHA runs here \(nmond, process 150 and 1 more\)"):
+    with pytest.raises(Refused, match=r"OpenHA runs here \(nmond, process 150 and 1 more\)"):
         import_here(programs=((150, "nmond"), (151, "heartd")))
     assert sorted(field.top.rglob("*")) == before
     assert import_here().returncode == 0
@@ -422,7 +423,7 @@ def test_import_is_refused_while_our_daemon_runs(field):
     field.root.run.mkdir(parents=True)
     lock = daemon_lock.take_lock(field.root.lock)
     try:
-        with pytest.raises(hb_import.ImportRefused, match="our daemon runs here: systemctl stop opensvc-hb"):
+        with pytest.raises(Refused, match="our daemon runs here: systemctl stop opensvc-hb"):
             hb_import.refuse_while_running(field.root, (), field.plan())
     finally:
         lock.release()
@@ -489,7 +490,7 @@ def test_unfreeze_after_import_waits_until_new_daemon_has_probed_services(field,
     hb_import.unfreeze_imported(field.root, daemon := Daemon({}, phases=["verifying"] * 2))
     assert not daemon.phases
     monkeypatch.setattr(hb_import, "CHECKED_WITHIN_S", 0.0)
-    with pytest.raises(hb_import.ImportRefused, match="has not checked yet what runs here"):
+    with pytest.raises(Refused, match="has not checked yet what runs here"):
         hb_import.unfreeze_imported(field.root, Daemon({}, phases=["verifying"]))
 
 
@@ -497,13 +498,13 @@ def test_unfreeze_after_import_does_nothing_while_peer_sends_no_heartbeats(field
     """A service that is STOPPED here may run on the peer, and this node would start it too."""
     field.do()
     daemon = Daemon({}, liveness="waiting")
-    with pytest.raises(hb_import.ImportRefused, match="n2 is not heard: nothing was unfrozen"):
+    with pytest.raises(Refused, match="n2 is not heard: nothing was unfrozen"):
         hb_import.unfreeze_imported(field.root, daemon)
     assert daemon.orders == []
 
 
 def test_unfreeze_without_previous_import_is_refused(field):
-    with pytest.raises(hb_import.NothingImported):
+    with pytest.raises(HbError, match="nothing was imported"):
         hb_import.unfreeze_imported(field.root, Daemon({}))
     field.root.var.mkdir(parents=True)
     (field.root.var / hb_import.RECORD_NAME).write_text("{")
@@ -605,9 +606,7 @@ def test_import_lists_services_that_must_be_frozen_first_while_openha_runs(field
     plan = make_plan(find_openha_setup(field.directory, field.root, {}), field.root, "n1", openha_runs=True)
     assert plan.errors == ()
     assert any("before OpenHA ends here, on n2: $EZ_BIN/service -A registry" in note for note in plan.notes)
-    with pytest.raises(
-        hb_import.ImportRefused, match=r"first freeze(.|\n)*on n2: \$EZ_BIN/service -A registry freeze-stop"
-    ):
+    with pytest.raises(Refused, match=r"first freeze(.|\n)*on n2: \$EZ_BIN/service -A registry freeze-stop"):
         import_here(programs=((150, "nmond"),))
 
 

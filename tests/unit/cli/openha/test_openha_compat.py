@@ -13,11 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.openha.compat import CompatError, disable_tree, install, read_record, remove
+from opensvc_hb.cli.openha.compat import disable_tree, install, read_record, remove
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.openha.state_file_format import state_file, write_state
+from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from tests.openha_fakes import FakeDaemon, FakeService, write_cluster
 
@@ -133,7 +134,7 @@ def test_compat_install_does_not_overwrite_real_openha(place, prefix):
     (prefix / "bin").mkdir(parents=True)
     (prefix / "bin/nmond").touch()
     before = everything(place.top)
-    with pytest.raises(CompatError, match=r"OpenHA itself is installed there.*hbmgr import"):
+    with pytest.raises(HbError, match=r"OpenHA itself is installed there.*hbmgr import"):
         install(place)
     assert everything(place.top) == before
 
@@ -146,7 +147,7 @@ def test_compat_install_does_not_overwrite_unrelated_file(place, prefix, name):
     path.parent.mkdir(parents=True)
     path.write_text("somebody's")
     before = everything(place.top)
-    with pytest.raises(CompatError, match="nothing was changed"):
+    with pytest.raises(HbError, match="nothing was changed"):
         install(place)
     assert everything(place.top) == before
     assert read_record(place) is None
@@ -165,7 +166,7 @@ def test_compat_removal_keeps_and_reports_modified_file(place, prefix):
     install(place)
     env = prefix / "env.sh"
     env.write_text(env.read_text() + "export MORE=1\n")
-    with pytest.raises(CompatError, match="not as hbmgr compat install makes it"):
+    with pytest.raises(HbError, match="not as hbmgr compat install makes it"):
         install(place)
     kept = remove(place, disable_tree(place))
     assert [line.partition(":")[0] for line in kept] == [str(env), str(prefix)]
@@ -174,18 +175,18 @@ def test_compat_removal_keeps_and_reports_modified_file(place, prefix):
 
 def test_second_openha_compatibility_directory_is_refused(place, prefix):
     install(place)
-    with pytest.raises(CompatError, match=str(prefix)):
+    with pytest.raises(HbError, match=str(prefix)):
         install(place, place.top / "other")
-    with pytest.raises(CompatError, match=str(prefix)):
+    with pytest.raises(HbError, match=str(prefix)):
         disable_tree(place, place.top / "other")
 
 
 def test_compat_removal_without_prior_install_gives_error(place):
-    with pytest.raises(CompatError, match="no tree"):
+    with pytest.raises(HbError, match="no tree"):
         disable_tree(place)
     place.var.mkdir(parents=True)
     (place.var / "openha_tree.json").write_text("[]")
-    with pytest.raises(CompatError, match="cannot be read"):
+    with pytest.raises(HbError, match="cannot be read"):
         disable_tree(place)
 
 

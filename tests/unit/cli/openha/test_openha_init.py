@@ -10,12 +10,12 @@ from opensvc_hb.cli.openha.init import (
     EZHA_TEXTS,
     FREEZE_TUNABLE,
     OPENHA_TEXTS,
-    DaemonNotStarted,
     DaemonStarter,
     InitCommand,
     read_tunables,
 )
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand, end_daemon
+from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from tests.openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
 
@@ -68,7 +68,7 @@ def test_start_fails_if_daemon_exits_immediately(site):
     """OpenHA's script exits 0 whatever its daemons do."""
     site.starter.daemon = None
     site.starter.ended = "etc/opensvc/hb/monitor:3: port: is taken"
-    with pytest.raises(DaemonNotStarted, match="port: is taken"):
+    with pytest.raises(HbError, match="port: is taken"):
         site.run("start")
 
 
@@ -194,5 +194,5 @@ def test_failed_start_under_systemd_names_the_command_for_a_missing_key(tmp_path
     monkeypatch.setattr(
         "opensvc_hb.cli.openha.init.run_systemctl", lambda *_: CommandResult((), 1, "", "Job failed")
     )
-    with pytest.raises(DaemonNotStarted, match="hbmgr keygen"):
+    with pytest.raises(HbError, match="hbmgr keygen"):
         DaemonStarter(root)()

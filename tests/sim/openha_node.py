@@ -18,6 +18,7 @@ from opensvc_hb.core.model.events import ActionFinished, ActionResult, OpenHaBea
 from opensvc_hb.core.model.states import ActionVerb, Role, State, Verb
 from opensvc_hb.sim.cluster.shared_state import SimState
 from opensvc_hb.sim.cluster.transport import LINK_DELAY_S
+from opensvc_hb.sim.scenarios.script import ScriptRunner, _require
 
 BEAT_INTERVAL_S = 1.0
 MONITOR_POLL_S = 2.0
@@ -158,3 +159,25 @@ class OpenHaNode:
     def _set_state(self, name: str, state: State) -> None:
         self.states[name] = state
         self._sim_state.log_line(self._node, f"{name} [C] {state.name}")
+
+
+def boot_openha(world, node):
+    """Power a node on, with the C program in place of our daemon."""
+    host = world.hosts[node]
+    host.runner.power_off()
+    host.is_on = True
+    host.asleep = False
+    host.openha = OpenHaNode(world, node)
+
+
+class MixedScriptRunner(ScriptRunner):
+    """Also knows `boot-openha NODE` and `openha-start NODE`; `daemon-kill` ends the C program."""
+
+    def _do_boot_openha(self, node):
+        _require(not self._host(node).is_on)
+        boot_openha(self.world, node)
+
+    def _do_openha_start(self, node):
+        host = self._host(node)
+        _require(host.is_on and host.core is None and host.openha is None)
+        host.openha = OpenHaNode(self.world, node)

@@ -1,6 +1,6 @@
 """`make sim`: run every profile with many seeds on all processors; exit status 1 if an invariant fails.
 
-python -m opensvc_hb.sim [--steps 2000000] [--seed 1] [--processes 2] [--run-steps 20000] [--nodes 3]
+python -m tests.sim.many_seeds [--steps 2000000] [--seed 1] [--processes 2] [--run-steps 20000] [--nodes 3]
 
 Without `--seed` the first seed is drawn at random, because old seeds find only what has been fixed.
 """
@@ -9,22 +9,55 @@ from __future__ import annotations
 
 import argparse
 import math
+import multiprocessing
 import os
 import secrets
 import sys
 import time
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.sim.campaign import NODE_COUNTS, Run, campaign
+from opensvc_hb.sim.campaign import Run, run
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Tally
 
 FRESH_SEEDS = 10**12  # so many that two runs practically never share a seed
 
 
+# The sizes of the clusters of consecutive seeds. Most real clusters have two nodes.
+NODE_COUNTS = (2, 3, 2, 4, 2, 5)
+
+
+def node_count_for(seed: int) -> int:
+    """Return the number of nodes for a seed."""
+    return NODE_COUNTS[seed % len(NODE_COUNTS)]
+
+
+def _run_task(run_args: tuple[Profile, int, int, int]) -> Run:
+    profile, seed, step_count, node_count = run_args
+    return run(profile, seed, step_count, nodes=node_count)
+
+
+def campaign(
+    profiles: Sequence[Profile], seeds: Sequence[int], step_count: int, process_count: int, nodes: int = 0
+) -> Iterator[Run]:
+    """Do a run of `step_count` steps for every profile and seed; yield the results as they finish."""
+    # `nodes`: the size of each cluster; 0 to choose it by the seed.
+    tasks = []
+    for seed in seeds:
+        for prof in profiles:
+            tasks.append((prof, seed, step_count, nodes or node_count_for(seed)))
+    if process_count <= 1:
+        yield from map(_run_task, tasks)
+        return
+    with multiprocessing.get_context("spawn").Pool(process_count) as pool:
+        yield from pool.imap_unordered(_run_task, tasks)
+
+
 def main(arguments: Optional[Sequence[str]] = None) -> int:
-    parser = argparse.ArgumentParser(prog="python -m opensvc_hb.sim", description="Many simulated clusters.")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.sim.many_seeds", description="Many simulated clusters."
+    )
     parser.add_argument("--steps", type=int, default=2_000_000, help="of all runs together, at least")
     parser.add_argument("--run-steps", type=int, default=20_000, help="of one profile and seed, at most")
     parser.add_argument("--seed", type=int, help="the first seed; else a fresh one")
@@ -54,13 +87,14 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     return 1 if failed_runs else 0
 
 
-def _failure_text(run: Run) -> str:
+def _failure_text(failed: Run) -> str:
     """Return the violation of a failed run, and the command that replays and shortens it."""
-    assert run.failure is not None, "the run has failed"
-    violation_line = str(run.failure.violation).splitlines()[0]
+    assert failed.failure is not None, "the run has failed"
+    violation_line = str(failed.failure.violation).splitlines()[0]
     hbmgr = Path(sys.executable).with_name("hbmgr")
-    options = f"--faults {run.profile.value} --seed {run.seed} --steps {run.tally.steps} --nodes {run.nodes}"
-    return f"FAILED in trial {run.failed_trial}: {violation_line}\n  replay: {hbmgr} simulate {options}"
+    options = f"--faults {failed.profile.value} --seed {failed.seed}"
+    options += f" --steps {failed.tally.steps} --nodes {failed.nodes}"
+    return f"FAILED in trial {failed.failed_trial}: {violation_line}\n  replay: {hbmgr} simulate {options}"
 
 
 def _print_table(tally_by_profile: dict[Profile, Tally], elapsed_s: float) -> None:
