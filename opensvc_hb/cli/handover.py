@@ -22,9 +22,8 @@ from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
 
-# The wait for the daemon's reply is practically unlimited: the actions that it runs have their own timeouts.
-COMMAND_LIMIT_S = 7 * 86400.0
 # Extra time for a start on another node, beyond its own limit: for ssh, and the wait for its lock.
 SSH_EXTRA_S = 120.0
 

@@ -9,7 +9,7 @@ Pure.
 from __future__ import annotations
 
 import re
-from typing import Any, Optional
+from typing import Any, Optional, Sequence
 
 DEFAULT_MAX_CHARS = 300  # the default length limit of a quoted value or a reason
 _HARMFUL_CHARS = re.compile(
@@ -36,6 +36,12 @@ def without_middle(text: str, max_chars: int) -> str:
         return text
     half_len = max_chars // 2
     return f"{text[:half_len]}\n({excess_chars} letters are left out here)\n{text[half_len - max_chars :]}"
+
+
+def first_of(names: Sequence[str], limit: int) -> str:
+    """Return up to `limit` names, and the number of the others: `a, b and 3 more`."""
+    shown = ", ".join(names[:limit])
+    return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown
 
 
 def escape_document(json_value: Any) -> Any:

@@ -43,6 +43,7 @@ from opensvc_hb.linux.tracking import outside_needs, settings
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, contains, is_below
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import first_of
 
 _OTHER_WAY = "give the service single stacks with --compose"
 _SHARED_PARENTS = ("/opt", "/srv")  # these move only if they have nothing but stacks
@@ -226,8 +227,7 @@ def _volumes() -> list[str]:
 
 
 def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
-    return ", ".join(sorted(names)[:_NAMES_MAX]) + more
+    return first_of(sorted(names), _NAMES_MAX)
 
 
 def _has_containers(holdings: Sequence[Holding]) -> bool:

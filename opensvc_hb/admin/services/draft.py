@@ -131,9 +131,7 @@ class ServiceDraft:
         """Ask each node what it has."""
         further = tuple(self.programs[1:])
         disk = self.disk if self.replica is None else ""
-        request = SurveyNode(
-            self._name, self.kind.option, self.program, further, disk, list_programs, may_exist=True
-        )
+        request = SurveyNode(self._name, self.kind.option, self.program, further, disk, list_programs)
         self.node_facts = self._session.nodes.send_to_all(request)
         agent_by_node = {node: facts.dialect or "embedded" for node, facts in self.node_facts.items()}
         if len(set(agent_by_node.values())) > 1:

@@ -61,12 +61,11 @@ class SurveyNode(Request[NodeFacts]):
     units: tuple[str, ...] = ()  # the further applications of that kind
     disk: str = ""
     programs: bool = False  # True to list the applications and the disks that a service could have
-    may_exist: bool = False  # `hbmgr add` of release 0.2.0 expects a refusal for a service that exists
 
     def answer(self, root: Root, node: str) -> NodeFacts:
         loader = Loader(root, node)
         has_file = bool(service_files(root, self.service))
-        if not (has_file and self.may_exist):
+        if not has_file:
             require_unused_name(loader, self.service)
         agent = choose_agent(root)
         if agent.driver is Driver.NONE:

@@ -34,7 +34,7 @@ from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.file_trees import differs_by_host
 from opensvc_hb.linux.tracking.settings import small_text, without_comments
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.printable import first_of, printable
 
 NAMES_MAX = 6  # of one kind in the note, and of the warnings
 UNIT = "unit"
@@ -197,8 +197,7 @@ def difference_lines(lacking: Sequence[Entry], source: str, node: str) -> list[s
     for kind, heading in _HEADINGS.items():
         names = _short_names([entry for entry in lacking if entry.kind == kind and entry not in warned])
         if names:
-            more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
-            note.append(f"  {heading}: {', '.join(map(printable, names[:NAMES_MAX]))}{more}")
+            note.append(f"  {heading}: {first_of(list(map(printable, names)), NAMES_MAX)}")
     if note:
         lines.append(
             "\n".join([f"note: {source} has these, and on {node} they are missing or different:", *note])

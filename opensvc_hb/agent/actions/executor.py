@@ -29,7 +29,7 @@ from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import set_action_tag
-from opensvc_hb.errors import NEEDS_A_PERSON
+from opensvc_hb.errors import NEEDS_A_PERSON, plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags, started_flag
 from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
@@ -110,7 +110,7 @@ class ActionExecutor:
         try:
             return self.run(action)
         except OSError as error:  # a resource's own errors are caught elsewhere
-            self.log.error(f"'{action}' not completed: {os_error_text(error)}")
+            self.log.error(f"'{action}' not completed: {plain_text(error)}")
             return 1
         finally:
             for member in self.service.members:
@@ -422,7 +422,7 @@ class ActionExecutor:
                 [functools.partial(act, each) for each in resources], None, len(resources), log
             )
         except OSError as error:
-            self.log.error(os_error_text(error))
+            self.log.error(plain_text(error))
             raise ActionAbortedError from None
         failed = []
         for member, task_result in zip(resources, task_results):
@@ -499,9 +499,3 @@ def sort_for_verb(resources: Sequence[ServiceResource], verb: str) -> list[Servi
     if any(member.resource.stop_sort_key is None for member in resources):
         return reversed_resources
     return sorted(reversed_resources, key=lambda member: member.resource.stop_sort_key or ())
-
-
-def os_error_text(error: OSError) -> str:
-    """Return an error's text, which begins with the file that it is about."""
-    reason = error.strerror or str(error)
-    return reason if error.filename is None else f"{error.filename}: {reason}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Callable, Optional
 
 from opensvc_hb.agent.actions import safety_net
-from opensvc_hb.agent.actions.executor import ActionExecutor, os_error_text
+from opensvc_hb.agent.actions.executor import ActionExecutor
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
@@ -18,6 +18,7 @@ from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.errors import plain_text
 
 
 def run_action(
@@ -44,7 +45,7 @@ def run_action(
         except LockHeldError as error:
             log.error(str(error))
         except OSError as error:
-            log.error(f"'{action}' not begun: {os_error_text(error)}")
+            log.error(f"'{action}' not begun: {plain_text(error)}")
     return 1
 
 

@@ -26,7 +26,7 @@ from opensvc_hb.linux.containers.declared import PROJECT, Containers, is_one_off
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.node_engine import ENGINE, engine_folders
 from opensvc_hb.linux.containers.stored_containers import stored_containers
-from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
@@ -39,7 +39,7 @@ from opensvc_hb.linux.tracking.data_paths import (
     may_be_data,
     written_files,
 )
-from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.linux.tracking.process_tags import tags_of_starts
 from opensvc_hb.linux.tracking.used_places import UsedPlace
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes, names_of
@@ -239,11 +239,7 @@ def read_paths(config: ResolvedConfig, section: str, keyword: str) -> tuple[str,
 @functools.lru_cache(maxsize=1)
 def _tagged_pids(runtime_dir: str, _period: int) -> Mapping[str, list[int]]:
     """Return the processes that the services' starts have created, by service."""
-    tag_reader = TagReader(runtime_dir)
     pids_by_service: dict[str, list[int]] = {}
-    if tag_reader.reload():
-        for pid in all_pids():
-            tag = tag_reader.from_timer_slack(pid)
-            if tag is not None and not tag.by_stop:
-                pids_by_service.setdefault(tag.svcname, []).append(pid)
+    for pid, tag in tags_of_starts(runtime_dir):
+        pids_by_service.setdefault(tag.svcname, []).append(pid)
     return pids_by_service

@@ -15,11 +15,11 @@ import os
 import signal
 from dataclasses import dataclass
 from pathlib import Path
-from types import FrameType
 from typing import Iterator, Optional
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.locks import has_open, open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.process.signals import Overdue, time_limit
 from opensvc_hb.node.paths import Root
 
 LOCK_WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
@@ -62,10 +62,6 @@ class LockHeldError(HbError):
         super().__init__(
             f"timed out waiting for lock: an action on {svcname} is already running{by_text} ({waited_s:g} s)"
         )
-
-
-class _LockTimeoutError(Exception):
-    """The wait for the lock timed out."""
 
 
 @contextlib.contextmanager
@@ -193,17 +189,7 @@ def _preempt_holder(path: str, lock_holder: Holder) -> bool:
 def _lock_within(lock_fd: int, wait_s: float) -> bool:
     if wait_s <= 0:
         return try_lock(lock_fd)
-
-    def on_alarm(_signum: int, _frame: Optional[FrameType]) -> None:
-        raise _LockTimeoutError
-
-    old_handler = signal.signal(signal.SIGALRM, on_alarm)
-    signal.setitimer(signal.ITIMER_REAL, wait_s)
-    try:
+    with contextlib.suppress(Overdue), time_limit(wait_s):
         fcntl.flock(lock_fd, fcntl.LOCK_EX)
         return True
-    except _LockTimeoutError:
-        return False
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, old_handler)
+    return False

@@ -17,10 +17,8 @@ import tempfile
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from types import FrameType
-from typing import Any, Iterator, Mapping, Optional, Sequence, Union
+from typing import Any, Mapping, Optional, Sequence, Union
 
-from opensvc_hb.agent.actions.executor import os_error_text
 from opensvc_hb.agent.actions.run import is_refused
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.actions.triggers import run_triggers
@@ -38,7 +36,8 @@ from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.agent.sync.routes import working_routes
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, plain_text
+from opensvc_hb.linux.process.signals import raising_on
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.finding.edge import is_too_soon
@@ -98,7 +97,7 @@ def run_sync(
         log.warning(f"'{action}' ended, another action needs the service: not every copy was sent")
         return 1
     except OSError as error:
-        log.error(f"'{action}' not done: {os_error_text(error)}")
+        log.error(f"'{action}' not done: {plain_text(error)}")
         return 1
 
 
@@ -120,18 +119,9 @@ def validate_received_config(loader: Loader, svcname: str) -> int:
     return 1 if errors else 0
 
 
-@contextlib.contextmanager
-def raise_on_sigterm() -> Iterator[None]:
+def raise_on_sigterm() -> contextlib.AbstractContextManager[None]:
     """Turn SIGTERM into an exception, so that running children are killed and the lock is released."""
-
-    def on_sigterm(_signum: int, _frame: Optional[FrameType]) -> None:
-        raise PreemptedError
-
-    old_handler = signal.signal(signal.SIGTERM, on_sigterm)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, old_handler)
+    return raising_on(signal.SIGTERM, PreemptedError)
 
 
 @dataclass

@@ -7,12 +7,9 @@ freeze. Each failure is an error in the service's log. Runs in: the main thread 
 from __future__ import annotations
 
 import contextlib
-import signal
 from pathlib import Path
-from types import FrameType
-from typing import Callable, Iterator, Optional, Sequence
+from typing import Callable, Optional, Sequence
 
-from opensvc_hb.agent.actions.executor import os_error_text
 from opensvc_hb.agent.actions.sequences import STOP, Options
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.sync_schedule import last_copy_name
@@ -26,17 +23,14 @@ from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigterm
 from opensvc_hb.agent.sync.routes import working_routes
 from opensvc_hb.core.model.effects import DataCopy
-from opensvc_hb.errors import NOT_COPIED, HbError
+from opensvc_hb.errors import NOT_COPIED, HbError, plain_text
+from opensvc_hb.linux.process.signals import Overdue, time_limit
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
 _WRITE_FILE = 'mkdir -p "${1%/*}" && echo "$2" >"$1"'
-
-
-class _OverdueError(BaseException):
-    """A copy has used up its time; inner code must not catch this."""
 
 
 class MoveCopy:
@@ -104,9 +98,9 @@ class MoveCopy:
         limit_s = self._copy.limit_s
         nodes = " and ".join(self._copy.nodes)
         try:
-            with raise_on_sigterm(), _time_limit(limit_s):
+            with raise_on_sigterm(), time_limit(limit_s):
                 return self._send_all(lock_fd, is_last)
-        except _OverdueError:
+        except Overdue:
             self._log.error(
                 f"the copy to {nodes} did not end within {limit_s:g} s: first send the data with "
                 f"svcmgr -s {self._svcname} syncnodes --force, or raise timeout in its section"
@@ -116,7 +110,7 @@ class MoveCopy:
         except HbError as error:
             self._log.error(f"the data were not copied: {error}")
         except OSError as error:
-            self._log.error(f"the data were not copied: {os_error_text(error)}")
+            self._log.error(f"the data were not copied: {plain_text(error)}")
         return False
 
     def _send_all(self, lock_fd: Optional[int], is_last: bool) -> bool:
@@ -196,17 +190,3 @@ def forget_last_copy(root: Root, node: str, svcname: str) -> None:
     """Before a start: a start after a failed move has no new epoch, but its programs write again."""
     with contextlib.suppress(OSError):  # the disk has an alarm of its own
         remove_file(root.var / last_copy_name(node, svcname))
-
-
-@contextlib.contextmanager
-def _time_limit(limit_s: float) -> Iterator[None]:
-    def on_alarm(_signum: int, _frame: Optional[FrameType]) -> None:
-        raise _OverdueError
-
-    old_handler = signal.signal(signal.SIGALRM, on_alarm)
-    signal.setitimer(signal.ITIMER_REAL, limit_s)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, old_handler)

@@ -26,7 +26,7 @@ from opensvc_hb.linux.containers.restart_policies import STABLE_S, RestartPolici
 from opensvc_hb.linux.kernel_files import bytes_of, names_in, strict_text_of
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, LogLine, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run
-from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, ticks_now
+from opensvc_hb.linux.process.table import Process, age_s, list_processes, read_pid, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 SYSTEM_SOCKET = "/var/run/docker.sock"
@@ -115,7 +115,7 @@ def total_grace_s(containers: Sequence[Container]) -> float:
 def running_for_s(container: Container) -> float:
     """Return the age of a container's first process; infinite if it has none."""
     process = read_pid(container.pid) if container.pid else None
-    return math.inf if process is None else (ticks_now() - process.started_ticks) / os.sysconf("SC_CLK_TCK")
+    return math.inf if process is None else age_s(process)
 
 
 def processes_of(ids: Collection[str]) -> tuple[Process, ...]:

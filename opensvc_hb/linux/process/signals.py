@@ -1,4 +1,4 @@
-"""How does a process fork without losing the exception of a signal's handler?
+"""Defers signals across a fork, and turns a signal or a time limit into an exception.
 
 Python runs hooks around each fork, and ignores an exception in them. A time limit or a SIGTERM that
 came during the fork would be lost there.
@@ -26,3 +26,32 @@ def signals_deferred() -> Iterator[Callable[[], None]]:
         yield allow_signals
     finally:
         allow_signals()
+
+
+@contextlib.contextmanager
+def raising_on(signum: int, error: type[BaseException]) -> Iterator[None]:
+    """Turn a signal into an exception while the block runs."""
+
+    def on_signal(_signum: int, _frame: object) -> None:
+        raise error
+
+    old_handler = signal.signal(signum, on_signal)
+    try:
+        yield
+    finally:
+        signal.signal(signum, old_handler)
+
+
+class Overdue(BaseException):
+    """The time of `time_limit` is over. As no `Exception`, it passes the handler around a driver."""
+
+
+@contextlib.contextmanager
+def time_limit(limit_s: float) -> Iterator[None]:
+    """Interrupt the block with `Overdue` after this time."""
+    with raising_on(signal.SIGALRM, Overdue):
+        signal.setitimer(signal.ITIMER_REAL, limit_s)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)

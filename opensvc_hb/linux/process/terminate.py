@@ -115,9 +115,7 @@ def ended_within(pid: int, limit_s: float) -> bool:
     """Tell whether a child ends within `limit_s`; it is not reaped."""
     pidfd = os.pidfd_open(pid)
     try:
-        poller = select.poll()
-        poller.register(pidfd, select.POLLIN)
-        return bool(poller.poll(min(limit_s * 1000, POLL_MAX_MS)))
+        return not still_running([pidfd], limit_s)
     finally:
         os.close(pidfd)
 
@@ -167,7 +165,7 @@ def still_running(pidfds: list[int], limit_s: float) -> list[int]:
         poller.register(pidfd, select.POLLIN)
     deadline = boottime() + limit_s
     while live_pidfds:
-        exit_events = poller.poll(max(0.0, deadline - boottime()) * 1000)
+        exit_events = poller.poll(min(max(0.0, deadline - boottime()) * 1000, POLL_MAX_MS))
         if not exit_events:
             return live_pidfds
         for pidfd, _event in exit_events:

@@ -7,8 +7,6 @@ Runs in: the process of an action or a query. A method that asks a manager raise
 from __future__ import annotations
 
 import contextlib
-import math
-from pathlib import Path
 from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
@@ -31,6 +29,7 @@ from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.declared_holdings import DeclaredHoldings
 from opensvc_hb.linux.tracking.escaped import escaped_from, wait_for_escaped
+from opensvc_hb.linux.tracking.started_flag import started_at
 from opensvc_hb.linux.tracking.undeclared_work import ServiceHoldings, UndeclaredWork
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
@@ -190,25 +189,19 @@ class Belongings(DeclaredHoldings):
             former_holdings.record(self._runtime_dir, unit, (*self.containers_of([unit]), *extra_holdings))
         self._all_containers().clear_restart_policies()
 
-    def _started_at(self, svcname: str) -> float:
-        try:
-            return Path(f"{self._runtime_dir}/{svcname}.started").stat().st_mtime
-        except OSError:
-            return math.inf  # with no recorded start, ignore failed containers: they may be old
-
     def can_resume(self, svcname: str) -> bool:
         """Tell whether some containers run, and each that has failed had a restart policy."""
         try:
             containers = self._containers(self.lasting_containers)
         except ActionError:
             return False
-        containers.query(self._started_at(svcname))
+        containers.query(started_at(self._runtime_dir, svcname))
         return containers.can_resume
 
     def restart_containers(self, svcname: str, limit_s: float, log: LogLine) -> None:
         """Restart the containers that exit, in place of their restart policies; raises ActionError."""
         containers = self._containers(self.lasting_containers)
-        containers.restart_until_stable(self._started_at(svcname), limit_s, log)
+        containers.restart_until_stable(started_at(self._runtime_dir, svcname), limit_s, log)
 
     def crash_report(self, svcname: str, must_run: bool, was_just_started: bool = False) -> CrashReport:
         """Return which container has failed since the service's start, and whether it was a clean stop.
@@ -217,7 +210,7 @@ class Belongings(DeclaredHoldings):
         with a restart policy is left to the monitor.
         """
         containers = self._containers(self.lasting_containers)
-        reply = containers.query(self._started_at(svcname))
+        reply = containers.query(started_at(self._runtime_dir, svcname))
         if reply.state is ReportedState.UNKNOWN:
             raise ActionError(reply.reason)
         if was_just_started and containers.awaits_restart:

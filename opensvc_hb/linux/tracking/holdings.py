@@ -22,6 +22,7 @@ from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE
 from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.linux.storage.mounts import unescaped
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind
+from opensvc_hb.parsing.printable import first_of
 
 # The names of all active objects of one kind (mounts, addresses ...) on this node; None if unreadable.
 Names = Optional[frozenset[str]]
@@ -187,6 +188,4 @@ def _drbd_9_primaries(resources_dir: Path) -> Names:
 
 def describe(holdings: Iterable[object]) -> str:
     """Return a list of holdings for a message; beyond the first few they are only counted."""
-    names = [str(holding) for holding in holdings]
-    shown_text = ", ".join(names[:SHOWN_MAX])
-    return shown_text if len(names) <= SHOWN_MAX else f"{shown_text} and {len(names) - SHOWN_MAX} more"
+    return first_of([str(holding) for holding in holdings], SHOWN_MAX)

@@ -334,16 +334,14 @@ def _is_ours_or_gone(pid: int) -> bool:
     return _read_link(f"/proc/{pid}/exe") is None
 
 
-def running_resources(runtime_dir: str) -> dict[str, set[str]]:
-    """Return, for each service, the resources whose start has left a living process."""
+def tags_of_starts(runtime_dir: str) -> Iterator[tuple[int, ProcessTag]]:
+    """Yield each living process that a start has left, with its tag."""
     tag_reader = TagReader(runtime_dir)
-    rids_by_service: dict[str, set[str]] = {}
     if tag_reader.reload():
         for pid in all_pids():
             tag = tag_reader.from_timer_slack(pid)
             if tag is not None and not tag.by_stop:
-                rids_by_service.setdefault(tag.svcname, set()).add(tag.rid)
-    return rids_by_service
+                yield pid, tag
 
 
 def _is_start_tag(tag: Optional[ProcessTag], svcname: str, rid: Optional[str]) -> bool:

@@ -10,6 +10,7 @@ from opensvc_hb.node.finding.causes import DEVICES, GUARD, TIES, Causes, is_of_g
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, WAS_FULL_KIND
 from opensvc_hb.node.finding.edge import line_with_sudo
 from opensvc_hb.node.finding.record import ERROR, Finding, Severity
+from opensvc_hb.parsing.printable import first_of
 
 NAMES_SHOWN_MAX = 12
 _OUTAGE_RANKS = {key: alarm.screen.outage_rank for key, alarm in ALARMS.items() if alarm.screen.outage_rank}
@@ -89,9 +90,7 @@ def make_entries(findings: Sequence[Finding], own_node: str, in_detail: bool = F
 
 
 def names_text(names: Iterable[str], limit: int = NAMES_SHOWN_MAX) -> str:
-    distinct = list(dict.fromkeys(names))
-    rest = f" and {len(distinct) - limit} more" if len(distinct) > limit else ""
-    return ", ".join(distinct[:limit]) + rest
+    return first_of(list(dict.fromkeys(names)), limit)
 
 
 def effect_texts(findings: Iterable[Finding], names_max: int = NAMES_SHOWN_MAX) -> list[str]:

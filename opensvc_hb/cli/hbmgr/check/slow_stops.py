@@ -15,7 +15,7 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.tracking.process_tags import running_resources
+from opensvc_hb.linux.tracking.process_tags import tags_of_starts
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.finding.record import ADVICE, Finding
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -28,7 +28,9 @@ def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holdi
     """Return advice for each running service whose stop is so slow that this node would be reset."""
     # A service that was never stopped here is omitted, because its stop time is unknown.
     services = [service for service in config.services.values() if is_started(root, service.svcname)]
-    up_rids = running_resources(str(root.run)) if services else {}
+    up_rids: dict[str, set[str]] = {}
+    for _pid, tag in tags_of_starts(str(root.run)) if services else ():
+        up_rids.setdefault(tag.svcname, set()).add(tag.rid)
     unseen = {}
     for service in services:
         svcname = service.svcname

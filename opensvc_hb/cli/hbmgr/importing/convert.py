@@ -16,6 +16,7 @@ from opensvc_hb.daemon.configuration.settings import HB_SECTION
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import COLUMN_NAMES
+from opensvc_hb.parsing import text_file
 from opensvc_hb.parsing.text_file import decode
 
 _COLUMN_COUNTS = {"net": 6, "unicast": 6, "dio": 5, "disk": 5}  # the number of columns for each link type
@@ -45,13 +46,9 @@ def with_both_protocols(file_bytes: bytes) -> bytes:
     """Return hb.conf with `protocol = both`; all other lines and comments are preserved."""
     try:
         text = decode(file_bytes, "hb.conf")
-        return _encode_text(set_value(text, HB_SECTION, "protocol", "both", may_add_section=True))
+        return text_file.encode(set_value(text, HB_SECTION, "protocol", "both", may_add_section=True))
     except HbError:  # the syntax error is reported when hb.conf is parsed later
         return file_bytes
-
-
-def _encode_text(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
 
 
 def read_or_report(path: Path, import_draft: ImportDraft) -> Optional[bytes]:
@@ -87,7 +84,7 @@ def convert_file(path: Path, convert: _Convert, draft: ImportDraft, required: bo
         lines.append(line if not stripped or stripped.startswith("#") else convert(path, lineno, line, draft))
         if stripped.startswith("#"):
             draft.note(path, lineno, "a comment: it stays one here; OpenHA takes it for an entry")
-    return _encode_text("".join(f"{line}\n" for line in lines))
+    return text_file.encode("".join(f"{line}\n" for line in lines))
 
 
 def convert_node_line(path: Path, line_number: int, line: str, import_draft: ImportDraft) -> str:
