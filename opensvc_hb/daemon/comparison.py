@@ -13,7 +13,6 @@ import json
 import logging
 import os
 from dataclasses import replace
-from itertools import chain
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
@@ -27,6 +26,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node.comparison_records import (
+    PORT_UNREACHED,
     UNLIKE,
     Description,
     Endpoint,
@@ -164,7 +164,8 @@ class NodeComparer(Worker):
             compared[node, svcname] = _about(node, warnings)
         for finding in self._data_on_absent_peers(state):
             checked.setdefault((finding.node, finding.service), []).append(finding)
-        return Evidence(checked=checked, compared=compared, is_overdue=boottime() > self._due_at + OVERDUE_S)
+        is_overdue = boottime() > self._due_at + OVERDUE_S
+        return Evidence(checked=checked, compared=compared, is_overdue=is_overdue, notes=_notes(documents))
 
     def _data_on_absent_peers(self, state: NodeState) -> Iterator[Finding]:
         """Yield the last warnings of data on the nodes that do not report."""
@@ -180,9 +181,12 @@ class NodeComparer(Worker):
         lines = {"warnings": [ReplyLine(use.service, "", use.cause) for use in self._own_document.observed]}
         documents = self._live_node_documents(state)
         for document in documents.values():
-            for finding in chain.from_iterable(document.checked.values()):
-                if finding.id == "port-unreached":
-                    lines.setdefault("unreached", []).append(ReplyLine(finding.service, "", finding.cause))
+            for svcname, findings in document.checked.items():
+                for finding in findings:
+                    if finding.id == PORT_UNREACHED:
+                        lines.setdefault("unreached", []).append(ReplyLine(svcname, "", finding.cause))
+        for svcname, note in _notes(documents).items():
+            lines.setdefault("notes", []).append(ReplyLine(svcname, "", note))
         remedy = (
             "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
         )
@@ -447,6 +451,13 @@ def _warnings_after_moves(
 def _after_move(warning: Finding, new_node: str) -> Finding:
     """The warning's words and its fix were for the node that now runs the service."""
     return warning._replace(variant="after-move", fix=None, quoted="").with_facts(peer=new_node)
+
+
+def _notes(documents: Mapping[str, NodeDocument]) -> dict[str, str]:
+    notes = {}
+    for document in documents.values():
+        notes.update({svcname: each.note for svcname, each in document.descriptions.items() if each.note})
+    return notes
 
 
 def _spare_node_texts(

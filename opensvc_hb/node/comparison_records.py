@@ -19,7 +19,9 @@ Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
 _DISK_ORIGIN = "used disk"  # marks the rows that are disks; older releases skip them in the same way
+_NOTE_ORIGIN = "note"  # marks the row of the note
 TEXT_CHARS_MAX = 2000
+PORT_UNREACHED = "port-unreached"
 # The result of a comparison has at most one finding of each of these kinds, and none for an equal node.
 START_FAILS = Finding("nodes-differ", Severity.ERROR)
 UNLIKE = Finding("node-unlike", Severity.UNKNOWN)
@@ -65,6 +67,7 @@ class Description:
     ages: Mapping[tuple[str, str], Age] = field(default_factory=dict)  # by the kind and the name of a fact
     # The kind and the name of each fact whose path a user other than root may have chosen.
     guesses: frozenset[tuple[str, str]] = frozenset()
+    note: str = ""  # for the status and for a sync; unlike a finding, it leaves all well
 
 
 @dataclass(frozen=True)
@@ -242,8 +245,9 @@ def _encode_description(description: Description) -> object:
     disk_rows = [
         DescribedFact(_DISK_ORIGIN, rid, json.dumps(disk)) for rid, disk in description.disks.items()
     ]
+    note_rows = [DescribedFact(_NOTE_ORIGIN, "", "", description.note)] if description.note else []
     rows = []
-    for fact in sorted((*description.facts, *endpoint_rows, *disk_rows)):
+    for fact in sorted((*description.facts, *endpoint_rows, *disk_rows, *note_rows)):
         age = description.ages.get((fact.kind, fact.name))
         is_guessed = (fact.kind, fact.name) in description.guesses
         rows.append((*fact, is_guessed, age) if age or is_guessed else fact)  # older releases cut a row off
@@ -258,6 +262,7 @@ def _decode_description(encoded: Any) -> Description:
     disks = {}
     ages = {}
     guesses = set()
+    note = ""
     for row in encoded:
         fact = DescribedFact(*row[: len(DescribedFact._fields)])
         is_guessed, age, *_ = row[len(fact) :] or (False, None)
@@ -269,9 +274,11 @@ def _decode_description(encoded: Any) -> Description:
             endpoints.append(Endpoint(port=fact.kind, address=fact.name))
         elif fact.origin == _DISK_ORIGIN:
             disks[fact.kind] = UsedDisk(*json.loads(fact.name)[: len(UsedDisk._fields)])
+        elif fact.origin == _NOTE_ORIGIN:
+            note = printable(fact.value, TEXT_CHARS_MAX)
         else:
             facts.append(fact)
-    return Description(facts, endpoints, disks=disks, ages=ages, guesses=frozenset(guesses))
+    return Description(facts, endpoints, disks=disks, ages=ages, guesses=frozenset(guesses), note=note)
 
 
 def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> dict[str, object]:
@@ -335,13 +342,17 @@ def _unknown_reason(encoded: Any) -> str:
 def _encode_findings(findings: Sequence[Finding]) -> object:
     rows = []
     for finding in findings:
+        has_own_words = finding.id == PORT_UNREACHED
+        cause = finding.cause if has_own_words else without_fix(finding).cause
         row: dict[str, object] = {
             "severity": finding.severity.value,
             "subject": finding.subject,
-            "cause": without_fix(finding).cause,
+            "cause": cause,
             "fix": finding.command,
-            "facts": dict(finding.facts),
+            "facts": {"reason": cause, **finding.facts},
         }
+        if has_own_words:  # an older release shows its reason as that of a check
+            row[PORT_UNREACHED] = finding.variant
         if finding.is_advisory:  # a heartbeat has little room
             row["is_advisory"] = True
         rows.append(row)
@@ -354,6 +365,8 @@ def _decode_findings(encoded: Any) -> Sequence[Finding]:
         severity = Severity(row["severity"]) if row["severity"] in ("error", "warning") else Severity.UNKNOWN
         facts = row["facts"]
         finding = check_finding("", row["subject"], severity, facts["reason"], row["fix"]).with_facts(**facts)
+        if PORT_UNREACHED in row:
+            finding = finding._replace(id=PORT_UNREACHED, variant=row[PORT_UNREACHED])
         findings.append(finding._replace(is_advisory=bool(row.get("is_advisory"))))
     return findings
 

@@ -16,6 +16,7 @@ from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, En
 from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.admin.sync.users import with_users
 from opensvc_hb.agent.adapters.comparison.ages import has_never_run
+from opensvc_hb.agent.adapters.comparison.node_addresses import AddressLine
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_created_ns, image_id, probe
 from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, requirement_command
 from opensvc_hb.agent.config.names import SUFFIXES
@@ -155,6 +156,9 @@ class _ChangeFinder:
                 continue
             if owner_ids(theirs) is None:
                 self._block(path, f"needs the owner {theirs.user}:{theirs.group}: create it, and sync again")
+            elif change.needs_content:
+                lines = (line for line in self._offer.address_lines if line.path == theirs.path)
+                yield replace(change, address_line=next(filter(AddressLine.is_foreign, lines), None))
             else:
                 yield change
 

@@ -284,7 +284,9 @@ class SyncCommand:
         for source in dict.fromkeys(delivery.source for delivery in deliveries):
             names = tuple(delivery.service for delivery in deliveries if delivery.source == source)
             with self._run.noting_failure():
-                lines += self._session.nodes.send(source, Recheck(names)).lines
+                reply = self._session.nodes.send(source, Recheck(names))
+                lines += reply.lines
+                self._run.notes += [f"note: {note}" for note in reply.notes]
         return lines
 
     def _report_result(self) -> None:

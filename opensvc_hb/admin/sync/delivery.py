@@ -37,6 +37,9 @@ def doubts(delivery: Delivery, change: Change) -> list[str]:
     reasons = []
     if change.doubt is not None:
         reasons.append(change.doubt.value.format(node=node, source=delivery.source))
+    line = change.address_line
+    if line is not None:
+        reasons.append(f"its line {line.number} has {line.address}, an address of only {delivery.source}")
     users = [*(f"the service {name}" for name in change.services), *change.programs]
     if users:
         reasons.append(f"on {node} it is used by {', '.join(users)}")
@@ -55,6 +58,8 @@ def refusal_text(delivery: Delivery, change: Change, is_source_named: bool = Fal
     else:
         forward = f"{sync} --from {delivery.source}" if is_source_named else sync
     reasons = "; ".join(doubts(delivery, change))
+    if change.address_line is not None:
+        return f"{change.name} stays, because {reasons}: {change.address_line.advice}"
     text = f"{change.name} stays, because {reasons}; if {delivery.source} is right: {forward} --yes"
     if change.doubt is None or delivery.is_fetch:
         return text

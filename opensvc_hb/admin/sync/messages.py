@@ -10,6 +10,7 @@ import hashlib
 from dataclasses import dataclass, field, replace
 from typing import Mapping, NamedTuple, Optional
 
+from opensvc_hb.agent.adapters.comparison.node_addresses import AddressLine
 from opensvc_hb.linux.tracking.last_equal import LastEqual, Newer, link_version
 from opensvc_hb.node.comparison_records import DescribedFact
 
@@ -82,6 +83,7 @@ class Offer:
     guarded_trees: tuple[str, ...] = ()
     images_created_ns: Mapping[str, Optional[int]] = field(default_factory=dict)  # by name
     last_equal: LastEqual = field(default_factory=LastEqual)  # the source's record
+    address_lines: tuple[AddressLine, ...] = ()
 
 
 class Action(enum.Enum):
@@ -121,6 +123,7 @@ class Change:
     doubt: Optional[Doubt] = None
     record_name: str = ""  # its name in the records of `last_equal`, which is the same on all nodes
     found_version: Optional[str] = None  # the receiving node's version at the time of the plan
+    address_line: Optional[AddressLine] = None  # it names an address that the receiving node does not have
 
     def with_doubt(self, doubt: Optional[Doubt]) -> Change:
         return replace(self, doubt=doubt)

@@ -16,9 +16,12 @@ from opensvc_hb.admin.sync.entries import Scope, is_real_directory, owner_ids, r
 from opensvc_hb.admin.sync.messages import Entry, FileType, Image, Offer
 from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN, TREE_KINDS
+from opensvc_hb.agent.adapters.comparison.node_addresses import address_lines
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.service.exclusions import is_accepted
+from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.linux.kernel_files import names_in
@@ -27,6 +30,7 @@ from opensvc_hb.linux.safe_paths import other_writer, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.last_equal import read_last_equal
 from opensvc_hb.node.comparison_records import DescribedFact
+from opensvc_hb.node.ownership import addresses_of
 from opensvc_hb.node.paths import Root
 
 _LINKS_MAX = 40  # as in the kernel
@@ -71,8 +75,12 @@ def make_offer(root: Root, node: str, request: MakeOffer) -> Offer:
                 f"{svcname} still runs with its former resources; to change them, on {node}: {apply}"
             )
     offer = collector.offer()
+    # A relative path is the service's own file or script, and these can tell the nodes apart.
+    files = [each.path for each in offer.entries if each.type is FileType.FILE and each.path.startswith("/")]
+    lines = address_lines(root, files, addresses_of(file_holdings(services.loader.service(svcname))))
     return replace(
         offer,
+        address_lines=tuple(line for line in lines if not is_accepted(line.address, accepted)),
         source=node,
         skipped=skipped,
         accepted=accepted,

@@ -64,6 +64,7 @@ class Lines:
     """What a node has to tell the operator."""
 
     lines: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()  # unlike the lines of a `Recheck`, these are no warnings
 
 
 @dataclass(frozen=True)
@@ -208,7 +209,8 @@ class Recheck(Request[Lines]):
         reply = compare_nodes(root)
         rows = (*reply.get("errors", ()), *reply["warnings"])
         return Lines(
-            tuple(f"{name}: {text}" for name, where, text in rows if where and name in self.services)
+            tuple(f"{name}: {text}" for name, where, text in rows if where and name in self.services),
+            tuple(f"{name}: {text}" for name, _, text in reply.get("notes", ()) if name in self.services),
         )
 
 

@@ -27,6 +27,11 @@ def has_uplink(interface: Optional[Interface], sys_net: Path = SYS_NET) -> bool:
     return interface.has_carrier and _has_link_below(folder)
 
 
+def serves_only_guests(name: str) -> bool:
+    """Tell whether an interface is a bridge without a way out, as those of docker and libvirt are."""
+    return _is_bridge(SYS_NET / name) and not any(map(_is_uplink, _neighbours(SYS_NET / name, "lower_")))
+
+
 def with_upper_interfaces(names: Iterable[str], sys_net: Path = SYS_NET) -> set[str]:
     """Add each interface whose link depends on one of these; the ports of guests do not count."""
     folders = [sys_net / name for name in names]

@@ -45,6 +45,10 @@ def is_system_file(path: str) -> bool:
     return _OF_THE_SYSTEM.match(os.path.realpath(path)) is not None
 
 
+def is_certificate(path: str) -> bool:
+    return _CERTIFICATE.match(path) is not None
+
+
 def may_be_setting(path: str) -> bool:
     """Tell whether a path is no log, lock or backup, and nothing that each node makes for itself."""
     return not (_NODES_OWN.match(path) or _NODES_OWN.match(f"{path}/") or differs_by_host(path))

@@ -11,7 +11,7 @@ from tests.lab.lease_scene import ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-ADDRESS = "10.201.0.53"
+ADDRESS = "10.101.0.53"
 SERVER = """
 import socket, sys
 server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -51,7 +51,7 @@ def port_alarms(node):
 def test_udp_server_on_all_addresses_answers_from_the_address_that_was_asked(lab):
     n1, n2 = serve(lab, "0.0.0.0")
     lab.wait(lambda: is_answered(n2), "the client gets its answer")
-    assert is_answered(n2, "10.201.0.1"), "the node's own address still answers"
+    assert is_answered(n2, "10.101.0.1"), "the node's own address still answers"
     assert port_alarms(n1) == []
     n1.run(["nft", "flush", "ruleset"]).check()
     lab.wait(lambda: is_answered(n2), "a status has restored the table")
@@ -69,7 +69,7 @@ def test_udp_server_on_all_addresses_is_not_well_without_nftables(lab):
 
 
 def test_server_on_the_nodes_address_is_not_well(lab):
-    n1, n2 = serve(lab, "10.201.0.1")
+    n1, n2 = serve(lab, "10.101.0.1")
     lab.wait(lambda: port_alarms(n2) == ["elsewhere"], "the spare shows the alarm")
     assert not is_answered(n2)
     assert n1.hbmgr("health").status != 0

@@ -4,6 +4,8 @@ import pytest
 
 from opensvc_hb.agent.service import ports
 from opensvc_hb.linux.network.listeners import TCP, UDP, Listener
+from opensvc_hb.node.comparison_records import NodeDocument, decode_document, encode_document
+from opensvc_hb.node.finding.record import WARNING, Finding
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 ADDRESS = "192.0.2.53"
@@ -47,3 +49,12 @@ def test_corrected_replies_a_proxy_a_published_or_an_accepted_port_raise_no_alar
     assert variants([ON_NODE], published=[Listener(TCP, 80, "::")]) == []
     assert variants([ON_NODE], accepted=["6379"]) == []
     assert variants([ON_NODE], others=[Listener(TCP, 22, "::")]) == ["elsewhere"]
+
+
+def test_alarm_reaches_the_peers_with_its_words():
+    facts = {"subject": ADDRESS, "ports": "53/udp", "section": "DEFAULT"}
+    finding = Finding.of("port-unreached/udp-source", WARNING, **facts)
+    sent = encode_document(NodeDocument("1", key=1, checked={"web": [finding]}))
+    (received,) = decode_document(sent).checked["web"]
+    assert (received.id, received.cause) == (finding.id, finding.cause)
+    assert sent["checked"]["web"][0]["facts"]["reason"] == finding.cause, "as release 0.8.0 reads it"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 from dataclasses import replace
 from functools import cached_property
@@ -18,18 +19,27 @@ from opensvc_hb.agent.adapters.comparison.facts import (
     SYSTEM_ORIGIN,
     ServiceFacts,
 )
+from opensvc_hb.agent.adapters.comparison.node_addresses import AddressLine, address_lines
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
+from opensvc_hb.agent.adapters.comparison.untried import Reader, process_readers, unit_reader, untried_note
 from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.local_data import service_pids
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
+from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.linux.tracking.certbot import renewal_state
 from opensvc_hb.linux.tracking.data_paths import contains, is_below
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX, files_in, holds_settings
 from opensvc_hb.linux.tracking.last_equal import Newer, file_name, remember
+from opensvc_hb.linux.tracking.settings import find_settings
+from opensvc_hb.linux.tracking.used_files import is_certificate
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.comparison_records import (
     START_FAILS,
@@ -42,11 +52,12 @@ from opensvc_hb.node.comparison_records import (
 from opensvc_hb.node.finding.catalog.phrases import BY_FETCH
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from opensvc_hb.node.finding.record import Finding
-from opensvc_hb.node.ownership import HoldingKind, names_of
+from opensvc_hb.node.ownership import HoldingKind, addresses_of, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists
 _DISK_IDENTITY_KINDS = ("UUID of", "sectors of")
 _OWN_FILE_ORIGIN = "own file"  # its facts are only remembered; their names are relative to `etc/opensvc`
+_NODE_ADDRESS_ORIGIN = "node address"  # the value of each of its facts is an `AddressLine`
 _GUESS_ADVICE = "a user of the service can choose this path, so sync sends it only if config_paths names it"
 
 
@@ -105,6 +116,13 @@ def _missing_rest(described: Sequence[DescribedFact]) -> Iterator[DescribedFact]
                 yield fact
 
 
+def _foreign_lines(description: Description) -> dict[str, AddressLine]:
+    """Return by file a line that would be wrong on this node, whether a sync has brought it or not."""
+    facts = [fact for fact in description.facts if fact.origin == _NODE_ADDRESS_ORIGIN]
+    lines = [AddressLine(*json.loads(fact.value)[: len(AddressLine._fields)]) for fact in facts]
+    return {line.path: line for line in lines if line.is_foreign()}
+
+
 def _unfollowed_link(path: str) -> Optional[UnsafeLink]:
     try:
         real_path(path)
@@ -127,7 +145,39 @@ class NodeComparison(ServiceFacts):
             elif fact.kind == "settings in":  # a removal changes the time of its directory
                 folders = {Path(file).parent for file in files_in(fact.name, self._is_compared)}
                 by_key[fact.kind, fact.name] = Age(latest_change_ns([Path(fact.name), *folders]))
-        return replace(description, facts=[*description.facts, *self._own_file_facts()], ages=by_key)
+        facts = [*description.facts, *self._own_file_facts(), *self._address_facts(description)]
+        return replace(description, facts=facts, ages=by_key, note=self._untried_note(description))
+
+    def _settings_files(self, description: Description) -> list[str]:
+        """A renewed certificate is no new setting, and some programs write their own settings."""
+        files = {fact.name for fact in description.facts if fact.kind == "file" and fact.value}
+        renewal_paths = renewal_state(files)
+        files -= {write.path for write in recent_writes.read(self._loader.root, self.config.svcname)}
+        files = {file for file in files if not (is_certificate(file) or is_below(file, renewal_paths))}
+        return sorted(file for file in files if self._is_followed(file) and "-available/" not in file)
+
+    def _address_facts(self, description: Description) -> Iterator[DescribedFact]:
+        files = self._settings_files(description)
+        for unit in units_of(self._held):
+            files += paths_of_unit(unit, with_ours=False)
+        for line in address_lines(self._loader.root, files, addresses_of(self._held)):
+            if not self._is_accepted(line.address):
+                yield DescribedFact(_NODE_ADDRESS_ORIGIN, "address in", line.path, json.dumps(line))
+
+    def _untried_note(self, description: Description) -> str:
+        """Only settings count: a program reads the further files that these name at any time."""
+        trees = [fact.name for fact in description.facts if fact.kind == "settings in"]
+        files = [file for file in self._settings_files(description) if is_below(file, trees)]
+        if not files:
+            return ""
+        units = [unit for unit in units_of(self._held) if unit.endswith(".service") and "@." not in unit]
+        readers = []
+        for unit in units:
+            places = find_settings(self._graph, self._packages, [unit], ()).by_root if units[1:] else ()
+            readers.append(unit_reader(run, unit, places))
+        readers += process_readers(service_pids(self._loader.root, self.config.svcname, ()))
+        readers += [Reader(container.started_at) for container in self._ports.containers]
+        return untried_note(self.config.svcname, self._loader.node, files, readers)
 
     def _own_file_facts(self) -> Iterator[DescribedFact]:
         """Yield the service's file and scripts. Other commands than `hbmgr sync` also make them equal."""
@@ -204,6 +254,11 @@ class NodeComparison(ServiceFacts):
         facts = in_order_of_repair(self._facts_to_compare(description.facts))
         equal_versions = self._equal_own_files(description, ages)
         differing_files = []
+        foreign_lines = _foreign_lines(description)
+        for line in foreign_lines.values():
+            yield UNLIKE._replace(subject=line.address, variant="address").with_facts(
+                line=str(line.number), file=line.path, peer=owner, advice=line.advice
+            )
         for fact in facts:
             versions = ages.versions(fact)  # read first, so that a later edit cannot count as equal
             if fact.kind in _DISK_IDENTITY_KINDS and self._is_accepted(fact.name):
@@ -217,7 +272,8 @@ class NodeComparison(ServiceFacts):
             elif difference.prevents or not self._is_accepted(fact.name):
                 if fact.kind in ("file", "settings in"):
                     differing_files.append(fact.name)
-                yield self._advised(difference, fact, description, ages, owner)
+                if fact.kind != "file" or fact.name not in foreign_lines or difference.prevents:
+                    yield self._advised(difference, fact, description, ages, owner)
         trees = [fact.name for fact in facts if fact.kind == "settings in"]
         trees = [tree for tree in trees if not any(is_below(file, [tree]) for file in differing_files)]
         with contextlib.suppress(HbError, OSError):  # a disk that cannot be written has its own alarm

@@ -15,6 +15,7 @@ FACT_CASES = (
         "too many files in {subject}: only {count} are compared, although hbmgr sync sends all; to compare "
         "all, name smaller parts of it in config_paths",
     ),
+    LongCase("address", "line {line} of {file} on {peer} has {subject}, an address of only {peer}: {advice}"),
     LongCase("unread", "{kind} {subject}: {reason}"),
 )
 NEWER_FILES = Brief(
