@@ -75,7 +75,7 @@ def request(device: str, number: int, argument: bytes) -> int:
     device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         status: int = fcntl.ioctl(device_fd, number, bytearray(argument), True)
-        return status & STATUS_MASK
+        return (status & STATUS_MASK) or status  # the kernel's codes for a failed path have only higher bits
     finally:
         os.close(device_fd)
 
