@@ -31,7 +31,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional
 
-from opensvc_hb.guardian.watchdog_drivers import DRIVERS, SOFTDOG_IDENTITY, Driver
+from opensvc_hb.guardian.watchdog_drivers import DRIVERS, SOFTDOG_IDENTITY, Driver, softdog_only_logs
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
 # The watchdog's timeout must be at most this fraction of the heartbeat timeout to protect against a hang.
@@ -66,6 +66,7 @@ class Facts(NamedTuple):
     accepted_s: int = 0  # the time in force while a program has the device open; 0 if closed or unknown
     pretimeout_s: int = 0
     is_only_softdog: bool = False  # softdog is loaded, and the node has no other device
+    only_logs: bool = False  # softdog is told not to reboot
 
     @property
     def driver_name(self) -> str:
@@ -106,7 +107,7 @@ def read_facts(
         text = attr(name)
         return int(text) if text.isdigit() else 0
 
-    return Facts(
+    facts = Facts(
         nowayout=attr("nowayout") == "1",
         min_timeout_s=seconds("min_timeout"),
         identity=attr("identity"),
@@ -115,6 +116,8 @@ def read_facts(
         is_only_softdog=list(names_in(f"{sysfs}/class/watchdog")) == ["watchdog0"]
         and Path(sysfs, "module/softdog").exists(),
     )
+    is_softdog = facts.driver_name == SOFTDOG_IDENTITY
+    return facts._replace(only_logs=is_softdog and softdog_only_logs(Path(sysfs).parent))
 
 
 def _set_timeout(watchdog_fd: int, timeout_s: int) -> None:
@@ -210,7 +213,7 @@ class Watchdog:
         self._period_s = min(earliest_s / _FEEDS_PER_DEVICE_TIME, timeout_s / _FEEDS_PER_TIMEOUT)
         self.feed_at = now
         self.feed(now, now + self._device_timeout_s)  # the next feed knows the lease
-        return _protection_message(self.path, self._device_timeout_s, timeout_s, device_info.driver_name)
+        return _protection_message(self.path, self._device_timeout_s, timeout_s, device_info)
 
     def adopt(self) -> None:
         """Open a device that an earlier guardian has left running, in order to stop or to feed it."""
@@ -296,7 +299,7 @@ def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str
     if device_info.nowayout:
         return (f"watchdog = {path}: not used: {_NOWAYOUT_TEXT}",)
     device_s = _device_time_s(device_info, timeout_s)
-    message = _protection_message(path, device_s, timeout_s, device_info.driver_name)
+    message = _protection_message(path, device_s, timeout_s, device_info)
     if device_info.accepted_s or device_info.min_timeout_s or message.alarm:
         return (message.text,)
     return (f"{message.text}; if it takes that: guardian.log says what it granted",)
@@ -309,7 +312,7 @@ def resets_in_time(path: str, timeout_s: float, device_info: Facts) -> bool:
 
 def fits_timeout(path: str, timeout_s: float, device_info: Facts) -> bool:
     """Tell whether the device is usable, and is not known to be too slow."""
-    is_usable = bool(path) and device_info.exists and not device_info.nowayout
+    is_usable = bool(path) and device_info.exists and not (device_info.nowayout or device_info.only_logs)
     return is_usable and _fires_before_takeover(_device_time_s(device_info, timeout_s), timeout_s)
 
 
@@ -341,7 +344,11 @@ def _fires_before_takeover(device_timeout_s: float, timeout_s: float) -> bool:
     return device_timeout_s <= TIMEOUT_RATIO * timeout_s
 
 
-def _protection_message(path: str, device_s: float, timeout_s: float, driver_name: str) -> Message:
+def _protection_message(path: str, device_s: float, timeout_s: float, device_info: Facts) -> Message:
+    if device_info.only_logs:
+        remedy = "remove that option from /etc/modprobe.d and from the kernel's command line, and reboot"
+        return Message(f"the watchdog {path} resets nothing, because softdog has soft_noboot: {remedy}", True)
+    driver_name = device_info.driver_name
     wait_text = f"{round(device_s, 1):g} s"
     if not _fires_before_takeover(device_s, timeout_s):
         return Message(

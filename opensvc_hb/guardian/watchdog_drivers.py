@@ -7,7 +7,13 @@ Source: Linux, drivers/watchdog: softdog.c, iTCO_wdt.c, hpwdt.c, i6300esb.c, sp5
 
 from __future__ import annotations
 
+import contextlib
+import os
+import re
+from pathlib import Path
 from typing import NamedTuple
+
+from opensvc_hb.linux.kernel_files import text_of
 
 SOFTDOG_IDENTITY = "Software Watchdog"
 
@@ -30,3 +36,15 @@ DRIVERS = {
     "i6300ESB timer": Driver(real_s_per_s=1.01),  # 1024 ticks of 0.983 ms
     "SP5100 TCO timer": Driver(),
 }
+
+
+def softdog_only_logs(top: Path) -> bool:
+    """Tell whether softdog has `soft_noboot`. Sysfs hides it, so the kernel's log or the settings decide."""
+    files = sorted(top.glob("etc/modprobe.d/*.conf"))
+    options = re.findall(r"(?m)^\s*options\s+softdog\s.*", "\n".join(map(text_of, files)))
+    options += re.findall(r"softdog\.\S+", text_of(top / "proc/cmdline"))
+    with contextlib.suppress(OSError), os.fdopen(os.open(top / "dev/kmsg", os.O_NONBLOCK), "rb", 0) as log:
+        while record := log.read(8192):
+            options += re.findall(r";softdog: .*", os.fsdecode(record))
+    values = re.findall(r"soft[_-]noboot=(\w+)", " ".join(options))
+    return bool(values) and values[-1] != "0"

@@ -40,7 +40,7 @@ def free_watchdog(root: Root, settings: Settings) -> Optional[FoundWatchdog]:
     device = settings.watchdog or WATCHDOG_DEVICE
     facts = read_facts(device)
     runs_without_us = settings.watchdog_in_use is None and facts.accepted_s > 0
-    if facts.nowayout or runs_without_us or foreign_use(device, facts):
+    if facts.nowayout or facts.only_logs or runs_without_us or foreign_use(device, facts):
         return None
     if device in FIRST_DEVICE_NAMES and needs_softdog(root, facts):
         return SOFTDOG

@@ -23,7 +23,7 @@ from opensvc_hb.node.paths import Root
 UNIT = "opensvc-hb-softdog.service"
 
 _UNIT_FOLDER = "etc/systemd/system"
-_LOAD_ARGUMENTS = ("softdog", "nowayout=0")
+_LOAD_ARGUMENTS = ("softdog", "nowayout=0", "soft_noboot=0")
 _UNIT_TEXT = """# Written by hbmgr setup. Unlike modules-load.d, modprobe also loads a blacklisted module.
 [Unit]
 Description=Software watchdog for opensvc-hb

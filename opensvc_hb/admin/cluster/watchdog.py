@@ -105,7 +105,7 @@ def _obstacle(nodes: Sequence[SetupFacts]) -> Optional[str]:
     lacking = [facts.node for facts in nodes if facts.watchdog is None]
     if lacking:
         return (
-            f"{WATCHDOG_DEVICE} on {' and '.join(lacking)} is missing, in use, or has nowayout set, and "
-            "softdog cannot replace it: see wdctl there, and docs/4-operate/cluster.md"
+            f"{WATCHDOG_DEVICE} on {' and '.join(lacking)} is missing, in use, or has nowayout or "
+            "soft_noboot set, and softdog cannot replace it: see wdctl there, and docs/4-operate/cluster.md"
         )
     return None

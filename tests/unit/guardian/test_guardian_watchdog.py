@@ -264,3 +264,26 @@ def test_next_guardian_stops_or_feeds_the_watchdog_of_a_killed_one(tmp_path, has
     successor = resetter_of(fake, tmp_path / "record", later_path)
     assert survives_idle_hour(fake, successor)
     assert successor.has_unstoppable_watchdog is has_nowayout
+
+
+LOADED = "6,9,1,-;softdog: initialized. soft_noboot={} soft_margin=60 sec soft_panic=0 (nowayout=0)\n"
+NO_BOOT = {"etc/modprobe.d/test.conf": "options softdog soft_margin=9 soft_noboot=1\n"}
+
+
+@pytest.mark.parametrize(
+    ("files", "resets"),
+    [
+        ({"dev/kmsg": LOADED.format(1)}, False),
+        (NO_BOOT, False),
+        ({"proc/cmdline": "quiet softdog.soft_noboot=1"}, False),
+        ({**NO_BOOT, "dev/kmsg": LOADED.format(1) + LOADED.format(0)}, True),
+        ({"etc/modprobe.d/test.conf": "# options softdog soft_noboot=1\n"}, True),
+    ],
+)
+def test_softdog_that_is_told_not_to_reboot_is_no_watchdog(tmp_path, files, resets):
+    for name, text in {"sys/class/watchdog/watchdog0/identity": SOFTDOG_IDENTITY, **files}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    facts = read_facts(PATH, f"{tmp_path}/sys", lambda _path: (10, 130))
+    assert resets_in_time(PATH, 10.0, facts) == resets
+    assert ("resets nothing" in watchdog_notes(PATH, 10.0, facts)[0]) != resets
