@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
@@ -10,14 +11,19 @@ from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.data import SettleData
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
 from opensvc_hb.admin.sync.messages import Change, Placement
-from opensvc_hb.admin.sync.requests import ListPlacements, Recheck, SendLater
+from opensvc_hb.admin.sync.requests import (
+    EARLIER_SYNC_S,
+    SYNC_LOCK,
+    AwaitSync,
+    ListPlacements,
+    Recheck,
+    SendLater,
+)
 from opensvc_hb.admin.sync.set_aside import EndNote, Review
 from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
 from opensvc_hb.agent.resource import AsideFile, Settlement
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
-
-EARLIER_SYNC_S = 600.0  # how long a sync waits for another one; two renewals may end at the same time
 
 
 class UnknownService(HbError):
@@ -50,8 +56,20 @@ class WantedSync(NamedTuple):
 def sync_services(session: Session, wanted: WantedSync) -> None:
     if bool(wanted.services) == wanted.all:
         raise WrongInvocation("sync: name the services, or write --all")
-    with service_lock(session.root, "hb.sync", EARLIER_SYNC_S, "hbmgr sync"):
-        SyncCommand(session, wanted).execute()
+    # One sync at a time in the cluster. If two nodes have taken their locks, the later name gives way.
+    with ExitStack() as own_lock:
+        rival: Optional[str] = None
+        while True:
+            if rival is None or rival < session.node:
+                own_lock.enter_context(service_lock(session.root, SYNC_LOCK, EARLIER_SYNC_S, "hbmgr sync"))
+            command = SyncCommand(session, wanted)
+            rival = min(command.survey(), default=None)
+            if rival is None:
+                return command.execute()
+            if rival < session.node:
+                own_lock.close()
+            session.report(f"waiting for the sync that runs on {rival}")
+            session.nodes.send(rival, AwaitSync())
 
 
 class SyncCommand:
@@ -69,7 +87,8 @@ class SyncCommand:
         self._running_nodes: dict[str, str] = {}  # by the svcname of each service with copied data
         self._equal_data: set[tuple[str, str]] = set()  # the svcname and the node of each finished copy
 
-    def execute(self) -> None:
+    def survey(self) -> list[str]:
+        """Check the options and ask the nodes; return the other nodes on which a sync runs."""
         for option, node in (
             ("--from", self._wanted.source),
             ("--fetch-from", self._wanted.fetch_from),
@@ -86,7 +105,9 @@ class SyncCommand:
         for path in self._wanted.bring_back:
             if not path.startswith("/"):
                 raise WrongInvocation(f"sync --bring-back {path}: write a whole path, as hbmgr sync lists it")
-        self._ask_for_services()
+        return self._ask_for_services()
+
+    def execute(self) -> None:
         if self._wanted.dismiss and not (self._wanted.bring_back or self._session.has_consent):
             self._end_notes(self._wanted.services)
             return
@@ -165,16 +186,20 @@ class SyncCommand:
         for delivery in deliveries:
             mark_finished(self._session, "sync", delivery.service)
 
-    def _ask_for_services(self) -> None:
+    def _ask_for_services(self) -> list[str]:
+        rivals = []
         for node in self._nodes:
             try:
                 reply = self._session.nodes.send(node, ListPlacements())
             except HbError as error:
                 self._unreachable[node] = str(error)
                 continue
+            if reply.is_syncing and node != self._session.node:
+                rivals.append(node)
             self._with_node_data.update(reply.with_node_data)
             for svcname, placement in reply.by_svcname.items():
                 self._views.setdefault(svcname, {})[node] = placement
+        return rivals
 
     def _plan(self) -> None:
         if not self._wanted.all:

@@ -166,3 +166,4 @@ class Placements:
     with_node_data: tuple[
         str, ...
     ] = ()  # the services with data on this node's own disks; no sync sends those
+    is_syncing: bool = False  # True while `hbmgr sync` runs on this node

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import os
 import shutil
 import tempfile
 from dataclasses import dataclass
@@ -31,6 +33,7 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
+from opensvc_hb.linux.locks import open_existing, try_lock
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.safe_paths import made_directory, pinned
 from opensvc_hb.linux.tracking import used_places
@@ -40,6 +43,8 @@ from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on, states_of
 
+SYNC_LOCK = "hb.sync"
+EARLIER_SYNC_S = 600.0  # how long a sync waits for another one; two renewals may end at the same time
 _MOVING = {state.name for state in TRANSITIONAL}
 _OPEN_FILES_MAX = 500  # a process may have 1024 descriptors
 _RELOAD_MARK = "reload"  # in the incoming directory; it outlasts a sync that is killed before its reloads
@@ -76,6 +81,17 @@ class ListPlacements(Request[Placements]):
 
     def answer(self, root: Root, node: str) -> Placements:
         return _placements(root, node)
+
+
+@dataclass(frozen=True)
+class AwaitSync(Request[None]):
+    """Wait until no `hbmgr sync` runs on a node."""
+
+    verb = "service sync wait"
+
+    def answer(self, root: Root, node: str) -> None:
+        with service_lock(root, SYNC_LOCK, EARLIER_SYNC_S):
+            pass
 
 
 @dataclass(frozen=True)
@@ -252,7 +268,16 @@ def _placements(root: Root, node: str) -> Placements:
                 placements[svcname] = placements[svcname]._replace(
                     hb_name=hb_name, running=tuple(runs_on(service)), moving=moving
                 )
-    return Placements(placements, tuple(name for name in placements if _has_node_data(root, services, name)))
+    with_node_data = tuple(name for name in placements if _has_node_data(root, services, name))
+    return Placements(placements, with_node_data, _is_syncing(root))
+
+
+def _is_syncing(root: Root) -> bool:
+    lock_fd = open_existing(f"{root.locks}/{SYNC_LOCK}")
+    if lock_fd is None:
+        return False
+    with os.fdopen(lock_fd):
+        return not try_lock(lock_fd, fcntl.LOCK_SH)
 
 
 def _has_node_data(root: Root, services: Services, svcname: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -60,6 +61,16 @@ def test_move_after_a_takeover_is_refused_while_the_old_node_has_files_of_its_ow
     n1.start_daemon()
     lab.wait(lambda: "n1 keeps '" in n2.hbmgr("switch", "web").err, "the switch is refused for the file")
     assert (places(lab), files(n1)) == (["n2"], ["later", "only-on-n1"])
-    n1.hbmgr("sync", "web").check()
+    assert "not compared" not in n1.hbmgr("sync", "web").check().out
     n2.hbmgr("switch", "web").check()
     assert (places(lab), files(n1)) == (["n1"], ["later", "only-on-n1"])
+
+
+def test_two_syncs_at_once_both_succeed(lab):
+    n1, n2 = with_copied_folder(lab)
+    n1.shell("echo new > /srv/up/a").check()
+    with ThreadPoolExecutor() as pool:
+        results = list(pool.map(lambda node: node.hbmgr("sync", "web", "--data-from", "n1"), lab.nodes))
+    for result in results:
+        assert "n1 and n2 have the same settings, images and data" in result.check().out
+    assert files(n2) == ["a"]

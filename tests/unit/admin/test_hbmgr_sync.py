@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
@@ -12,6 +13,7 @@ from opensvc_hb.admin.sync import offer, requests
 from opensvc_hb.admin.sync.first import FirstSync
 from opensvc_hb.admin.sync.offer import make_offer
 from opensvc_hb.agent.adapters.repairs import requirement_command
+from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.table import read_pid
@@ -375,3 +377,21 @@ def test_missing_image_names_the_sync_only_if_the_running_node_has_it():
     of_daemon = decode_status(encode_status(with_sync_fix(finding, "web", [])))
     (shown_by_check,) = CheckReport("n1", "n1", own=[finding]).with_daemon_findings([of_daemon]).findings
     assert shown_by_check.command == "hbmgr sync web"
+
+
+@pytest.mark.parametrize(("typed_on", "rival", "gives_way"), [("n1", "n2", False), ("n2", "n1", True)])
+def test_sync_waits_for_that_of_another_node_and_only_one_of_them_keeps_its_lock(
+    cluster, typed_on, rival, gives_way
+):
+    def end_rival():
+        assert requests._is_syncing(cluster.roots[typed_on]) != gives_way
+        assert cluster.files("n2/conf") == {"a": "old"}
+        rival_lock.close()
+
+    cluster.differ("conf/a")
+    cluster.before[rival, "wait"] = end_rival
+    with ExitStack() as rival_lock:
+        rival_lock.enter_context(service_lock(cluster.roots[rival], requests.SYNC_LOCK))
+        assert cluster.sync(typed_on=typed_on) == ExitCode.DONE
+    assert f"waiting for the sync that runs on {rival}" in cluster.printed
+    assert cluster.files("n2/conf") == {"a": "new"}
