@@ -43,7 +43,7 @@ def fault_target(what: str, timeout_s: float, has_agent: bool = False) -> Option
         POWER_CUT: timeout_s + 2,
         CABLE: timeout_s + 2,
         IFDOWN: timeout_s + 2,
-        DISK: timeout_s + 15,
+        DISK: 3.0,
         HANG: 90.0,
         FAILED_MOVE: 10.0,
     }

@@ -1,6 +1,6 @@
-"""Has a monitored service just lost a main process, or had an error of a file system?
+"""Has a monitored service just lost a main process or a disk, or had an error of a file system?
 
-The kernel reports both. Such a sign decides nothing: it only has the ordinary check run at once. The periodic
+The kernel reports that. Such a sign decides nothing: it only has the ordinary check run at once. The periodic
 check finds what has no sign.
 
 Runs in: a thread of its own, which runs the tasks that others queue.
@@ -21,7 +21,10 @@ from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.storage.disks import Disk, mounted_disk
 from opensvc_hb.linux.storage.error_events import open_error_events, watch_errors
+from opensvc_hb.linux.storage.kernel_log import KERNEL_LOG, Trouble, open_kernel_log, read_troubles
+from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.main_processes import MainProcess, MainProcesses
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
@@ -29,6 +32,8 @@ SEARCH_SHARE = 0.05  # the share of the time that searches may take while many s
 SEARCH_PAUSE_MAX_S = 2.0
 DESCRIPTOR_SHARE = 0.25  # the share of the daemon's descriptors that may watch processes
 ERROR_PAUSE_S = 30.0  # a damaged file system that keeps working may report errors without end
+LOG_PAUSE_S = 0.25  # a firewall may log without end
+DISK_POLL_S = 1.0  # only on a node that cannot read the kernel's log
 _READ_BYTES = 1 << 16
 _ENGINE_KINDS = (HoldingKind.GROUP, HoldingKind.ENGINE)  # a private docker daemon, and docker as a whole
 
@@ -48,6 +53,7 @@ class FailureWatch(Worker):
         processes: MainProcesses,
         holdings: Callable[[], Mapping[str, Sequence[Holding]]],
         check: Callable[[str], None],
+        kernel_log: str = KERNEL_LOG,
     ) -> None:
         self._processes = processes
         self._holdings = holdings
@@ -56,6 +62,9 @@ class FailureWatch(Worker):
         self._watched: dict[int, _Watched] = {}  # by pidfd
         self._error_events: Optional[int] = None
         self._reads_errors_at = 0.0
+        self._kernel_log = open_kernel_log(kernel_log)
+        self._reads_log_at = 0.0
+        self._disks: dict[str, list[Disk]] = {}  # by svcname, the disks of its file systems
         self._may_search_at = 0.0
         self._signs = Readable(self._descriptors)
         super().__init__("failures", self._signs, QUERIES_AGE_MAX_S)
@@ -78,15 +87,22 @@ class FailureWatch(Worker):
     def finish(self) -> None:
         for pidfd in self._watched:
             os.close(pidfd)
-        if self._error_events is not None:
-            os.close(self._error_events)
+        for descriptor in (self._error_events, self._kernel_log):
+            if descriptor is not None:
+                os.close(descriptor)
 
     def work(self) -> Optional[float]:
         for descriptor in self._signs.ready:
             if descriptor in self._watched:
                 self._on_exit(descriptor)
             elif descriptor == self._error_events:
-                self._on_file_system_error(descriptor)
+                os.read(descriptor, _READ_BYTES)
+                self._on_file_system_error()
+            elif descriptor == self._kernel_log:
+                self._on_kernel_log(descriptor)
+        if self._kernel_log is None and boottime() >= self._reads_log_at:
+            self._reads_log_at = boottime() + DISK_POLL_S
+            self._find_lost_disks()
         now = boottime()
         for svcname, schedule in self._schedules.items():
             if schedule.checks_at and schedule.take_check(now):
@@ -98,12 +114,16 @@ class FailureWatch(Worker):
         return self._due_in_s()
 
     def _descriptors(self) -> list[int]:
+        descriptors = list(self._watched)
         if self._error_events is not None and boottime() >= self._reads_errors_at:
-            return [*self._watched, self._error_events]
-        return list(self._watched)
+            descriptors.append(self._error_events)
+        if self._kernel_log is not None and self._disks and boottime() >= self._reads_log_at:
+            descriptors.append(self._kernel_log)
+        return descriptors
 
     def _due_in_s(self) -> Optional[float]:
-        due_at = math.inf
+        is_log_awaited = self._kernel_log is not None and boottime() >= self._reads_log_at
+        due_at = self._reads_log_at if self._disks and not is_log_awaited else math.inf
         for schedule in self._schedules.values():
             due_at = min(due_at, max(schedule.search_at, self._may_search_at), *schedule.checks_at)
         return None if due_at == math.inf else due_at - boottime()
@@ -116,9 +136,28 @@ class FailureWatch(Worker):
             was_ordered = self._processes.was_ordered_to_end(ended.main)
         self._schedules[ended.svcname].on_sign(boottime(), was_ordered)
 
-    def _on_file_system_error(self, descriptor: int) -> None:
+    def _on_kernel_log(self, descriptor: int) -> None:
+        self._reads_log_at = boottime() + LOG_PAUSE_S
+        try:
+            troubles = read_troubles(descriptor)
+        except (EOFError, OSError):
+            self._kernel_log = None
+            os.close(descriptor)
+            return
+        if Trouble.DISK in troubles:
+            self._find_lost_disks()
+        if Trouble.FILE_SYSTEM in troubles and boottime() >= self._reads_errors_at:
+            self._on_file_system_error()
+
+    def _find_lost_disks(self) -> None:
+        """A line may be about any disk of the node. Only sysfs is asked, because a disk may hang."""
+        for svcname, disks in self._disks.items():
+            schedule = self._schedules[svcname]
+            if schedule.is_up and any(disk.is_lost or not disk.folder.exists() for disk in disks):
+                schedule.on_sign(boottime())
+
+    def _on_file_system_error(self) -> None:
         self._reads_errors_at = boottime() + ERROR_PAUSE_S
-        os.read(descriptor, _READ_BYTES)
         holdings = self._holdings()
         for svcname, schedule in self._schedules.items():
             if schedule.is_up and names_of(holdings.get(svcname, ()), HoldingKind.DEVICE):
@@ -144,7 +183,12 @@ class FailureWatch(Worker):
             self._error_events = open_error_events()
         if mount_points and self._error_events is not None:
             watch_errors(self._error_events, mount_points)
+        mounts = read_mounts() if mount_points else []
         for svcname in svcnames:
+            own_points = names_of(holdings[svcname], HoldingKind.MOUNT_POINT)
+            disks = (mounted_disk(mount) for mount in mounts if mount.mount_point in own_points)
+            if found_disks := list(filter(None, disks)):
+                self._disks[svcname] = found_disks
             self._schedules[svcname].needs_search = False
         for svcname in ended_svcnames:
             self._schedules[svcname].on_sign(boottime())
@@ -156,6 +200,7 @@ class FailureWatch(Worker):
 
     def _forget(self, svcname: str) -> None:
         self._schedules.pop(svcname, None)
+        self._disks.pop(svcname, None)
         for pidfd, watched in list(self._watched.items()):
             if watched.svcname == svcname:
                 del self._watched[pidfd]

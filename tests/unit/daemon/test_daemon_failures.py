@@ -1,19 +1,25 @@
-"""The end of a service's main process has the service checked at once."""
+"""The end of a service's main process, or the loss of its disk, has the service checked at once."""
 
 import contextlib
+import fcntl
 import math
 import os
 import queue
 import subprocess
+import sys
+import termios
+from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.daemon.watchers import failures
 from opensvc_hb.daemon.watchers.failure_schedule import CHECK_DELAYS_S, PAUSE_MAX_S, FailureSchedule
 from opensvc_hb.daemon.watchers.failures import FailureWatch
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.storage.disks import disk_in
 from opensvc_hb.linux.tracking.main_processes import MainProcess, MainProcesses
-from opensvc_hb.node.ownership import action_tags
+from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags
 from opensvc_hb.node.paths import Root
 from tests.waiting import LIMIT_S, wait_for
 
@@ -57,6 +63,50 @@ def test_end_of_a_main_process_has_only_its_service_checked(tmp_path):
         assert checked.empty()
         web.kill()
         assert checked.get(timeout=LIMIT_S) == "web"
+
+
+@pytest.mark.parametrize(
+    ("line", "is_offline", "expected"),
+    [
+        (b"3,9,1,-;I/O error, dev sdb, sector 8 op 0x1:(WRITE)", True, ["web"]),
+        (b"3,9,1,-;I/O error, dev sr0, sector 0 op 0x0:(READ)", False, []),
+        (b"1,9,1,-;XFS (sdb): Filesystem has been shut down due to log error (0x2).", False, ["db", "web"]),
+        (b"4,9,1,-;IN=eth0 OUT= PROTO=TCP", True, []),
+        (None, True, ["web"]),  # a container has no kernel log
+    ],
+)
+def test_kernel_line_has_a_service_checked_if_its_disk_may_have_failed(
+    tmp_path, monkeypatch, line, is_offline, expected
+):
+    holdings = {}
+    for name in ("db", "web"):
+        (tmp_path / name / "device").mkdir(parents=True)
+        holdings[name] = [Holding(HoldingKind.MOUNT_POINT, name), Holding(HoldingKind.DEVICE, name)]
+    monkeypatch.setattr(failures, "read_mounts", lambda: [SimpleNamespace(mount_point=it) for it in holdings])
+    monkeypatch.setattr(failures, "mounted_disk", lambda mount: disk_in(tmp_path / mount.mount_point))
+    monkeypatch.setattr(failures, "open_error_events", lambda: None)
+    log = tmp_path / "kmsg"
+    if line is not None:
+        os.mkfifo(log)
+    checked = []
+    processes = SimpleNamespace(find=lambda _holdings: {})
+    watch = FailureWatch(processes, lambda: holdings, checked.append, str(log))
+    for name in holdings:
+        watch.on_status(name, is_up=True)
+    watch.step()
+    (tmp_path / "web/device/state").write_text("offline\n" if is_offline else "running\n")
+    with open(log, "wb", buffering=0) as writer, contextlib.closing(watch):
+        writer.write(line or b"")
+        watch.start()
+        # The thread has read the line when the pipe is empty, and has judged it when a later task runs.
+        wait_for(lambda: not unread_bytes(writer) if line else checked, "the look")
+        done = queue.Queue()
+        watch.submit(lambda: done.put(sorted(set(checked))))
+        assert done.get(timeout=LIMIT_S) == expected
+
+
+def unread_bytes(pipe):
+    return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
 
 
 @pytest.mark.parametrize(
