@@ -142,10 +142,14 @@ class Play:
         fence_s = float(options.pop("fence", 0))
         watch_s = float(options.pop("watch", 0))
         has_clones = options.pop("twins", "no") == "yes"
+        has_shared_disk = options.pop("shared_disk", "no") == "yes"
         monitoring = self._monitoring(options)
         self._openha = options.pop("openha", "").split(",")
         assert not options, f"what is {options}?"
         made = [make_config(node, links, timeout_s, services, nodes, policies) for node in nodes]
+        if has_shared_disk:
+            shared = {name: replace(each, has_shared_disk=True) for name, each in made[0].services.items()}
+            made = [replace(config, services=shared) for config in made]
         if monitoring is not None:
             made = [_with_monitoring(config, monitoring) for config in made]
         if any(self._openha):

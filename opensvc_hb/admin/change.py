@@ -20,6 +20,7 @@ from opensvc_hb.agent.config.edit_text import delete_sections, set_value
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.monitoring.disk_layout import bind_source
 from opensvc_hb.linux.managers.unit_triggers import Trigger
+from opensvc_hb.node.tried_disks import TrialOutcome
 from opensvc_hb.parsing.ini import parse
 
 _TRIGGER = re.compile(r"(blocking_)?(pre|post)_")
@@ -104,6 +105,7 @@ class ServiceChange:
     synced: tuple[str, ...] = ()  # the directories of a new service that a [sync#N] copies
     replica: Optional[Replica] = None  # the disk of a new service, if DRBD is to replicate it
     bystanders: Mapping[str, Bystanders] = field(default_factory=dict)  # by node to stop
+    trial_outcome: Optional[TrialOutcome] = None  # of a new service's shared disk
 
     @property
     def difference(self) -> Difference:

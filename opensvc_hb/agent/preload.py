@@ -24,6 +24,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.kept_code import KEPT_CODE
 from opensvc_hb.linux.tracking.started_flag import boot_identity
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.tried_disks import read_outcome
 from opensvc_hb.parsing import text_file
 
 # The modules that the agent and its drivers import lazily. They are preloaded, because the runner does not
@@ -70,5 +71,5 @@ def _groups_in_use(root: Root) -> set[str]:
         with contextlib.suppress(HbError, OSError):  # loading the service reports this error
             file_text = text_file.read(service_file(root, svcname))
             groups.update(group_of(family) for family in _SECTION_HEADER.findall(file_text))
-            groups.update({"disk"} if "scsireserv" in file_text else ())
+            groups.update({"disk"} if "scsireserv" in file_text or read_outcome(root, svcname) else ())
     return groups

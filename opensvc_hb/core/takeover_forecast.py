@@ -24,7 +24,7 @@ from opensvc_hb.core.queries.owners import listed_peers, rivals
 from opensvc_hb.core.queries.relations import nodes_in, unmet
 from opensvc_hb.core.queries.remedy import retry_verb
 from opensvc_hb.core.queries.silence_times import slot_problem
-from opensvc_hb.core.rules.situation import Rule, Verdict
+from opensvc_hb.core.rules.situation import ProofState, Rule, Verdict
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
@@ -230,6 +230,9 @@ class _Takeover:
             return chosen(f"{node} is in standby", f"hbmgr online {node}")
         if rule.when.manual:
             return chosen(f"{node} waits for a person, because its hb.conf has takeover = ask")
+        if rule.when.proof is ProofState.LACKING:
+            remedy = "add a heartbeat disk or fence devices, or reserve the disk"
+            return not_ready(f"{node} waits for a person, because its shared disk has no guard: {remedy}")
         if rule.when.obstructed:
             return not_ready(f"{node} cannot start it: {obstacle(service, instance)}")
         if rule.when.maintenance or rule.when.target or instance.state is State.FROZEN_START:

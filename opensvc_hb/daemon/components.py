@@ -28,6 +28,7 @@ from opensvc_hb.daemon.clients.exchange import ClientExchange
 from opensvc_hb.daemon.clients.kernel import Kernel
 from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
 from opensvc_hb.daemon.configuration.composing import Loaded
+from opensvc_hb.daemon.configuration.disk_trials import DiskTrials
 from opensvc_hb.daemon.configuration.file_check import ConfigFileChecker
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.reloading import ConfigReloader
@@ -269,6 +270,7 @@ class Components:
         self._reservations = ReservationWatch(
             self._inbox.put, action_env, probe_next=self._status_cache.probe_next
         )
+        self._disk_trials = DiskTrials(action_env)
         self._clients = ClientExchange(self.board, str(self._root.run), Kernel())
         self.guardian = self._inherited_state.make_guardian(loaded)  # the event loop's client
         self._links = self._make_links(loaded.config, loaded.files)
@@ -375,6 +377,7 @@ class Components:
             self._health,
             self._fences,
             self._reservations,
+            self._disk_trials,
             self._strays,
             self._stale_mounts,
             self._hangs,
@@ -418,6 +421,7 @@ class Components:
         self._screens.follow(state, self._protection_of)
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
+        self._disk_trials.follow(state)
         self._stale_mounts.follow(state)
         self._fences.follow(state)
         self._comparisons.follow(state)

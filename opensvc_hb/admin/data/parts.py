@@ -14,7 +14,7 @@ from opensvc_hb.admin.kinds.table import DISK_KINDS
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.keywords import scoped
-from opensvc_hb.agent.config.late_writes import reserves_disks
+from opensvc_hb.agent.config.late_writes import reserves_disks, undecided_sections
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
@@ -29,6 +29,7 @@ from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.tried_disks import RESERVING, read_outcome
 from opensvc_hb.parsing.ini import read
 from opensvc_hb.parsing.values import Kind
 
@@ -119,7 +120,9 @@ def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
     if choose_agent(root).active is not None:  # its keys are not ours
         return None
     with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
-        if reserves_disks(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)):
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        has_passed_trial = read_outcome(root, name) in RESERVING and undecided_sections(config)
+        if has_passed_trial or reserves_disks(config):
             return own_file_text(root, name)
     return None
 

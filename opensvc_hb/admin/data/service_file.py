@@ -39,6 +39,7 @@ from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import CLUSTER_SUFFIX
+from opensvc_hb.node.tried_disks import forget_outcome
 from opensvc_hb.parsing.ini import read
 
 
@@ -141,6 +142,7 @@ class RemoveFile(Request[Removed]):
                 link.unlink()
         reload_daemon(root, removed=[name])
         forget_local_data(root, name)
+        forget_outcome(root, name)
         keep_stacks(root, (), [project for project, owner in owners.items() if owner == name])
         forget_last_disks(str(root.var), name)
         return Removed(tuple(map(str, paths)))

@@ -130,6 +130,9 @@ def _other_uses(service: NewService, files: ClusterFiles, devices: Sequence[str]
     for config in service_configs(service.loader.root, node):
         if config.svcname != service.name:
             devices_by_user[config.svcname] = list(values_in(config, ["dev"]))
+    for member in service.service.enabled if service.service else ():
+        if member.standby:
+            devices_by_user.setdefault("each node", []).extend(member.resource.reservable_disks())
     for user, other_devices in devices_by_user.items():
         for disk in own_layers & _layers_of(map(device_of, other_devices)):
             yield f"{user} uses {disk.path} too"

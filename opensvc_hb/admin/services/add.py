@@ -34,6 +34,7 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import own_program
 from opensvc_hb.admin.host.reservations import DoTrialStep, TrialStep
+from opensvc_hb.admin.host.services import service_files
 from opensvc_hb.admin.kinds.base import StorageKind
 from opensvc_hb.admin.kinds.copies import LOSS_TEXT
 from opensvc_hb.admin.kinds.disk import usable_bytes
@@ -54,18 +55,29 @@ from opensvc_hb.admin.services.addresses import clients_text, shown_text
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
+from opensvc_hb.admin.services.protect import record_step
 from opensvc_hb.admin.services.protection_choice import (
     Protection,
     choose_protection,
     manual_takeover_steps,
     risk_steps,
 )
-from opensvc_hb.admin.services.reservation_trial import DiskStep, config_of, end_killed_trial
+from opensvc_hb.admin.services.reservation_trial import (
+    DiskStep,
+    config_of,
+    end_killed_trial,
+    with_reservations,
+)
 from opensvc_hb.admin.services.surroundings import report_surroundings
 from opensvc_hb.admin.services.wanted import AddQuestions, WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.first import FirstSync
-from opensvc_hb.agent.config.late_writes import accepts_late_writes, has_shared_disk, reserves_disks
+from opensvc_hb.agent.config.late_writes import (
+    accepts_late_writes,
+    has_shared_disk,
+    reserves_disks,
+    undecided_sections,
+)
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
@@ -74,6 +86,7 @@ from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
 from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.tried_disks import RESERVING
 
 
 def add_service(session: Session, wanted: WantedService, questions: AddQuestions) -> None:
@@ -212,16 +225,20 @@ class AddCommand:
     def _with_protection(self, change: ServiceChange, steps: list[Step]) -> list[Step]:
         name = self._name
         config = config_of(self._cluster, name, change.text)
+        if change.trial_outcome is not None:  # before the file, with which the daemons would ask for a trial
+            steps = [record_step(config.nodes, name, change.trial_outcome), *steps]
         if self._protection.is_takeover_manual:
             return steps + manual_takeover_steps(self._cluster, name)
-        if has_shared_disk(config) and accepts_late_writes(config) and not reserves_disks(config):
+        reserves = reserves_disks(config) or change.trial_outcome in RESERVING
+        if has_shared_disk(config) and accepts_late_writes(config) and not reserves:
             return steps + risk_steps(self._cluster, name)
-        if not self._mounted or not reserves_disks(config) or self._draft.own_facts.dialect:
+        if not self._mounted or not reserves or self._draft.own_facts.dialect:
             return steps
         # A start refuses a disk that is mounted without its reservation.
         node = self._session.node
-        reserve = DiskStep(node, DoTrialStep(name, change.text, TrialStep.RESERVE))
-        release = DiskStep(node, DoTrialStep(name, change.text, TrialStep.RELEASE))
+        text = with_reservations(self._cluster, name, change.text)
+        reserve = DiskStep(node, DoTrialStep(name, text, TrialStep.RESERVE))
+        release = DiskStep(node, DoTrialStep(name, text, TrialStep.RELEASE))
         return [Step(f"reserve {change.device} for {node}", reserve, release), *steps]
 
     def _is_meant(self, change: ServiceChange) -> bool:
@@ -390,15 +407,12 @@ class AddCommand:
 
     def _protected(self, change: ServiceChange) -> ServiceChange:
         config = config_of(self._cluster, self._name, change.text)
-        if (
-            not change.device
-            or not has_shared_disk(config)
-            or reserves_disks(config)
-            or accepts_late_writes(config)
-        ):
+        exists = service_files(self._session.root, self._name)
+        if exists or not undecided_sections(config) or accepts_late_writes(config):
             return change
         self._protection = choose_protection(self._cluster, self._name, change.text)
-        return replace(change, text=with_keywords(change.text, self._protection.keyword_lines))
+        text = with_keywords(change.text, self._protection.keyword_lines)
+        return replace(change, text=text, trial_outcome=self._protection.outcome)
 
     def _judge(self, change: ServiceChange, is_final_check: bool) -> Verdict:
         session = self._session

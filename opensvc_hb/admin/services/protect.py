@@ -1,12 +1,12 @@
 """`hbmgr protect SVC`: the shared disk of a service that exists is reserved, while the service keeps running.
 
-The running node gets the new file last, and only then reserves: a node without the line could not take over.
+The running node learns the outcome last, and only then reserves: a node without it could not take over.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Sequence
+from typing import Any, Optional, Sequence
 
 from opensvc_hb.admin.daemon import nodes_running, reload_daemon
 from opensvc_hb.admin.data.run import data_lock
@@ -14,7 +14,7 @@ from opensvc_hb.admin.data.service_file import ReadFile
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.services import own_file_text, service_files
 from opensvc_hb.admin.nodes.request import Request
-from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services.protection_choice import (
     Protection,
@@ -23,7 +23,13 @@ from opensvc_hb.admin.services.protection_choice import (
     manual_takeover_steps,
     risk_steps,
 )
-from opensvc_hb.admin.services.reservation_trial import VERB, Trial, config_of, end_killed_trial
+from opensvc_hb.admin.services.reservation_trial import (
+    VERB,
+    Trial,
+    config_of,
+    end_killed_trial,
+    with_reservations,
+)
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.late_writes import (
     ACCEPT_KEYWORD,
@@ -31,6 +37,7 @@ from opensvc_hb.agent.config.late_writes import (
     accepts_late_writes,
     has_shared_disk,
     reserves_disks,
+    undecided_sections,
 )
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.resource import Status
@@ -41,6 +48,7 @@ from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.tried_disks import RESERVING, TrialOutcome, forget_outcome, read_outcome, write_outcome
 from opensvc_hb.parsing import text_file
 
 _KEYWORDS = (*RESERVE_KEYWORDS, "no_preempt_abort", ACCEPT_KEYWORD)
@@ -78,42 +86,49 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     source = next(iter(running_nodes), session.node)
     config = config_of(cluster, name, texts[source])
     is_embedded = choose_agent(session.root).active is None
+    outcomes = {node: reply.outcome for node, reply in session.nodes.send_to_all(ReadOutcome(name)).items()}
+    is_undecided = bool(undecided_sections(config))
+    reserving_outcome = next((outcome for outcome in outcomes.values() if outcome in RESERVING), None)
     is_reserved = False
     protection = Protection()
-    if not reserves_disks(config):
-        protection = _decide(cluster, name, texts[source], running_nodes, accepts_risk)
-    elif is_embedded:
-        survey = Trial.survey(session, name, texts[source], running_nodes)
-        is_reserved = survey.facts[source].is_reserved
-        if survey.obstacle is not None and not is_reserved:
-            raise Refused(f"{name} has scsireserv, but its disk cannot be reserved: {survey.obstacle}")
+    if reserves_disks(config) or (is_undecided and reserving_outcome):
+        protection = Protection(outcome=reserving_outcome or TrialOutcome.RESERVED)
+        if is_embedded:
+            survey = Trial.survey(
+                session, name, with_reservations(cluster, name, texts[source]), running_nodes
+            )
+            is_reserved = survey.facts[source].is_reserved
+            if survey.obstacle is not None and not is_reserved:
+                raise Refused(f"{name} is to reserve its disk, but that is not possible: {survey.obstacle}")
+    elif accepts_risk:
+        protection = accepted_risk(cluster)
+    elif is_undecided:
+        protection = choose_protection(cluster, name, texts[source], running_nodes)
+    if protection.is_missing:
+        if running_nodes and not session.is_dry_run:  # the daemons need not repeat the trial
+            session.nodes.send_to_all(WriteProtection(name, (), outcome=protection.outcome))
+        raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
 
     config = config_of(cluster, name, with_keywords(texts[source], protection.keyword_lines))
     lines = _protection_lines(config)
+    reserves = protection.outcome in RESERVING
+    outcome = protection.outcome if is_undecided else None
     steps = []
     for node in sorted(texts, key=lambda node: node == source):
-        must_reserve = node in running_nodes and is_embedded and reserves_disks(config)
-        is_missing = not set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
-        if is_missing or (must_reserve and not is_reserved):
-            steps.append(_write_step(node, WriteProtection(name, lines, must_reserve)))
-    if reserves_disks(config):
+        must_reserve = node in running_nodes and is_embedded and reserves
+        has_lines = set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
+        if not has_lines or outcome not in (None, outcomes[node]) or (must_reserve and not is_reserved):
+            steps.append(_write_step(node, WriteProtection(name, lines, must_reserve, outcome)))
+    if reserves:
         return steps, "its disk is reserved for the node that runs it"
     if accepts_late_writes(config):
         return [*risk_steps(cluster, name), *steps], "its file accepts the risk of late writes"
     if protection.is_takeover_manual:
         steps += manual_takeover_steps(cluster, name)
-    return steps, "its disk is protected without a reservation"
-
-
-def _decide(
-    session: Session, name: str, text: str, running_nodes: Sequence[str], accepts_risk: bool
-) -> Protection:
-    if accepts_risk:
-        return accepted_risk(session)
-    protection = choose_protection(session, name, text, running_nodes)
-    if protection.is_missing:
-        raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
-    return protection
+    return (
+        steps,
+        "its disk is protected without a reservation" if is_undecided else "it has scsireserv = false",
+    )
 
 
 def _protection_lines(config: ResolvedConfig) -> tuple[str, ...]:
@@ -125,35 +140,82 @@ def _protection_lines(config: ResolvedConfig) -> tuple[str, ...]:
     return tuple(lines)
 
 
+def record_step(nodes: Sequence[str], name: str, outcome: TrialOutcome) -> Step:
+    """Return the step that gives the nodes the outcome for a service whose file they do not have yet."""
+    record = InOrder([On(node, RecordOutcome(name, outcome)) for node in nodes])
+    forget = InOrder([On(node, RecordOutcome(name)) for node in nodes])
+    return Step(f"record the disk as {outcome.value}", record, forget)
+
+
 def _write_step(node: str, request: WriteProtection) -> Step:
-    text = f"write {' '.join(request.keyword_lines)} on {node}"
+    parts = [f"write {' '.join(request.keyword_lines)}"] if request.keyword_lines else []
+    parts += [f"record the disk as {request.outcome.value}"] if request.outcome else []
+    text = f"{' and '.join(parts)} on {node}"
     if request.must_reserve:
         text += ", and reserve the disk there"
     return Step(text, On(node, request), is_final=True)
 
 
 @dataclass(frozen=True)
+class KnownOutcome:
+    """The reply to `ReadOutcome`."""
+
+    outcome: Optional[TrialOutcome] = None
+
+
+@dataclass(frozen=True)
+class ReadOutcome(Request[KnownOutcome]):
+    """Tell what a node knows of an earlier trial."""
+
+    verb = "service trial outcome"
+
+    service: str
+
+    def answer(self, root: Root, node: str) -> KnownOutcome:
+        return KnownOutcome(read_outcome(root, self.service))
+
+
+@dataclass(frozen=True)
+class RecordOutcome(Request[None]):
+    """Store the outcome of a trial, or forget it."""
+
+    verb = "service trial record"
+
+    service: str
+    outcome: Optional[TrialOutcome] = None
+
+    def answer(self, root: Root, node: str) -> None:
+        if self.outcome is None:
+            forget_outcome(root, self.service)
+        else:
+            write_outcome(root, self.service, self.outcome)
+
+
+@dataclass(frozen=True)
 class WriteProtection(Request[None]):
-    """Add lines to a service's file, and reserve its disks in place if it runs here."""
+    """Record a trial's outcome, add lines to a service's file, and reserve its disks if it runs here."""
 
     verb = "service protect"
 
     service: str
     keyword_lines: tuple[str, ...]
     must_reserve: bool = False
+    outcome: Optional[TrialOutcome] = None
 
     def answer(self, root: Root, node: str) -> None:
         name = self.service
-        if choose_agent(root).active is not None:
-            path = service_files(root, name)[0]
-            text = self._edited(own_file_text(root, name))
-            replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
-        else:
-            loader = Loader(root, node, write_log=lambda _lines: None)
-            with service_lock(root, name, LOCK_WAIT_S, "prstart"):
+        loader = Loader(root, node, write_log=lambda _lines: None)
+        with service_lock(root, name, LOCK_WAIT_S, "prstart"):
+            if self.outcome is not None:
+                write_outcome(root, name, self.outcome)
+            if self.keyword_lines and choose_agent(root).active is not None:
+                path = service_files(root, name)[0]
+                text = self._edited(own_file_text(root, name))
+                replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
+            elif self.keyword_lines:
                 change_file(loader, name, self._edited)
-                if self.must_reserve:
-                    self._reserve(loader)
+            if self.must_reserve:
+                self._reserve(loader)
         reload_daemon(root)
 
     def _edited(self, text: str) -> str:

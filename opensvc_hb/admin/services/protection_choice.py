@@ -14,22 +14,20 @@ from opensvc_hb.admin.daemon import reload_daemon
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import On, Step
-from opensvc_hb.admin.service_text import with_keywords
-from opensvc_hb.admin.services.reservation_trial import Trial, config_of
+from opensvc_hb.admin.services.reservation_trial import Trial, config_of, with_reservations
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.edit_text import set_value
-from opensvc_hb.agent.config.late_writes import ACCEPT_KEYWORD, RESERVE_KEYWORDS, needs_write_guard
+from opensvc_hb.agent.config.late_writes import ACCEPT_KEYWORD, needs_write_guard
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.tried_disks import TrialOutcome
 from opensvc_hb.parsing import text_file
 
 RISK_TIMEOUT_S = 60.0  # twice the longest pause that clouds announce for their maintenance
 
-_RESERVE_LINE = "DEFAULT.scsireserv=true"
-_NO_ABORT_LINE = "DEFAULT.no_preempt_abort=true"
 _NO_ABORT_TEXT = """\
 The disk refuses to abort a node's commands. After a takeover it refuses the old
 node's new writes, but still completes those that it had already accepted.
@@ -52,27 +50,27 @@ class Protection(NamedTuple):
     keyword_lines: Sequence[str] = ()  # for the service's file, as `--kw` takes them
     is_takeover_manual: bool = False  # True if the cluster is to get `takeover = ask`
     is_missing: bool = False
+    outcome: TrialOutcome = TrialOutcome.UNRESERVED
 
 
 def choose_protection(
     session: Session, service: str, text: str, running_nodes: Sequence[str] = ()
 ) -> Protection:
-    """Decide for a service whose file has a shared disk without a reservation."""
+    """Decide for a service whose file does not say whether its shared disk is reserved."""
     config = config_of(session, service, text)
     session = session.on_nodes(config.nodes)
-    is_stated = any(config.file.own("DEFAULT", keyword) for keyword in RESERVE_KEYWORDS)
-    tried_text = text if is_stated else with_keywords(text, [_RESERVE_LINE])
+    tried_text = with_reservations(session, service, text)
     trial = Trial.survey(session, service, tried_text, tuple(running_nodes))
     result = trial.run(session)
     if result.obstacle is not None:
         session.report(f"The disk cannot be reserved: {result.obstacle}")
     elif result.can_abort:
-        return Protection([_RESERVE_LINE])
+        return Protection(outcome=TrialOutcome.RESERVED)
     else:
         session.report(_NO_ABORT_TEXT)
         operator = session.operator
-        if not operator.is_interactive or operator.confirm("Reserve it, with no_preempt_abort?"):
-            return Protection([_RESERVE_LINE, _NO_ABORT_LINE])
+        if not operator.is_interactive or operator.confirm("Reserve it without the abort?"):
+            return Protection(outcome=TrialOutcome.RESERVED_WITHOUT_ABORT)
     guards = {facts.guard for facts in trial.facts.values()}
     if None not in guards:
         session.report(f"It is protected by {' and '.join(sorted(filter(None, guards)))}.")

@@ -18,12 +18,14 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.reservations import DoTrialStep, ProtectionFacts, SurveyProtection, TrialStep
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.plan import Plan, Step, mark_finished, results_of, run_plan, stored_plan
+from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.installed_config import AgentConfig
-from opensvc_hb.agent.config.late_writes import reserves_disks
+from opensvc_hb.agent.config.late_writes import reserves_disks, undecided_sections
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.tried_disks import RESERVING, read_outcome
 from opensvc_hb.parsing.ini import parse
 
 VERB = "protect"
@@ -158,7 +160,8 @@ def end_killed_trial(session: Session, service: str) -> bool:
         return False
     session = session.on_nodes(plan.decisions["nodes"])
     # If another node has repeated the command, the keys are those of the service.
-    if not reserves_disks(config_of(session, service, own_file_text(session.root, service))):
+    is_stated = reserves_disks(config_of(session, service, own_file_text(session.root, service)))
+    if not is_stated and read_outcome(session.root, service) not in RESERVING:
         trial = Trial.survey(session, service, plan.decisions["tried_file"])
         if trial.obstacle is not None:
             remedy = f"repair that, or delete {plan.path}"
@@ -178,7 +181,7 @@ class RemoveKeys:
 
     def __call__(self, session: Session) -> None:
         session = session.on_nodes(config_of(session, self.service, self.text).nodes)
-        trial = Trial.survey(session, self.service, self.text)
+        trial = Trial.survey(session, self.service, with_reservations(session, self.service, self.text))
         if not trial.has_keys and trial.obstacle is None:
             return
         problem = f"{trial.users[0]} uses it" if trial.users else trial.obstacle
@@ -189,6 +192,12 @@ class RemoveKeys:
                 problem = str(error)
         if problem is not None:
             session.report(f"warning: the disk may still have reservation keys: {problem}")
+
+
+def with_reservations(session: Session, service: str, text: str) -> str:
+    """Return a service's file as it counts after its disks have passed the trial."""
+    sections = undecided_sections(config_of(session, service, text))
+    return with_keywords(text, [f"{section}.scsireserv=true" for section in sections])
 
 
 def config_of(session: Session, service: str, text: str) -> ResolvedConfig:

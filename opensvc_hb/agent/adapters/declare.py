@@ -22,7 +22,12 @@ from opensvc_hb.agent.adapters.declaration import (
     with_relations,
 )
 from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
-from opensvc_hb.agent.config.late_writes import needs_write_guard
+from opensvc_hb.agent.config.late_writes import (
+    accepts_late_writes,
+    has_shared_disk,
+    needs_write_guard,
+    undecided_sections,
+)
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
@@ -60,6 +65,7 @@ from opensvc_hb.node.finding.file_errors import (
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING
 from opensvc_hb.node.run_history import NEVER_RAN, NO_HB_MARK, ConflictRank, RunRecord
+from opensvc_hb.node.tried_disks import read_outcome
 from opensvc_hb.parsing.ini import Configuration
 
 
@@ -116,6 +122,7 @@ class _Declarer:
             declaration,
             obstacle=self._loader.start_obstacle(config) or declaration.obstacle,
             start_limit_s=declaration.start_limit_s + self._loader.start_allowance_s(config),
+            awaits_trial=_awaits_trial(self._loader, config),
         )
 
     def _add_service(self, config: ResolvedConfig, declaration: Declaration) -> None:
@@ -188,6 +195,11 @@ def valid_monitoring(service: Optional[Service], query_managers: bool = False) -
         return monitoring_of(service, query_managers)
     except ConfigurationError:
         return NO_MONITORING
+
+
+def _awaits_trial(loader: Loader, config: ResolvedConfig) -> bool:
+    is_open = bool(undecided_sections(config)) and not accepts_late_writes(config)
+    return is_open and read_outcome(loader.root, config.svcname) is None
 
 
 def _is_proven_copy(loader: Loader, config: ResolvedConfig) -> bool:
@@ -360,7 +372,9 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         shared_mounts=shared_mounts(service),
         copy_limit_s=copy_limit_s(config),
         copies_may_lag=may_lag(config),
+        has_shared_disk=has_shared_disk(config),
         needs_write_guard=needs_write_guard(config),
+        awaits_trial=_awaits_trial(loader, config),
     )
     return with_relations(declaration, config)
 

@@ -38,9 +38,26 @@ def accepts_late_writes(config: ResolvedConfig) -> bool:
     return any(_is_true(config, section, ACCEPT_KEYWORD) for section in _SETTINGS_SECTIONS)
 
 
+def undecided_sections(config: ResolvedConfig) -> list[str]:
+    """Return the shared disks that are reserved if they pass the trial, because the file does not say."""
+    if not has_shared_disk(config) or reserves_disks(config):
+        return []
+    shared = [section for section in _enabled_sections(config) if _is_shared(config, section)]
+    stated = [
+        section for section in shared if any(words_of(config, section, key) for key in RESERVE_KEYWORDS)
+    ]
+    # The line of a volume group, a pool or an array also stands for the file systems on it.
+    has_stated_layer = any("fs" not in _kinds_of(config, section) for section in stated)
+    return [
+        section
+        for section in shared
+        if section not in stated and not (has_stated_layer and "fs" in _kinds_of(config, section))
+    ]
+
+
 def needs_write_guard(config: ResolvedConfig) -> bool:
-    """Tell whether the file leaves the protection of a shared disk to the cluster's settings."""
-    if not has_shared_disk(config) or reserves_disks(config) or accepts_late_writes(config):
+    """Tell whether the file leaves the protection of a shared disk to a trial or the cluster's settings."""
+    if not undecided_sections(config) or accepts_late_writes(config):
         return False
     return not any(section.startswith("stonith#") for section in _enabled_sections(config))
 

@@ -356,7 +356,8 @@ RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
     _bool_keyword(
         "scsireserv",
         "Reserve the disks of the resource (SCSI-3 or NVMe reservations), so that no other "
-        "node can write to them: docs/3-run/disks.md.",
+        "node can write to them. Without this line, a shared disk is reserved if it passes a trial: "
+        "docs/3-run/disks.md.",
         aliases=("scsi_reserve",),
     ),
     _bool_keyword(

@@ -14,6 +14,7 @@ from opensvc_hb.agent import drivers
 from opensvc_hb.agent.config import foreign_keywords, sections
 from opensvc_hb.agent.config.data_copies import is_backup, is_each_minute
 from opensvc_hb.agent.config.keywords import Keyword, boolean, scoped, valid_node_list, value_kind_of
+from opensvc_hb.agent.config.late_writes import undecided_sections
 from opensvc_hb.agent.config.merged_sections import find_merged_resources
 from opensvc_hb.agent.config.resolve import ENV_SECTION, SCOPE_GROUPS, ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS, RESERVATION_KEYWORDS, subset_name
@@ -30,6 +31,7 @@ from opensvc_hb.agent.service.model import (
     subset_names,
 )
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
+from opensvc_hb.node.tried_disks import RESERVING, TrialOutcome
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.text_file import find_lookalike_char
@@ -86,6 +88,7 @@ class ServiceBuilder:
         self.notices: list[ConfigurationError] = list(file.notices)
         self.inherited: set[str] = set()
         self.resources: list[Resource] = []  # the enabled resources, once the service is assembled
+        self.read_trial: Callable[[], Optional[TrialOutcome]] = lambda: None  # the loader sets it
         self.config = ResolvedConfig(file, name, node, cluster_nodes)
         self.nodes = self.config.nodes
         self.drpnodes = self.config.drpnodes
@@ -274,10 +277,10 @@ class ServiceBuilder:
         return () if self._is_disabled(key_values) else fence_agent_args(fence_type, options)
 
     def _reservation_for(self, member: ServiceResource) -> list[ServiceResource]:
-        """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
+        """Return the resource RIDpr that reserves a resource's disks, if they are to be reserved."""
         section = member.rid
         driver = type(member.resource)
-        if not declared_keywords.has_disks(driver) or not self._value_of(section, RESERVATION_KEYWORDS[0]):
+        if not declared_keywords.has_disks(driver) or not self._reserves(section):
             return []
         rid = f"{section}pr"
         if rid in self.file.sections:
@@ -287,9 +290,17 @@ class ServiceBuilder:
         reserve_driver = self.finder.internal("disk", "scsireserv")
         context = self.make_context(rid.upper(), self.nodes, self.drpnodes, self.default)
         no_preempt = self._value_of(section, RESERVATION_KEYWORDS[1])
+        if self.config.entry(section, RESERVATION_KEYWORDS[1]) is None:
+            no_preempt = self.read_trial() is TrialOutcome.RESERVED_WITHOUT_ABORT
         resource = reserve_driver(rid, {"protects": member.resource, "no_preempt_abort": no_preempt}, context)
         base_resource = member._replace(subset="", restart_count_max=0, triggers={})
         return [base_resource._replace(resource=resource, set_name=resource.type_name)]
+
+    def _reserves(self, section: str) -> bool:
+        """Tell whether a section's disks are reserved: by its `scsireserv`, or else by their trial."""
+        if self._value_of(section, RESERVATION_KEYWORDS[0]):
+            return True
+        return self.read_trial() in RESERVING and section in undecided_sections(self.config)
 
     def _is_disabled(self, key_values: Mapping[str, Any]) -> bool:
         """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""

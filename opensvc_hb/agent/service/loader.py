@@ -28,6 +28,7 @@ from opensvc_hb.agent.support.log import ERROR, INFO, WARNING, ServiceLog, write
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.tried_disks import read_outcome
 from opensvc_hb.parsing.ini import Configuration, parse, read
 
 T = TypeVar("T")
@@ -327,6 +328,7 @@ class Loader:
         builder = self.builder_class(
             svcname, config_file, node, self.finder, make_context, is_conf, env, nodes
         )
+        builder.read_trial = lambda: read_outcome(self.root, svcname)
         environment = _ScriptVariables(svcname, builder.resources)
         return builder
 

@@ -11,6 +11,7 @@ from typing import Mapping, Optional
 
 from opensvc_hb.core.lease.renewal import is_lease_valid, uses_lease
 from opensvc_hb.core.lease.self_fencing import KILLED_STOP_TEXT
+from opensvc_hb.core.model.config import Config, Service, TakeoverPolicy
 from opensvc_hb.core.model.events import CommandGiven
 from opensvc_hb.core.model.instance import Instance, Waiter, obstacle
 from opensvc_hb.core.model.messages import PROBING
@@ -74,6 +75,10 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
             turn.reply(event.command_id, ExitCode.DONE, f"{name}: nothing of it has failed")
             return
     target = TARGET_BY_VERB[event.verb]
+    is_first_start = target is TargetState.ON and not instance.highest_epoch and not is_up
+    if is_first_start and (risk := _shared_disk_risk(turn.config, turn.config.services[name])):
+        turn.reply(event.command_id, ExitCode.REFUSED, f"{name}: not started: {risk}")
+        return
     must_reissue = (has_failed and target is not TargetState.HELD) or (is_up and target is TargetState.ON)
     if target_order is None or target_order.state is not target or must_reissue:
         new_order = next_target(target_order, target, turn.config.node, event.who, event.reason, event.wall)
@@ -95,6 +100,26 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         next_start.clear_start_waits(instance) if service.relations or service.required_checks else instance
     )
     turn.put(replace(instance, pending=(*instance.pending, waiter)))
+
+
+def _shared_disk_risk(config: Config, service: Service) -> str:
+    """Return why a takeover could not be both automatic and safe, with the remedy; "" if it can."""
+    peers = set(service.nodes) - {config.node}
+    protect = f"hbmgr protect {service.svcname}"
+    if config.lacks_proof(service, peers):
+        return (
+            "if the network fails, nothing keeps two nodes from mounting its shared disk: add a heartbeat "
+            "disk (hbmgr setup --disk) or fence devices (docs/2-setup/fencing.md), or reserve the disk "
+            f"({protect})"
+        )
+    is_fenced = config.fenced >= peers and not config.has_lease_level
+    is_guarded = is_fenced or config.policies.takeover is TakeoverPolicy.ASK
+    if service.awaits_trial and service.needs_write_guard and not is_guarded:
+        return (
+            "its shared disk is not reserved, so a paused node can destroy the data: choose a protection "
+            f"with {protect}, or accept the risk with scsireserv = false in its file"
+        )
+    return ""
 
 
 def is_target_off(turn: Turn, name: str) -> bool:

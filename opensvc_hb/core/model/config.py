@@ -6,7 +6,7 @@ import enum
 import math
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Mapping, Optional, Sequence
+from typing import Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.relations import DEFAULT_PRIORITY, SOFT, Relation, RelationGraph, make_graph
 from opensvc_hb.core.model.states import Role
@@ -199,9 +199,9 @@ class Service:
     uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
     copy_limit_s: float = 0.0  # how long each copy of a planned move may take; 0 without a [sync#N] of data
     copies_may_lag: bool = False  # whether the file accepts a takeover with copies of any age
-    needs_write_guard: bool = (
-        False  # it has a shared disk, and its file neither protects that nor accepts the risk
-    )
+    has_shared_disk: bool = False  # its nodes use one disk in turns
+    needs_write_guard: bool = False  # its file neither protects that disk nor accepts the risk
+    awaits_trial: bool = False  # neither its file nor a trial has decided whether that disk is reserved
 
     @property
     def planned_stop_limit_s(self) -> float:
@@ -324,6 +324,12 @@ class Config:
             if link.type.is_slot:
                 slot_by_node.setdefault(link.node, link)
         return slot_by_node if all(node in slot_by_node for node in self.nodes) else {}
+
+    def lacks_proof(self, service: Service, peers: Iterable[str]) -> bool:
+        """Tell whether only its silence would show that one of these peers has left a shared disk."""
+        if not service.has_shared_disk or service.reserves or self.lease_links:
+            return False
+        return self.policies.takeover is TakeoverPolicy.AUTOMATIC and not self.fenced.issuperset(peers)
 
     @cached_property
     def has_lease_level(self) -> bool:

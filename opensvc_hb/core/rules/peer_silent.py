@@ -9,6 +9,7 @@ from opensvc_hb.core.rules.state_groups import IDLE, OFFERING, PEER_UNKNOWN
 
 CLAIM_REFUSED = "U13"  # the rule that blocks a start because the peer's lease could not be acquired
 LEASE_WAIVED = "U22"  # the rule that blocks a start because the peer may run services without a lease
+NO_PROOF = "U23"  # the rule that blocks a start because nothing keeps the silent peer from the shared disk
 NOT_FENCED = "U18"  # the rule that blocks a start because the silent peer is not known to be off
 
 
@@ -112,6 +113,15 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=OVERDUE, manual=True),
         alarm=True,
         outcome="start it by hand",
+        outcome_is_advice=True,
+    ),
+    Rule(
+        NO_PROOF,
+        Verdict.HOLD,
+        "{peer} is silent, and no lease, fence device or reservation keeps it from the shared disk",
+        Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.LACKING),
+        alarm=True,
+        outcome="confirm {peer} dead if it is off",
         outcome_is_advice=True,
     ),
     Rule(

@@ -92,6 +92,7 @@ class ProofState(enum.Enum):
     """The state of the proof that a takeover from a silent peer needs."""
 
     NONE = "none"  # no proof is needed, or the peer is confirmed dead
+    LACKING = "lacking"  # the service has a shared disk, and the cluster has no means of proof
     EARLY = "early"  # the peer may still hold its lease
     WANTED = "wanted"  # the lease is to be claimed now
     PENDING = "asked"

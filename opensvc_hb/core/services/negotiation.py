@@ -105,7 +105,7 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
         lease_loss=reservations.lease_loss(state, instance, now),
         app_health=ResourceHealth.MOVED if _is_up_only_on_peer(instance, peer) else own_situation.app_health,
         lease_expired=state.lease.is_expired,
-        proof=fencing.fence_proof(state, peer, now),
+        proof=_proof_against(state, service, peer, now),
         released=is_clean_on_peer(peer, instance.service),
         config_mismatch=peer.node in instance.uninformed or _has_config_mismatch(config, service, peer),
     )
@@ -115,6 +115,13 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
     if situation.retry is RetryTiming.LATER and is_retry_due and _is_degraded_on(peer, instance.service):
         return replace(situation, retry=RetryTiming.DEGRADED_ON_PEER)
     return situation
+
+
+def _proof_against(state: NodeState, service: Service, peer: Peer, now: float) -> ProofState:
+    is_silent = peer.liveness is Liveness.UNKNOWN and not peer.confirmed_dead
+    if is_silent and state.config.lacks_proof(service, [peer.node]):
+        return ProofState.LACKING
+    return fencing.fence_proof(state, peer, now)
 
 
 def _is_degraded_on(peer: Peer, name: str) -> bool:

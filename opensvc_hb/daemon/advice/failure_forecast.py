@@ -83,7 +83,8 @@ def forecast(
 def _guarded(config: Config) -> tuple[ProtectedGroup, ...]:
     shared_services = config.shared_services
     reserved_svcnames = sorted(service.svcname for service in shared_services if service.reserves)
-    unreserved_names = sorted({service.svcname for service in shared_services} - set(reserved_svcnames))
+    waiting_names = sorted(it.svcname for it in shared_services if config.lacks_proof(it, config.peers))
+    unreserved_names = sorted({it.svcname for it in shared_services} - {*reserved_svcnames, *waiting_names})
     solo_services = sorted(service.svcname for service in config.services.values() if len(service.nodes) < 2)
     mechanisms = []
     if config.lease_links:
@@ -97,6 +98,9 @@ def _guarded(config: Config) -> tuple[ProtectedGroup, ...]:
     service_groups = (
         ProtectedGroup(tuple(unreserved_names), guard_text or "NOTHING keeps it from running twice"),
         ProtectedGroup(tuple(reserved_svcnames), f"{guard_text}; {disk_text}" if guard_text else disk_text),
+        ProtectedGroup(
+            tuple(waiting_names), "its shared disk has no guard, so a takeover waits for a person"
+        ),
         ProtectedGroup(tuple(solo_services), "on one node alone, so nobody takes it over"),
     )
     return tuple(group for group in service_groups if group.services)
@@ -135,7 +139,8 @@ class _Model:
         self._power_off_s = config.power_off_s
         self._first_node = config.nodes[0]
         self._turn_s = configured_turn(config).length_s
-        self._manual = config.policies.takeover is TakeoverPolicy.ASK
+        waits = {config.lacks_proof(service, config.peers) for service in config.shared_services}
+        self._manual = config.policies.takeover is TakeoverPolicy.ASK or waits == {True}
         self._has_watchdog = has_watchdog
         self._has_sure_watchdog = has_watchdog and not may_watchdog_pause
         self._can_query_power = can_query_power

@@ -90,8 +90,8 @@ def has_protection(config: Config) -> bool:
     """Tell whether the cluster is protected against running a service twice when all links are cut."""
     if len(config.nodes) < 2 or config.lease_links or config.fenced >= set(config.peers):
         return True
-    if config.shared_services and all(service.reserves for service in config.shared_services):
-        return True  # both nodes may start a service, but the one that loses the disks stops it at once
+    if config.shared_services and all(it.reserves or it.has_shared_disk for it in config.shared_services):
+        return True  # the node that loses reserved disks stops at once; other disks wait for a person
     return config.policies.takeover is TakeoverPolicy.ASK
 
 

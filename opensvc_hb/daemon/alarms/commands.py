@@ -15,7 +15,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import FAILED, NODE_FAULTS, State
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb, unfreeze_words
-from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
+from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NO_PROOF, NOT_FENCED
 from opensvc_hb.core.rules.situation import ResourceHealth, Rule
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, command
@@ -41,7 +41,9 @@ _ADVICE_BY_RULE: Mapping[str, _Advice] = {
     **dict.fromkeys(("D6", "O10"), _Advice("look", _STATUS)),
     **dict.fromkeys(("D12", "D13"), _Advice("agent", "svcmgr -s {svcname} {release}")),
     **dict.fromkeys(("O6", "S5"), _Advice("repair", _RETRY)),
-    **dict.fromkeys((CLAIM_REFUSED, NOT_FENCED, "U6", "U20"), _Advice("confirm-dead", _CONFIRM_DEAD)),
+    **dict.fromkeys(
+        (CLAIM_REFUSED, NOT_FENCED, NO_PROOF, "U6", "U20"), _Advice("confirm-dead", _CONFIRM_DEAD)
+    ),
     **dict.fromkeys(("R1", "R2", "R3"), _Advice("force", "hbmgr start {name} --force")),
     "H3": _Advice("stop-one", "hbmgr freeze-stop {name}"),
     "D3": _Advice("let-stop", "{unfreeze}"),

@@ -35,7 +35,10 @@ log = logging.getLogger("configuration")
 # Patterns of the daemon's files in `var/lib/opensvc`: the store, boot ID, and records about OpenHA.
 STATE_FILE_GLOBS = ("hb.*", "openha_tree.json")
 # The daemon's directories there. debian/opensvc-hb.postrm names them too.
-STATE_FOLDERS = ("hb.restart-policies", "hb.stacks", "hb/last-disks", "hb/local-data", "proven", "unsent")
+STATE_FOLDERS = (
+    *("hb.restart-policies", "hb.stacks", "hb/last-disks", "hb/local-data", "hb/tried-disks"),
+    *("proven", "unsent"),
+)
 REMOVED_SERVICES_FOLDER = "hb/removed"  # people wrote these files, so that script does not name it
 LOG_FILE_GLOBS = ("hb.*", "guardian.log*")
 

@@ -56,6 +56,7 @@ def _is_physical_machine() -> bool:
 def unprotected_disks(files: ClusterFiles, config: Config) -> Iterator[Finding]:
     """Yield hints: an alarm would change the exit code of `hbmgr health` for a cluster that works."""
     for service in config.shared_services:
-        if service.needs_write_guard and write_guard(files, set(service.nodes) - {config.node}) is None:
+        is_exposed = service.needs_write_guard and not service.reserves
+        if is_exposed and write_guard(files, set(service.nodes) - {config.node}) is None:
             fix = command("hbmgr", "protect", service.svcname)
             yield Finding.of("hint/disk-unprotected", ADVICE, fix, service=service.name)

@@ -323,6 +323,17 @@ class RequestHandler:
             "locks_out": locks_out,
         }
 
+    def _query_untried(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+        """Answer `{"request": "untried", "services": [S...] or null}`: whose first start needs a trial?"""
+        wanted = request.get("services")
+        first_nodes = {}
+        for service in state.config.shared_services:
+            is_wanted = not isinstance(wanted, list) or service.name in wanted or service.svcname in wanted
+            instance = state.instances.get(service.name)
+            if is_wanted and service.awaits_trial and instance is not None and not instance.highest_epoch:
+                first_nodes[service.svcname] = service.nodes[0]
+        return {"ok": True, "node": state.config.node, "first_nodes": first_nodes}
+
     # -- commands that change something --------------------------------------------------
 
     def _page_order(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
@@ -572,6 +583,7 @@ _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, 
     "statuses": RequestHandler._query_statuses,
     "replica": RequestHandler._query_replica,
     "reservation": RequestHandler._query_reservation,
+    "untried": RequestHandler._query_untried,
     "run-times": RequestHandler._query_run_times,
     "ran": RequestHandler._query_last_run,
 }

@@ -54,6 +54,7 @@ Each thread and process of a node, what it owns, and how it communicates:
 - journal: the journal file. It uses a bounded queue, so a slow disk delays nobody.
 - reservations: the process that watches reserved disks (`agent/disk_watch`). It puts `DisksTaken` and
   `DisksReleased` into the event loop's queue.
+- disk-trials: when the shared disks of a running service are tried. It runs `hbmgr protect`.
 - fences: the fencing devices; a thread and a process for each query. It puts `FenceResult` and
   `FenceLimitFound` into the event loop's queue.
 - observer, metrics: which findings were notified; the metrics file. They read the published state.

@@ -8,6 +8,7 @@ SOURCE_EFFECTS = {
     "copies": "data are copied only every ten minutes",
     "configuration": "changed files do not take effect",
     "control": "commands may get no answer",
+    "disk-trials": "the shared disk of a running service may stay unreserved",
     "drop-ins": "a removed drop-in of a unit is not restored",
     "errands": "no node is fenced from here, and the daemon ignores SIGTERM",
     "failures": "a crash is noticed only at the next periodic check",

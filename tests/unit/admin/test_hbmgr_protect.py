@@ -17,6 +17,7 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.storage.disks import disk_named
 from opensvc_hb.node.stored_plans import stored_plans
+from opensvc_hb.node.tried_disks import TrialOutcome, forget_outcome, read_outcome
 from tests.core_builders import make_config
 from tests.unit.admin.add_cluster import EXT4, NODES, Cluster, Keyboard
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start
@@ -76,6 +77,13 @@ class Site(Cluster):
     def having(self, line):
         return [name for name, root in self.roots.items() if line in (root.etc / "web.env").read_text()]
 
+    def reserving(self):
+        """Return the nodes whose agent would reserve the disk."""
+        return [name for name, root in self.roots.items() if Loader(root, name).service("web").reservations]
+
+    def outcomes(self):
+        return [read_outcome(root, "web") for root in self.roots.values()]
+
     def before_each_command(self, action):
         for node in self.nodes.values():
             node.gate = action
@@ -92,19 +100,49 @@ def site(tmp_path, monkeypatch):
     return made
 
 
-def test_running_service_is_reserved_after_all_nodes_have_the_line_and_never_loses_a_write(site):
+def test_running_service_is_reserved_after_all_nodes_know_it_and_never_loses_a_write(site):
     owner = site.nodes["n2"]
 
     def judge(words):
         assert owner.may_write
         if "--reserve" in words and f"--param-rk={owner.key:#x}" in words:
-            assert site.having("scsireserv = true") == ["n1", "n2"]
+            assert site.reserving() == ["n1", "n2"]
 
     site.before_each_command(judge)
     site.type("protect")
     assert (site.disk.holder, site.disk.keys) == (owner.key, [owner.key])
     assert any("--preempt-abort" in line for line in owner.ran)
+    assert {(root.etc / "web.env").read_text() for root in site.roots.values()} == {FILE}
     assert not site.type("protect").changed
+
+
+def test_reinstalled_node_learns_the_outcome_without_a_second_trial(site):
+    site.type("protect")
+    forget_outcome(site.roots["n1"], "web")
+    site.nodes["n1"].ran.clear()
+    site.type("protect")
+    assert site.reserving() == ["n1", "n2"]
+    assert not any("--out" in line and "--readonly" not in line for line in site.nodes["n1"].ran)
+
+
+@pytest.mark.parametrize(
+    ("line", "nodes"), [("scsireserv = false", []), ("accept_late_writes = true", NODES)]
+)
+def test_only_a_stated_scsireserv_overrides_the_trial(site, line, nodes):
+    site.type("protect")
+    for root in site.roots.values():
+        (root.etc / "web.env").write_text(FILE.replace("\n", f"\n{line}\n", 1))
+    assert site.reserving() == list(nodes)
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_failed_trial_is_recorded_only_for_a_running_service(site, is_running):
+    """The first `hbmgr on` refuses for as long as there is no outcome."""
+    site.disk.knows_our_type = False
+    site.running = ["n2"] * is_running
+    with pytest.raises(Refused, match="stays unprotected"):
+        site.type("protect", "--yes")
+    assert site.outcomes() == [TrialOutcome.UNRESERVED if is_running else None] * 2
 
 
 def test_disk_in_use_is_reserved_without_a_trial_write(site, monkeypatch):
@@ -120,10 +158,11 @@ def test_spare_gets_the_line_that_only_the_owner_has(site):
     assert site.having("vg1\nscsireserv = true") == ["n1", "n2"]
 
 
-def test_disk_that_cannot_abort_gets_no_preempt_abort_after_an_explanation(site):
+def test_disk_that_cannot_abort_is_reserved_without_the_abort_after_an_explanation(site):
     site.disk.refused_options = {"--preempt-abort", "--param-aptpl"}
     assert "refuses to abort" in "".join(site.type("protect").output)
-    assert site.having("no_preempt_abort = true") == ["n1", "n2"]
+    (member,) = Loader(site.roots["n1"], "n1").service("web").reservations
+    assert member.resource.options["no_preempt_abort"]
 
 
 @pytest.mark.parametrize("fault", ["accepts writes", "cannot preempt", "cannot register"])
@@ -138,7 +177,7 @@ def test_disk_that_fails_the_trial_keeps_no_key_and_yes_accepts_no_risk(site, fa
         site.disk.refused_options = {"--register-ignore"}
     with pytest.raises(Refused, match="stays unprotected"):
         site.type("protect", "--yes")
-    assert (site.disk.keys, site.having("true"), site.run.changed) == ([], [], False)
+    assert (site.disk.keys, site.reserving(), site.run.changed) == ([], [], False)
 
 
 @pytest.mark.parametrize("user", ["another host", "the heartbeat", "shop", "each node", "further partition"])
@@ -243,7 +282,7 @@ def test_remove_takes_away_the_key_of_a_node_that_had_died(site, monkeypatch):
     monkeypatch.setattr("opensvc_hb.admin.data.parts.query_status", lambda _root: {"services": {}})
     monkeypatch.setattr("opensvc_hb.cli.before_stop.node_name", lambda: "n1")
     site.type("remove")
-    assert site.disk.keys == []
+    assert (site.disk.keys, site.outcomes()) == ([], [None, None])
 
 
 @pytest.mark.parametrize(("is_reservable", "is_mounted"), [(True, False), (True, True), (False, False)])
@@ -263,7 +302,8 @@ def test_add_reserves_the_disk_where_it_can_and_succeeds_otherwise(
     for name in NODES:
         site.seen[name] = {"disk": EXT4, "service judge": {"errors": []}}
     _, output = site.add("--disk", "/dev/vg1/lv1", "--mount", mount, "--kw", "vg#1.vgname=vg1")
-    assert site.having("scsireserv = true") == ["n1", "n2"] * is_reservable
+    assert site.having("scsireserv") == []
+    assert site.outcomes() == [TrialOutcome.RESERVED if is_reservable else TrialOutcome.UNRESERVED] * 2
     assert ("hbmgr protect web" in output) != is_reservable
     assert site.disk.keys == [site.nodes["n1"].key] * is_mounted
     has_spare_preempted = any("--preempt-abort" in line for line in site.nodes["n2"].ran)

@@ -41,7 +41,7 @@ def findings(lines, fenced=(), watchdog=None, **policies):
         '[fs#1]\ndev = "LABEL=my data"\n',
         "[vg#1]\nvgname = data\n",
         "[disk#1]\ntype = zpool\nname = data\n",
-        f"scsireserv = true\n{DISK}scsireserv = false\n",
+        "[vg#1]\nvgname = data\nscsireserv = false\n[vg#2]\nvgname = logs\n",
         f"accept_late_writes = perhaps\n{DISK}",
     ],
 )
@@ -57,6 +57,8 @@ def test_unprotected_disk_is_advice_with_the_command_that_ends_it(lines):
         "",
         f"scsireserv = true\n{DISK}",
         f"{DISK}scsi_reserve = yes\n",
+        f"scsireserv = true\n{DISK}scsireserv = false\n",
+        f"[vg#1]\nvgname = data\nscsireserv = false\n{DISK}",
         f"accept_late_writes = true\n{DISK}",
         f"{DISK}[env]\naccept_late_writes = true\n",
         f"accept_differences = fs#1\n{DISK}",

@@ -134,6 +134,10 @@ RULE_BRIEFS = {
         "{service} [is|are] stopped on {node}: {peer} is silent, and may have other cluster files.",
         "[It|They] may still run there.",
     ),
+    "U23": Brief(
+        "{service} [is|are] stopped on {node}: {peer} is silent, and may still use the shared disk.",
+        "No lease, fence device or reservation prevents that.",
+    ),
     "U22": Brief(
         "{service} [is|are] stopped on {node}: {peer} is silent, and may be running alone.",
         "{node} waits until it hears {peer}.",

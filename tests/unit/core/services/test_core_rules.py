@@ -370,6 +370,7 @@ HELD_WHERE_OPENHA_STARTS = {
     "U11": "a claim takes as long as the disk does",
     "U13": "a lease that cannot be had permits nothing",
     "U22": "a peer that has confirmed this node dead needs no lease",
+    "U23": "a shared disk is not mounted on silence alone",
     "U16": "OpenHA switches nobody off",
     "U17": "a device takes its time",
     "U18": "a node that is not known to be off may live",

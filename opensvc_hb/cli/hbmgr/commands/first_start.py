@@ -1,0 +1,44 @@
+"""The first `hbmgr on` of a service has its shared disks tried, as `hbmgr add` does.
+
+Only the daemon decides whether the service may start afterwards.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from typing import Optional, Sequence
+
+from opensvc_hb.cli.hbmgr.asking import print_text
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.daemon_queries import query_daemon
+from opensvc_hb.node.paths import Root
+
+
+def try_new_disks(root: Root, services: Optional[Sequence[str]]) -> None:
+    """Try the disks of these services, or of all; the lines go to stderr, which has no JSON document."""
+    reply = query_daemon(root, {"request": "untried", "services": services})
+    for svcname, node in reply.get("first_nodes", {}).items():  # an older daemon does not know the request
+        print_text(f"{svcname}: trying to reserve its shared disk", sys.stderr)
+        try:
+            lines = _protect_on(None if node == reply["node"] else node, svcname)
+        except (HbError, OSError, subprocess.TimeoutExpired) as error:
+            lines = str(error)
+        with contextlib.suppress(OSError):
+            print_text(lines, sys.stderr)
+
+
+def _protect_on(other_node: Optional[str], svcname: str) -> str:
+    """The service's first node conducts each trial, so its lock keeps two of them from overlapping."""
+    # Imported late, so that other orders start fast.
+    from opensvc_hb.admin.nodes.login import Login
+    from opensvc_hb.daemon.configuration.disk_trials import PROTECT_ARGV, TRIAL_LIMIT_S
+    from opensvc_hb.linux.process.programs import Program
+    from opensvc_hb.parsing.printable import sanitize
+
+    if other_node is None:
+        result = Program((*PROTECT_ARGV, svcname)).run(TRIAL_LIMIT_S)
+    else:
+        result = Login(other_node).run(("hbmgr", "protect", "--yes", svcname), "", TRIAL_LIMIT_S)
+    return sanitize((result.stdout + result.stderr).rstrip())
