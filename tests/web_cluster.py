@@ -23,7 +23,7 @@ TEN = ("db", "dns", "files", "git", "ldap", "mail", "queue", "shop", "web", "wik
 class WebCluster:
     """Each service runs on its first node; the nodes take turns in being the first."""
 
-    def __init__(self, names=TEN, nodes=("n1", "n2")):
+    def __init__(self, names=TEN, nodes=("n1", "n2"), **service_fields):
         links = []
         for number, node in enumerate(nodes):
             links += [
@@ -34,7 +34,7 @@ class WebCluster:
         services = {}
         for number, name in enumerate(names):
             first = number % len(nodes)
-            services[name] = Service(name, name, nodes[first:] + nodes[:first])
+            services[name] = Service(name, name, nodes[first:] + nodes[:first], **service_fields)
         configs = [Config(node, nodes, tuple(links), services, Policies(), b"12345678") for node in nodes]
         self.began_s = time.time() - 120
         self.journals = {node: [] for node in nodes}

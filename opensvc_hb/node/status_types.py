@@ -70,6 +70,7 @@ class PeerStatus(TypedDict):
     restarting_for_s: Optional[float]
     waiting_for_s: Optional[float]
     confirmed_dead: bool
+    has_left: bool  # it was shut down cleanly, even if `liveness` has become `unknown` since
     ails: bool
     opens_key_ids: Optional[Sequence[int]]
     version: Optional[str]  # "" for a release before 0.3.0; None if it is not known

@@ -198,7 +198,7 @@ def test_move_after_a_fault_names_the_resource():
     cluster = Cluster(restarts=0)
     cluster.play("resource web down on deb1; 50")
     [message] = cluster.messages
-    assert re.search(r"Cause: on deb1, \S+ is down.*\nweb runs on deb2", message.body), message.body
+    assert re.search(r"Cause: on deb1, \S+ was down.*\nweb runs on deb2", message.body), message.body
 
 
 def test_further_crashes_share_one_message():
@@ -267,9 +267,8 @@ def test_message_counts_the_outage_from_the_loss_of_the_network_and_not_from_the
     assert waited_s <= reported_s <= waited_s + 4
 
 
-def test_outage_that_a_probe_has_found_may_have_been_longer():
-    """A check may have failed several times before."""
+def test_outage_that_a_probe_has_found_counts_from_the_last_good_probe():
     cluster = Cluster(**SITES["replicated"])
     cluster.play("resource web down on deb1; 120")
     [message] = cluster.messages
-    assert re.search(r"Clients could not use web for about [\d.]+ s or longer, ", message.body)
+    assert re.search(r"Clients could not use web for up to [\d.]+ s, ", message.body)

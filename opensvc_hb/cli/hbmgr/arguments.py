@@ -189,7 +189,7 @@ as_count.__name__ = "count"  # argparse uses this name in its error: "invalid co
 
 
 def as_seconds(text: str) -> float:
-    from opensvc_hb.cli.hbmgr.times import parse_duration
+    from opensvc_hb.parsing.times import parse_duration
 
     duration_s = parse_duration(text)
     number = float(text) if duration_s is None else duration_s

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Mapping
 
 if TYPE_CHECKING:
     from opensvc_hb.core.model.journal_entry import JournalRecord
+    from opensvc_hb.node.status_types import PeerStatus
 
 # The wording for each liveness state of a peer; a state that is not listed is shown as it is.
 LIVENESS_TEXTS: Mapping[str, str] = {
@@ -23,8 +24,12 @@ LIVENESS_TEXTS: Mapping[str, str] = {
 }
 
 
-def peer_text(liveness: str) -> str:
-    """Return the readable wording of a peer's liveness state."""
+def peer_text(peer: PeerStatus) -> str:
+    is_shut_down = peer["liveness"] == "unknown" and peer.get("has_left")
+    return _liveness_text("left" if is_shut_down else peer["liveness"])
+
+
+def _liveness_text(liveness: str) -> str:
     return LIVENESS_TEXTS.get(liveness, liveness)
 
 
@@ -36,5 +41,5 @@ def readable_record(record: JournalRecord) -> JournalRecord:
     is_change = {facts.before, facts.after} <= {liveness.value for liveness in Liveness}
     if record.kind != "peer" or not is_change:
         return record
-    text = f"{facts.node} is {peer_text(facts.after)}"
-    return replace(record, text=text, reason=f"was {peer_text(facts.before)}")
+    text = f"{facts.node} is {_liveness_text(facts.after)}"
+    return replace(record, text=text, reason=f"was {_liveness_text(facts.before)}")

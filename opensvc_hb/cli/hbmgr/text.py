@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
-from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.client import sudo_user
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
@@ -19,6 +18,7 @@ from opensvc_hb.node.copy_pace import TIMER_S
 from opensvc_hb.node.finding.entries import Entry
 from opensvc_hb.node.findings import WELL, entries_of, verdict_of
 from opensvc_hb.parsing.printable import duration_text, escape_document
+from opensvc_hb.parsing.times import local_text
 
 if TYPE_CHECKING:  # importing this at run time would slow down `hbmgr status`
     from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -138,7 +138,7 @@ def _lease_text(lease: st.LeaseStatus) -> str:
 
 
 def _peer_text(name: str, peer: st.PeerStatus) -> str:
-    text = f"{name}  {peer_text(peer['liveness'])}, last heartbeat {duration_text(peer['last_beat_age_s'])}"
+    text = f"{name}  {peer_text(peer)}, last heartbeat {duration_text(peer['last_beat_age_s'])}"
     text += " ago" if peer["last_beat_age_s"] is not None else ""
     if peer["restarting_for_s"]:  # omitted once the peer's restart grace period is over
         text += f", promised to be back within {duration_text(peer['restarting_for_s'])}"
@@ -151,10 +151,21 @@ def _peer_text(name: str, peer: st.PeerStatus) -> str:
     return text
 
 
+def shown_links(links: Sequence[st.LinkStatus]) -> list[st.LinkStatus]:
+    """Return the links for people: one is not one-way if nothing arrives on its device either."""
+    listeners = [link for link in links if link["role"] == "listener"]
+    cut = {link["device"] for link in listeners}
+    cut -= {link["device"] for link in listeners if link["status"] == "UP"}
+    return [
+        {**link, "status": "DOWN"} if link["status"] == "ONE-WAY" and link["device"] in cut else link
+        for link in links
+    ]
+
+
 def links_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     """Return a line for each link, and why beats are not understood on a silent one."""
     lines: list[str] = []
-    for link in document["links"]:
+    for link in shown_links(document["links"]):
         lines += _link_line(link, colours)
         if link["role"] == "listener" and link["status"] != "UP" and set(link["rejected"]) - {NAME_QUERY}:
             lines += wrap_lines("        ", 8, f"heartbeats arrive and are rejected: {_rejected_text(link)}")
@@ -323,7 +334,7 @@ def _action_text(action: st.ActionStatus) -> str:
 def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
     """Return the links, one line per line of the monitor file, with their counters below."""
     lines: list[str] = []
-    for link in escape_document(links):
+    for link in shown_links(escape_document(links)):
         lines += _link_line(link, colours)
         stat_texts = [f"sent {link['sent']}" if link["role"] == "sender" else f"received {link['received']}"]
         if link["rejected"]:

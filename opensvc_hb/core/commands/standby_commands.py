@@ -10,6 +10,7 @@ from typing import Mapping, Optional
 from opensvc_hb.core.commands.rejection import reject
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.lease.self_fencing import KILLED_STOP_TEXT
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
 from opensvc_hb.core.model.journal_entry import ONLINE, STANDBY, Facts
@@ -154,8 +155,9 @@ def _evacuate(turn: Turn, order: StandbyOrder) -> None:
     move_problems = {name: _move_problem(turn, instance) for name, instance in turn.instances.items()}
     stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
-        why = _refusal_text(stuck) + _departures_text(turn, stuck)
-        _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
+        why = with_writer_named(_refusal_text(stuck) + _departures_text(turn, stuck), order.node)
+        why += f"; to stop it all the same: hbmgr standby {order.node} --force"
+        _apply(turn, order._replace(stage=Stage.REFUSED, reason=why), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]
     for name in filter(turn.admit, running):
@@ -214,7 +216,7 @@ def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, 
     active_names = _active_on(turn, node)
     if active_names:
         exit_code = ExitCode.FAILED if is_heard else ExitCode.UNKNOWN
-        return exit_code, f"{reply}; still active there: {', '.join(active_names)}"
+        return exit_code, f"{reply}; still active on {node}: {', '.join(active_names)}"
     killed_names = _killed_stops(turn) if node == turn.config.node and issued.number == standby.number else []
     if killed_names:
         return ExitCode.FAILED, f"{reply}; the stop of {', '.join(killed_names)} {KILLED_STOP_TEXT}"

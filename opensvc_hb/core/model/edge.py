@@ -6,6 +6,7 @@ Writer and reader may be of different releases, so these phrases never change. T
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple, Optional
 
 NO_RESULT = "has no result yet"  # ends an `Entry.unproven_check` whose check has not run
@@ -76,8 +77,14 @@ def warns_of_hung_guardian(line: str) -> bool:
 
 
 def with_writer_named(reason: str, node: str) -> str:
-    """Return the reason of a node's journal entry for a reader on any node."""
-    return reason.replace("this node", node)
+    """Return a node's words for a reader on any node."""
+    reason = re.sub(r"\bfrom here\b", "from this node", reason)
+    return re.sub(r"(?<![\w/.-])here(?![\w/-])", "on this node", reason).replace("this node", node)
+
+
+def in_past_tense(text: str, rid: str) -> str:
+    """Return the text of a journal entry about a resource's fault, for a reader after the fault."""
+    return text.replace(f"{rid} is ", f"{rid} was ", 1)
 
 
 def reports_no_change(text: str) -> bool:

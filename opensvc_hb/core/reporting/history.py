@@ -14,7 +14,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.core.model.edge import with_writer_named
+from opensvc_hb.core.model.edge import in_past_tense, with_writer_named
 from opensvc_hb.core.model.journal_entry import (
     BOOTED,
     FIRST_COPY,
@@ -41,6 +41,7 @@ _ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between two `alive` en
 # Times that differ by less than this count as equal when journals are compared.
 _TOLERANCE_S = 1.0
 _SAME_EVENT_S = 60.0  # a command or a node's failure reaches all its services within this time
+_OLD_PROBE_INTERVAL_S = 10.0  # the default; a journal of 0.8.0 does not say when the last good probe was
 _HEARD_LIVENESS = frozenset({"alive", "one-way"})
 # These are no sign of life. A peer counts as restarting only when it has been silent for the timeout.
 _UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", "restarting", SILENT})
@@ -287,7 +288,8 @@ class _ServiceTrack:
             # The outage began with the failed resource, so the operator's order is not its cause.
             cause = Cause(f"{failure.resource} was down, then {cause.why}", cause.rule)
         run = self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause)
-        self.closed.append(run if failure is None else run._replace(fault=failure.cause.why))
+        fault = "" if failure is None else in_past_tense(failure.cause.why, failure.resource)
+        self.closed.append(run._replace(fault=fault))
 
     def prolong_run(self, node: str, until_s: float) -> None:
         """Record that a stop has only copied data so far, while the service still served."""
@@ -300,12 +302,17 @@ class _ServiceTrack:
         if stopped is not None and not (self.failures and self.failures[-1].at_s >= stopped.earliest_s):
             self.failures.append(failure)
 
-    def failed_at(self, node: str, found_at_s: float) -> Moment:
-        """Return when a resource that was found down has failed. If it hung, that was long before."""
+    def failed_at(self, node: str, found_at_s: float, facts: Facts) -> Moment:
+        """Return when a resource has failed: after its last good probe, or long before if it hung."""
+        good_at_s = found_at_s - (_OLD_PROBE_INTERVAL_S if facts.seconds is None else facts.seconds)
+        if node in self.running:
+            good_at_s = max(good_at_s, self.running[node].begin.at_s)
+        if self.rid_outages and (repaired := self.rid_outages[-1]).resource == facts.part and repaired.end:
+            good_at_s = max(good_at_s, repaired.end.at_s)
         hang = self.hangs.pop(node, None)
-        if hang is None or found_at_s - hang.latest_s > _SAME_EVENT_S:
-            return _exact_time(found_at_s)
-        return hang
+        if hang is not None and found_at_s - hang.latest_s <= _SAME_EVENT_S:
+            good_at_s, found_at_s = min(good_at_s, hang.at_s), hang.latest_s
+        return Moment(good_at_s, good_at_s, found_at_s)
 
     def note_isolation(self, node: str, since_s: float, stopped_at_s: float) -> None:
         """Record that a node had reached nobody before it stopped the service. Nor may its clients have."""
@@ -495,7 +502,7 @@ class HistoryBuilder:
         elif facts.after == REMOVED:
             service.removed_on.add(node)
         elif facts.after == MOVE_FAILED:
-            service.note_failed_move(Failure(at_s, node, MOVE_FAILED, record.reason))
+            service.note_failed_move(Failure(at_s, node, MOVE_FAILED, with_writer_named(record.reason, node)))
         elif record.kind == FIRST_COPY:
             service.prolong_run(node, at_s)
         elif record.kind == HANG and facts.seconds is not None:
@@ -532,13 +539,15 @@ class HistoryBuilder:
     def _cause_of(self, service: _ServiceTrack, record: JournalRecord) -> Cause:
         """Return the cause of a change of state that a node reports, with the order that has led to it."""
         node_track = self._nodes[record.node]
-        cause = Cause(with_writer_named(record.reason, record.node), record.rule, record.kind != "alarm")
+        cause = Cause(record.reason, record.rule, record.kind != "alarm")
         if record.rule == _GROUP_MOVE_RULE:  # the entry of the service that it follows comes just before
             return cause._replace(order=node_track.last_order)
         is_ordered = record.rule == _TARGET_OFF_RULE or record.reason == service.order_text
         if cause.is_planned and is_ordered and service.last_order.why:
             return service.last_order._replace(rule=record.rule)
-        return cause._replace(order=node_track.standby_order) if cause.is_planned else cause
+        if cause.is_planned and node_track.standby_order:
+            return cause._replace(order=node_track.standby_order)
+        return cause._replace(why=with_writer_named(record.reason, record.node))
 
     def _on_own_state(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
         """Process an entry in which a node reports a new state of its own instance."""
@@ -601,7 +610,7 @@ class HistoryBuilder:
         if facts.after in UP:
             service.open_run(node, Moment(since_s, since_s, at_s))
             return
-        cause = Cause("it had ended while no daemon ran there", is_node_loss=True)
+        cause = Cause(f"it had ended while no daemon ran on {node}", is_node_loss=True)
         service.close_run(node, Moment(since_s, since_s, at_s), cause)
         service.blame_daemon(node)
         service.confirm_run_ended(node, at_s)
@@ -611,18 +620,19 @@ class HistoryBuilder:
         open_outages = service.ongoing.setdefault(record.node, {})
         outage = open_outages.get(facts.part)
         if outage is not None and facts.after == "up":
-            service.rid_outages.append(open_outages.pop(facts.part)._replace(end=_exact_time(at_s)))
+            end = Moment(at_s, max(at_s - (facts.seconds or 0.0), outage.begin.latest_s), at_s)
+            service.rid_outages.append(open_outages.pop(facts.part)._replace(end=end))
         elif outage is not None and facts.after == "down" and record.rule != UPGRADE_RULE:
             failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
             open_outages[facts.part] = outage._replace(failures=failures)
         elif outage is None and facts.after == REVIVED and facts.seconds is not None:
-            begin = Moment(at_s, at_s - facts.seconds, at_s)
             node = record.node
+            begin = service.failed_at(node, at_s, facts)
             outage = Outage(begin, _exact_time(at_s), node, node, Cause(record.text), resource=facts.part)
             service.rid_outages.append(outage)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:
             cause = Cause(record.text, record.rule)
-            begin = service.failed_at(record.node, at_s)
+            begin = service.failed_at(record.node, at_s, facts)
             open_outages[facts.part] = Outage(
                 begin, None, record.node, record.node, cause, resource=facts.part
             )
@@ -634,7 +644,10 @@ class HistoryBuilder:
         service = self.services[name]
         all_runs = [*service.closed, *service.unsure_runs.values(), *service.running.values()]
         runs = sorted(all_runs, key=lambda run: run.begin.at_s)
-        outages = list(service.rid_outages)
+        outages = [
+            outage._replace(cause=outage.cause._replace(why=in_past_tense(outage.cause.why, outage.resource)))
+            for outage in service.rid_outages
+        ]
         for outages_by_rid in service.ongoing.values():
             outages.extend(outages_by_rid.values())
         split_brains: list[tuple[float, str]] = []

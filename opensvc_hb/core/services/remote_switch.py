@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Optional
 
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.model.instance import Instance, SwitchRefusal, SwitchRequest
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.messages import PROBING, STAYED, Entry
@@ -190,10 +191,14 @@ def _track_switch_request(turn: Turn, instance: Instance, request: SwitchRequest
         instance = _announce_request(turn, instance, request)
     reply = _group_outcome(turn, name, request)
     if request.is_accepted and entry is not None and entry.switch_request.startswith(STAYED):
-        reason = f"it stays on {request.node}: {entry.switch_request.removeprefix(STAYED)}"
+        why = entry.switch_request.removeprefix(STAYED)
+        reason = f"it stays on {request.node}: {with_writer_named(why, request.node)}"
         reply = None if entry.problem == PROBING else (ExitCode.FAILED, reason)
     if entry is not None and not request.is_accepted and _is_refused(turn, instance, entry):
-        reply = ExitCode.REFUSED, f"it stays on {request.node}: {entry.why_refused}"
+        reply = (
+            ExitCode.REFUSED,
+            f"it stays on {request.node}: {with_writer_named(entry.why_refused, request.node)}",
+        )
     if reply is None:
         return
     for waiter in instance.pending:
@@ -215,7 +220,7 @@ def _group_outcome(turn: Turn, name: str, request: SwitchRequest) -> Optional[tu
             return None
         reason = f"it stays on {request.node}, which has not begun to stop it"
         if request.node in turn.peers:
-            reason += f"; there: {switch_command_for_peer(turn.peers[request.node], name)}"
+            reason += f"; on {request.node}: {switch_command_for_peer(turn.peers[request.node], name)}"
         return ExitCode.REFUSED, reason
     outcomes = []
     for member in request.group:
@@ -235,7 +240,7 @@ def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Op
         has_failed = (node, state) == (request.to, State.START_FAILED) or state is State.STOP_FAILED
         if has_failed or state in (State.STARTED, State.FROZEN_START):
             wrong_node_text = "" if node == request.to else f", but it was to go to {request.to}"
-            return ExitCode.FAILED, f"{state.name} on {node}{wrong_node_text}: see hbmgr events there"
+            return ExitCode.FAILED, f"{state.name} on {node}{wrong_node_text}: see hbmgr events"
     return (ExitCode.TIMED_OUT, f"{request.to} did not start it in time") if now >= request.deadline else None
 
 

@@ -226,11 +226,11 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
     state = target_peer.table[name].state
     has_begun_and_ended = state is State.STOPPED and target_peer.table[name].epoch > instance.switchover.epoch
     if state is State.START_FAILED:
-        reply_text = f"its start failed on {target_peer.node}: see hbmgr events there"
+        reply_text = f"its start failed on {target_peer.node}: see hbmgr events"
         if is_clean_on_peer(target_peer, name):
             reply_text += "; it comes back here"
         else:
-            reply_text += "; it cannot come back while something of it may be up there"
+            reply_text += f"; it cannot come back while something of it may be up on {target_peer.node}"
         _end_move(turn, instance, ExitCode.FAILED, reply_text)
     elif state is State.STOP_FAILED:
         reply_text = f"it is STOP_FAILED on {target_peer.node}, so it cannot come back: see hbmgr status"
@@ -241,7 +241,7 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
     elif has_timed_out(instance, turn.now) and state not in (State.STARTING, State.STOPPING):
         what_happened = "did not start it in time"
         if has_begun_and_ended:
-            what_happened = "took it, and has it stopped again: see hbmgr events there"
+            what_happened = "took it, and has it stopped again: see hbmgr events"
         _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} {what_happened}")
     elif has_begun_and_ended:
         _shorten_wait(turn, instance)

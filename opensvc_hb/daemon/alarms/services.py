@@ -170,9 +170,9 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
 def _course(verdict: MonitorVerdict, is_tried_again: bool) -> str:
     """Return in one short sentence what the resource monitor does."""
     if verdict is MonitorVerdict.STAY:
-        return f"It cannot move, and {'is restarted there' if is_tried_again else 'waits for your repair'}."
+        return f"It cannot move, and {'is restarted' if is_tried_again else 'waits for your repair'}."
     if verdict is MonitorVerdict.HOLD:
-        return "The service stays there for now."
+        return "The service stays on its node for now."
     return "The cluster restarts or moves the service."
 
 

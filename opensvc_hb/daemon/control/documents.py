@@ -165,6 +165,7 @@ def _peer_document(state: NodeState, peer: Peer, problems: DaemonProblems, now: 
         "restarting_for_s": _seconds_left(peer.promise.until, now),
         "waiting_for_s": round(wait_left_s, 3) if is_awaited else None,
         "confirmed_dead": peer.confirmed_dead,
+        "has_left": peer.left_until is not None,
         "ails": peer.node_degraded,
         "opens_key_ids": accepted_key_ids(peer.key_prints, problems.keys),
         "version": peer_version(state, peer, problems.peer_versions, now),

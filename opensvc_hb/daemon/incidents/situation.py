@@ -151,4 +151,4 @@ def _is_routine(outage: Outage) -> bool:
     if outage.cause.is_planned or outage.cause.rule == UPGRADE_RULE:
         return True
     # A restart of the network removes the address. If that is back soon, the connections go on.
-    return outage.resource.startswith("ip#") and outage.away_s(float("inf")) < URGENT_S
+    return outage.resource.startswith("ip#") and outage.duration_range(float("inf"))[0] < URGENT_S

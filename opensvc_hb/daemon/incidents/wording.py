@@ -154,22 +154,9 @@ def _cause_text(outage: Outage) -> str:
     return outage.cause.why
 
 
-def _is_exact(outage: Outage) -> bool:
-    """A silent node may have served its clients for a part of the time."""
-    has_exact_end = outage.end is not None and outage.end.is_exact
-    return outage.begin.is_exact and has_exact_end and not outage.cause.is_node_loss
-
-
-def _is_found_by_probe(outage: Outage) -> bool:
-    """A resource may fail some time before a probe or a check calls it down."""
-    return _is_exact(outage) and bool(outage.resource or outage.fault)
-
-
 def _length_text(group: Sequence[Interruption]) -> str:
     lengths_s = [each.outage.duration_range(each.ended_at_s)[1] for each in group]
-    if all(_is_found_by_probe(each.outage) for each in group):
-        return f"about {duration_text(min(lengths_s))} or longer"
-    bound = "" if len(group) == 1 and _is_exact(group[0].outage) else "up to "
+    bound = "" if len(group) == 1 and group[0].outage.is_measured else "up to "
     return f"{bound}{duration_text(max(lengths_s))}"
 
 

@@ -20,6 +20,9 @@ def with_path_names(finding: Finding, config: Config) -> Finding:
         link_ids = finding.subject.split(", ")
         names = sorted({_name_of(link, config) for link in config.links if link.id in link_ids})
         finding = finding.with_facts(**{PATHS: " and ".join(names) or finding.subject})
+        links = config.links_from(finding.facts.get("peer", ""))
+        others = sorted({_name_of(link, config) for link in links if link.id not in link_ids})
+        finding = finding.with_facts(other_paths=" and ".join(others)) if others else finding
     return finding
 
 

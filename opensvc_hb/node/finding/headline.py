@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Sequence
 
 from opensvc_hb.node.finding.entries import effect_texts, make_entries
-from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.finding.record import Finding
 
 _NAMES_MAX = 3
 _RISK_TEXTS = {
@@ -32,12 +32,11 @@ def headline(findings: Sequence[Finding]) -> str:
 
 def caveat_text(findings: Sequence[Finding]) -> str:
     """Return why not all is well, although none of these findings is an alarm."""
-    risks = risk_texts(findings)
-    if risks:
-        return "; ".join(risks)
-    if {finding.severity for finding in findings} == {Severity.CHOSEN}:
-        return "a node is in standby"
-    return "not all is known to be well"
+    texts = [f"{each.subject} is in standby" for each in findings if each.id == "node-in-standby"]
+    entries = [entry for entry in make_entries(findings, "") if entry.roots[0].id != "node-in-standby"]
+    rest = [finding for entry in entries for finding in entry.findings]
+    doubts = ["not all is known to be well"] if rest else []
+    return "; ".join([*texts, *(risk_texts(rest) or doubts)])
 
 
 def outage_texts(findings: Sequence[Finding]) -> list[str]:

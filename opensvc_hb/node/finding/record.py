@@ -15,7 +15,7 @@ __all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "FixKind", "Severity"
 
 ADVICE = Severity.ADVICE
 _SHELL_OPERATORS = ("&&", "|")
-_OPTIONAL_PART = r"<(?P<text>[^<>{]*\{(?P<name>\w+)\}[^<>]*)>"
+_OPTIONAL_PART = r"<([^<>{]*\{\w+\}[^<>]*)>"
 
 
 class FixKind(enum.Enum):
@@ -73,8 +73,11 @@ def command(*words: str, node: str = "") -> Fix:
 
 def filled(template: str, values: Mapping[str, str]) -> str:
     """Return the words of a template; raises KeyError if a value is missing."""
-    template = re.sub(_OPTIONAL_PART, lambda part: part["text"] if values.get(part["name"]) else "", template)
-    return template.format_map(values)
+
+    def if_complete(part: re.Match[str]) -> str:
+        return part[1] if all(map(values.get, re.findall(r"\{(\w+)\}", part[1]))) else ""
+
+    return re.sub(_OPTIONAL_PART, if_complete, template).format_map(values)
 
 
 class Finding(NamedTuple):

@@ -11,11 +11,10 @@ from tests.lab.week.watch import now_s
 
 # A client needs 2.5 s to give up a dead connection and to try again, and ARP needs a second.
 OUTAGE_SLACK_S = 4.0
-PROBE_INTERVAL_S = 10.0  # the default of `monitor_interval`; "or longer" may hide so much
 _BEGINNING = "Clients could not use "
 _OUTAGE = re.compile(
-    rf"{_BEGINNING}.+? for (?P<at_most>up to )?(?:about )?(?P<length>[\d.]+) (?P<unit>s|min)"
-    r"(?P<at_least> or longer)?(?P<several> at a time)?, from (?P<began>\S+ \S+) UTC\."
+    rf"{_BEGINNING}.+? for (?P<at_most>up to )?(?P<length>[\d.]+) (?P<unit>s|min)"
+    r"(?P<several> at a time)?, from (?P<began>\S+ \S+) UTC\."
 )
 
 
@@ -62,6 +61,4 @@ def _read_outage(line: str) -> Outage:
     most_s = length_s + rounding_s
     ended_at = now_s() if found["several"] else began_at + most_s + 1.0  # the clock's text has whole seconds
     least_s = 0.0 if found["at_most"] else length_s - rounding_s
-    return Outage(
-        line, began_at, ended_at, least_s, most_s + (PROBE_INTERVAL_S if found["at_least"] else 0.0)
-    )
+    return Outage(line, began_at, ended_at, least_s, most_s)

@@ -14,10 +14,10 @@ from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_valu
 from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
-from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
 from opensvc_hb.errors import ExitCode, HbError, NotFound, WrongInvocation
 from opensvc_hb.node.daemon_queries import query_daemon, query_status
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.times import parse_since, parse_timestamp
 
 if TYPE_CHECKING:
     from opensvc_hb.core.model.journal_entry import JournalRecord

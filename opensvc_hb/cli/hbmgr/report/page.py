@@ -115,12 +115,12 @@ class _ReportPage:
         if outages:
             downtime_text = self._total_text(outages)
             text += f"{_plural(len(self._report.unplanned_events), 'unplanned event')}; "
-            text += f"away {_plural(len(outages), 'time')} without an order, for {downtime_text} in all."
+            text += f"down {_plural(len(outages), 'time')} without an order, for {downtime_text} in all."
         else:
-            text += "none was away without an order."
+            text += "none was down without an order."
         if split_brain_count:
             text += f" <b class=bad>Noted on two nodes at once: {_plural(split_brain_count, 'time')}.</b>"
-        legend_html = '<b class="key bad"></b> away without an order <b class="key"></b> away by order'
+        legend_html = '<b class="key bad"></b> down without an order <b class="key"></b> down by order'
         return f'<p>{text}</p>\n<p class="faint">{legend_html}</p>'
 
     # -- a service --------------------------------------------------------------------------
@@ -142,9 +142,9 @@ class _ReportPage:
         is_down = any(outage.end is None and not outage.resource for outage in history.outages)
         planned = [outage for outage in history.outages if outage.cause.is_planned]
         unplanned = [outage for outage in history.outages if not outage.cause.is_planned]
-        phrases = ["Runs nowhere" if is_down else f"On {_escape(max(history.runs, key=self._end_s).node)}"]
-        phrases.append(self._availability_text(unplanned) if unplanned else "never away without an order")
-        phrases += [f"away by order for {self._total_text(planned)}"] if planned else []
+        phrases = ["Down" if is_down else f"On {_escape(max(history.runs, key=self._end_s).node)}"]
+        phrases.append(self._availability_text(unplanned) if unplanned else "never down without an order")
+        phrases += [f"down by order for {self._total_text(planned)}"] if planned else []
         return ", ".join(phrases)
 
     def _style(self, begin_s: float, end_s: float) -> str:
@@ -165,7 +165,7 @@ class _ReportPage:
 
     def _outage_bar(self, outage: Outage) -> str:
         css = "gap" if outage.cause.is_planned else "gap bad"
-        title = f"away for {away_text(outage, self._report.end_s)}: {_escape(cause_text(outage, self._zone))}"
+        title = f"down for {away_text(outage, self._report.end_s)}: {_escape(cause_text(outage, self._zone))}"
         return f'<i class="{css}" {self._style(outage.begin.at_s, self._end_s(outage))} title="{title}"></i>'
 
     def _axis_html(self) -> str:
@@ -200,7 +200,7 @@ class _ReportPage:
                 f'<td class="n">{route_html}</td><td class="n">{outage.kind.value}</td>'
                 f"<td>{'<br>'.join(cause_texts) or 'not known'}</td></tr>"
             )
-        return self._table(("away from", "for", "nodes", "kind", "why"), rows)
+        return self._table(("down from", "for", "nodes", "kind", "why"), rows)
 
     # -- heartbeat paths and operators' commands --------------------------------------------
 

@@ -83,7 +83,7 @@ def _nodes_text(document: NodeStatus) -> str:
         if peer["liveness"] == "alive":
             up_nodes.append(name)
         else:
-            others.append(f"{name} is {peer_text(peer['liveness'])}")
+            others.append(f"{name} is {peer_text(peer)}")
     links = document["links"]
     up_count = sum(link["status"] == "UP" for link in links)
     of_all = "" if up_count == len(links) else f" of {len(links)}"

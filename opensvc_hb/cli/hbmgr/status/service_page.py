@@ -13,6 +13,7 @@ from opensvc_hb.cli.hbmgr.text import (
     links_lines,
     node_lines,
     services_lines,
+    shown_links,
     wrap_lines,
 )
 from opensvc_hb.node.status_types import NodeStatus
@@ -37,7 +38,7 @@ def service_page(
         lines += _resource_lines(name, cached_status.get(service["service"]), colours)
     for name, event_lines in events.items():
         lines += ["", f"last changes of {name}" if len(events) > 1 else "last changes", *event_lines]
-    down_links = [link for link in document["links"] if link["status"] != "UP"]
+    down_links = [link for link in shown_links(document["links"]) if link["status"] != "UP"]
     lines += ["", *node_lines(document)]
     if down_links:
         lines += ["", "links that are not up", *links_lines({"links": down_links}, colours)]

@@ -19,6 +19,7 @@ from opensvc_hb.admin.services.move_trial import MoveTrial
 from opensvc_hb.cli.hbmgr.status.waiting import waiting_text
 from opensvc_hb.cli.hbmgr.web.buttons import preview_of
 from opensvc_hb.cli.hbmgr.web.server import Action
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.daemon.access.page_orders import Button, PageOrder
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S, query_daemon, query_status, require_current_daemon
@@ -34,6 +35,7 @@ _UNKNOWN_TEXT = "The result is not known: see the state on the page, or hbmgr ev
 @dataclass
 class _GivenOrder:
     order: PageOrder
+    node: str  # whose daemon answers
     trial: Optional[MoveTrial]  # only for a switch
     result: Future[Mapping[str, object]] = field(default_factory=Future)  # from the order's thread
 
@@ -60,7 +62,9 @@ class Orders:
         button = order.steps[-1].button
         if button in _MOVES:
             require_current_daemon(self._root, status)
-        given = _GivenOrder(order, MoveTrial(self._root, status) if button is Button.SWITCH else None)
+        given = _GivenOrder(
+            order, status["node"], MoveTrial(self._root, status) if button is Button.SWITCH else None
+        )
         ticket = secrets.token_hex(8)
         with self._lock:
             ended = [key for key, each in self._given.items() if each.result.done()]
@@ -81,7 +85,7 @@ class Orders:
                 if not answer.get("ok"):
                     break
             is_done = bool(answer.get("ok"))
-            lines = [str(answer.get("text") or answer.get("error") or "Done.")]
+            lines = [with_writer_named(str(answer.get("text") or answer.get("error") or "Done."), given.node)]
             if is_done and given.trial is not None:
                 exit_code, failures = given.trial.watch(_services_of(given.order))
                 is_done = exit_code is ExitCode.DONE
@@ -103,8 +107,8 @@ class Orders:
             return given.result.result()
         text = ""
         with contextlib.suppress(HbError):  # the order's thread reports a lost daemon
-            text = sanitize(waiting_text(query_status(self._root), _services_of(given.order)))
-        return {"has_ended": False, "text": text}
+            text = waiting_text(query_status(self._root), _services_of(given.order))
+        return {"has_ended": False, "text": sanitize(with_writer_named(text, given.node))}
 
 
 def _services_of(order: PageOrder) -> Optional[list[str]]:

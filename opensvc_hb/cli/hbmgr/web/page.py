@@ -16,7 +16,9 @@ from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.web.buttons import alarm_buttons, node_button, page_link, short_name
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.reporting.history import History, Outage, OutageKind, group_by_event, last_outages
+from opensvc_hb.node.finding.alarm import Brief
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.headline import caveat_text
@@ -108,21 +110,22 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
         return f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
     for node, peer in document["peers"].items():
         if peer["liveness"] != "alive" and node not in document.get("standby", ()):
-            return f"{short_name(document, node)} is {peer_text(peer['liveness'])}"
+            return f"{short_name(document, node)} is {with_writer_named(peer_text(peer), document['node'])}"
     findings = list(map(decode_status, findings_of(document)))
     if findings and not any(finding.is_alarm or finding.prevents for finding in findings):
-        return caveat_text(findings).capitalize()
+        text = caveat_text(findings)
+        return text if document.get("standby") else text.capitalize()  # a node's name keeps its case
     return verdict["text"].capitalize()
 
 
 def _node_heading(document: NodeStatus, node: str, has_buttons: bool) -> str:
-    state = document["phase"] if node == document["node"] else peer_text(document["peers"][node]["liveness"])
+    state = document["phase"] if node == document["node"] else peer_text(document["peers"][node])
     css = "" if state in ("running", "alive") else "bad"
     if node in document.get("standby", ()):
         state = f"in standby, {state}" if css else "in standby"
         css = "warn"
     service_count = sum(node in runs_on(service) for service in document["services"].values())
-    text = state if css else f"up, runs {service_count}"
+    text = with_writer_named(state, document["node"]) if css else f"up, runs {service_count}"
     label = f"<span>{escape(short_name(document, node))}<small>{escape(text)}</small></span>"
     return f'<div class="node {css}">{label}{node_button(document, node) if has_buttons else ""}</div>'
 
@@ -130,26 +133,30 @@ def _node_heading(document: NodeStatus, node: str, has_buttons: bool) -> str:
 def _alarms_html(document: NodeStatus, has_buttons: bool) -> Iterator[str]:
     for entry in entries_of(document):
         brief, remedy = brief_of(entry)
+        if entry.is_alarm:  # a note may quote a person
+            writer = entry.roots[0].node or document["node"]
+            brief = Brief(*(with_writer_named(part, writer) for part in brief))
         advice = "".join(f"<p>{escape(part)}</p>" for part in (brief.follows, brief.step) if part)
         command = "" if remedy is None else f"<code>{escape(str(remedy))}</code>"
         css_class = "bad" if entry.is_alarm else "warn"
         buttons = alarm_buttons(document, entry) if has_buttons else ""
         yield f'<li class="{css_class}"><strong>{escape(brief.wrong)}</strong>{advice}{command}{buttons}</li>'
     for remark in remarks_of(document):
-        yield f'<li class="warn">{escape(remark)}</li>'
+        yield f'<li class="warn">{escape(with_writer_named(remark, document["node"]))}</li>'
 
 
 def _links_html(document: NodeStatus) -> Iterator[str]:
     """Yield an item for each device, with the directions in which heartbeats do not pass."""
     for device in dict.fromkeys(link["device"] for link in document["links"]):
         links = [link for link in document["links"] if link["device"] == device]
-        faults = [f"{link['status'].lower()} from {link['node']}" for link in links if link["status"] != "UP"]
+        faults = [f"down from {link['node']}" for link in links if link["status"] != "UP"]
+        faults = ["down"] if len(faults) == len(links) else faults
         name, details = ("witness", [device]) if links[0]["type"] == LinkType.ETCD.value else (device, [])
         yield _list_item("bad" if faults else "good", name, ", ".join(dict.fromkeys(faults)) or "up", details)
 
 
 def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
-    """Return the item of a group of moves, with each service's own time away, the longest first."""
+    """Return the item of a group of moves, with each service's own downtime, the longest first."""
     moves = sorted(moves, key=lambda move: -move[1].away_s(now_s))
     longest = moves[0][1]
     downtimes = [
@@ -161,7 +168,7 @@ def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
     route = f"{longest.source} → {target_nodes}" if target_nodes else longest.source
     worst = next((outage for _, outage in moves if outage.kind in _FAILED_KINDS), longest)
     details = [cause_text(worst) or "the reason is not known", *map(str, worst.failures[:1])]
-    details.append(f"away: {', '.join(downtimes)}{more_text}")
+    details.append(f"down: {', '.join(downtimes)}{more_text}")
     css = "bad" if worst.kind in _FAILED_KINDS else ""
     return _list_item(css, f"{moment_text(longest.begin, now_s)}, {route}", worst.kind.value, details)
 

@@ -8,6 +8,7 @@ from typing import Any, Mapping, Optional, Sequence
 from opensvc_hb.cli.hbmgr.history.lines import local_moment
 from opensvc_hb.cli.hbmgr.text import detail_texts
 from opensvc_hb.cli.hbmgr.web.buttons import cell_button
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.reporting.history import History, Moment
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
@@ -54,7 +55,7 @@ def condition_of(document: NodeStatus, name: str) -> str:
         return "running at most in part"
     dead_nodes = [node for node, peer in document["peers"].items() if peer["confirmed_dead"]]
     is_unknown = any(state == "UNKNOWN" and node not in dead_nodes for node, state in states.items())
-    return "not known to run" if is_unknown else "running nowhere"
+    return "not known to run" if is_unknown else "down"
 
 
 def is_problem(condition: str) -> bool:
@@ -83,7 +84,7 @@ def service_row(
     resources = last_status["status"]["resources"] if last_status else {}
     ip_labels = [resource["label"] for rid, resource in resources.items() if rid.startswith("ip#")]
     addresses = [label.partition("@")[0] for label in ip_labels]
-    remark = condition or _service_remark(service)
+    remark = condition or with_writer_named(_service_remark(service), document["node"])
     if condition and history.outages and history.outages[-1].end is None:
         remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
     since_on = {run.node: f"since {moment_text(run.begin, now_s)}" for run in history.runs if run.end is None}
@@ -91,7 +92,7 @@ def service_row(
     for node in nodes:
         button = cell_button(document, name, node) if has_buttons else ""
         cells_html += _node_cell(service, node, condition, since_on.get(node, ""), button)
-    details = [*_readiness_texts(service), *detail_texts(document["node"], service)]
+    details = [*_readiness_texts(service), *_detail_texts(document["node"], service)]
     details_html = "".join(f"<p>{escape(text)}</p>" for text in details)
     return (
         f'<details id="service-{escape(name)}" class="{"bad" if is_problem(condition) else ""}"><summary>'
@@ -118,12 +119,22 @@ def _node_cell(service: ServiceStatus, node: str, condition: str, since_text: st
     return f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small>{button}</span>'
 
 
+def _detail_texts(node: str, service: ServiceStatus) -> list[str]:
+    """Return the details with the node's name for "here". A person's own words stay as they are."""
+    orders = (service.get("wish"), service["instances"][node].get("frozen"))
+    quotes = tuple(order["why"] for order in orders if order and order["why"])
+    return [
+        text if text.endswith(quotes) else with_writer_named(text, node)
+        for text in detail_texts(node, service)
+    ]
+
+
 def _readiness_texts(service: ServiceStatus) -> list[str]:
     """Return for each spare node whether it would take a service over, and why not."""
     texts = []
     for node, readiness in service.get("readiness", {}).items():
-        cause = f": {readiness['cause']}" if readiness["cause"] else ""
-        fix = f"; there: {readiness['fix']}" if readiness["fix"] else ""
+        cause = f": {with_writer_named(readiness['cause'], node)}" if readiness["cause"] else ""
+        fix = f"; on {node}: {readiness['fix']}" if readiness["fix"] else ""
         texts.append(f"{node}: {readiness['answer']}{cause}{fix}")
     return texts
 

@@ -14,6 +14,7 @@ from opensvc_hb.node.finding.edge import split_purpose
 from opensvc_hb.node.finding.entries import Entry, Remedy, names_text
 from opensvc_hb.node.finding.record import Finding, FixKind, filled
 from opensvc_hb.node.finding.traits import Topic
+from opensvc_hb.parsing.times import with_local_times
 
 NAMES_MAX = 3
 NEXT_STEP = "Next step:"
@@ -31,7 +32,7 @@ def brief_of(entry: Entry) -> tuple[Brief, Optional[Remedy]]:
     remedy = next(iter(entry.remedies), None)
     brief = _own_words(entry)
     if brief is None or (brief.step.endswith(":") and remedy is None):
-        brief = Brief(entry.text)
+        brief = Brief(with_local_times(entry.text))
     root = entry.roots[0]
     names_outage = root.id in ("service-rule", "replica-writes-wait") or waits_for_peer(root)
     if not (names_outage and brief.follows):
@@ -116,7 +117,7 @@ def _values(findings: Sequence[Finding]) -> Mapping[str, str]:
     return {
         GUARD: "the witness or heartbeat disk",
         PATHS: first.subject,
-        **{name: value.rstrip(".") for name, value in first.facts.items()},
+        **{name: with_local_times(value).rstrip(".") for name, value in first.facts.items()},
         "name": first.service,
         "service": names_text(sorted(finding.service for finding in findings), NAMES_MAX),
         "subject": names_text((finding.subject for finding in findings), NAMES_MAX),

@@ -38,7 +38,7 @@ ALARMS = {
             "{subject}: {peer} keeps {files}, missing or different here, so no planned move goes there. "
             "Say whose data count, {own} or {peer}: hbmgr sync {svcname} --data-from NODE",
             "{peer} has other data of {service} than {own}: {files}.",
-            "No planned move goes there until you choose whose data count.",
+            "No planned move goes to {peer} until you choose whose data count.",
             "",
         ),
         Case(

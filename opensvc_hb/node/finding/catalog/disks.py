@@ -132,7 +132,7 @@ ALARMS = {
             "otherwise replace it, then:",
             "The disk of {service} on {node} is detached, or has failed.",
             "{node} cannot take over.",
-            "If it works, run there: drbdadm attach {resources}; if it is new:",
+            "If it works, run on {node}: drbdadm attach {resources}; if it is new:",
         ),
         Case(
             "healing",

@@ -36,14 +36,14 @@ ALARMS = {
             "{peer} is not heard on {subject}<, and never was: a firewall or a switch may stop UDP {ports} "
             "on the way here>; look:",
             "{node} gets no heartbeats of {peer} over {paths}<; a firewall may block UDP {ports}>.",
-            "The nodes still hear each other on another path.",
+            "Heartbeats still pass<, but only over {other_paths}>.",
             "Repair that path. To see all paths:",
         ),
         Case(
             "cable",
             _NO_LINK + "look:",
             "On {node}, interface {subject} has no link.",
-            "No heartbeats pass there.",
+            "No heartbeats pass over it.",
             "Check its cable and its switch port. To see its state:",
         ),
         Case(
@@ -57,7 +57,7 @@ ALARMS = {
             "not-set-up",
             "interface {subject} is down; to bring it up:",
             "On {node}, interface {subject} is down.",
-            "No heartbeats pass there.",
+            "No heartbeats pass over it.",
             "To bring it up:",
         ),
         Effect("", "heartbeats on {devices} do not reach {nodes}", None, None),

@@ -57,14 +57,14 @@ ALARMS = {
             "its start failed on {subject}, which may fail to take it over; after the repair there:",
             "{service} failed to start on {subject}.",
             "A takeover may fail too.",
-            "Repair the cause there, then:",
+            "Repair the cause on {subject}, then:",
         ),
         Case(
             "stop",
             "its stop failed on {subject}, which does not take it over; after the repair there:",
             "{service} failed to stop on {subject}.",
             "{subject} cannot take over.",
-            "Repair the cause there, then:",
+            "Repair the cause on {subject}, then:",
         ),
     ),
     "peer-start-failed-earlier": Alarm(
@@ -79,7 +79,7 @@ ALARMS = {
             "the repair, test a start with:",
             "The last start of {service} on {subject} failed.",
             "A takeover may fail too.",
-            "Repair the cause there, then test a move:",
+            "Repair the cause on {subject}, then test a move:",
         ),
     ),
     "peer-check-failed": Alarm(

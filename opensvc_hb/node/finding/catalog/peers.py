@@ -124,7 +124,7 @@ ALARMS = {
             "/etc/opensvc/hb/key from one node to the other, then run on the node that got it:",
             "{node} cannot read the heartbeats of {subject}: their keys differ.",
             "No takeover is possible.",
-            "Copy /etc/opensvc/hb/key to one node from the other, then there:",
+            "Copy /etc/opensvc/hb/key to one node from the other, then on that node:",
         ),
     ),
     "peer-lacks-key": Alarm(
@@ -161,7 +161,7 @@ ALARMS = {
             "",
             "the other nodes do not learn the states of this node's services: {reason}; look:",
             "{node} cannot send the states of its services: {reason}.",
-            "The other nodes do not know what runs there.",
+            "The other nodes do not know what runs on {node}.",
             "To check its files:",
         ),
     ),

@@ -34,7 +34,7 @@ ALARMS = {
             "systemd",
             "systemd does not answer, so no unit can start or stop here; if that lasts, reset this node:",
             "systemd on {node} has not answered for a minute or more.",
-            "{service} can neither start nor stop there.",
+            "{service} can neither start nor stop on {node}.",
             "If that lasts, reset that node:",
         ),
         *check_cases(

@@ -34,7 +34,7 @@ ALARMS = {
             "restarting",
             "{rid} is down< ({detail})>: it is being restarted here; see:",
             "{service} on {node}: {rid} is down<: {detail}>.",
-            "It is being restarted there.",
+            "It is being restarted on {node}.",
             "If this lasts, see what has happened:",
         ),
         Effect(

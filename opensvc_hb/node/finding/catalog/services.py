@@ -37,7 +37,7 @@ ALARMS = {
             "",
             "{reason}, so the resource monitor stopped it: repair that, then run here:",
             "{service} failed on {node}, and the resource monitor stopped it: {reason}.",
-            "It does not return there until you allow it.",
+            "It does not return to {node} until you allow it.",
             "Repair the cause, then:",
         ),
     ),
@@ -97,7 +97,7 @@ ALARMS = {
             "its file is gone, or has no heartbeat section any more, and it was {state} here: it is "
             "unmanaged now. Put the file back; or, if it has ended or has another name now:",
             "The file of {service} is gone on {node}, or has lost its hb section.",
-            "It was {state} there, and is no longer watched.",
+            "It was {state} on {node}, and is no longer watched.",
             "Put the file back. Only if the service is gone for good:",
         ),
     ),
@@ -109,7 +109,7 @@ ALARMS = {
             "",
             "it ran here when this daemon started, and its file cannot be read: the guardian stops it when "
             "the lease expires. Fix the file, then check the service",
-            "{node} cannot read the file of {service}, which ran there.",
+            "{node} cannot read the file of {service}, which it has run.",
             "The service is stopped when the node's lease expires.",
             "Correct the file.",
         ),

@@ -60,7 +60,7 @@ ALARMS = {
             "blocked",
             "its start failed here< ({detail})>, tried {times}; not now: {reason}; to try now:",
             "{service} failed to start on {node}<: {detail}>.",
-            "It is not tried again there now.",
+            "It is not tried again on {node} now.",
             "Repair the cause, then:",
         ),
         Case(
@@ -159,7 +159,7 @@ ALARMS = {
             "data; svcmgr -s {svcname} print status shows what is up; to stop it here:",
             "{service} should be stopped on {node}, but {extent} of it is up.",
             "Two nodes may write to the same data.",
-            "To stop it there:",
+            "To stop it on {node}:",
         ),
         Case(
             "stale",
@@ -177,7 +177,7 @@ ALARMS = {
             "that part; release it by hand, or stop the service here:",
             "{service} should be stopped on {node}, but a part of it is up: {parts}.",
             "Two nodes may use that part at once.",
-            "Remove or unmount it there by hand.",
+            "Remove or unmount it on {node} by hand.",
         ),
     ),
 }

@@ -6,9 +6,10 @@ import pytest
 
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
-from opensvc_hb.core.model.events import CommandGiven, StandbyGiven
+from opensvc_hb.core.model.config import Monitored, Monitoring
+from opensvc_hb.core.model.events import CommandGiven, ResourceReport, ResourcesReported, StandbyGiven
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
 from tests.web_cluster import WebCluster
 
 
@@ -30,7 +31,7 @@ def set_standby(cluster, stage):
 def moves(cluster):
     """Return the kind, the cause and the services of each row, the oldest first."""
     section = cluster.page("n1").partition('id="moves"')[2]
-    rows = re.findall(r"<b>(.*?)</b><small>(.*?)</small>.*?away: (.*?)</small>", section)
+    rows = re.findall(r"<b>(.*?)</b><small>(.*?)</small>.*?down: (.*?)</small>", section)
     return [(kind, why, sorted(re.findall(r"svc\d", away))) for kind, why, away in reversed(rows)]
 
 
@@ -86,3 +87,17 @@ def test_takeover_is_failed_until_a_start_succeeds():
     cluster.world.run(40)
     assert moves(cluster) == [("takeover", "n2 was silent: taken over", ["svc1"])]
     assert re.search(r"at least \d+ % available", page_text(report_of(cluster)))
+
+
+def test_crash_counts_from_the_last_good_probe_and_is_told_in_the_past_tense():
+    cluster = WebCluster(["svc0"], monitoring=Monitoring((Monitored("app#1", restart_count_max=1),)))
+    world = cluster.world
+    world.run(10)
+    report = ResourceReport("app#1", ProbeStatus.DOWN)
+    world.post(
+        "n1", ResourcesReported("svc0", Avail.DOWN, (report,), previous_at=world.local_time("n1") - 8.2)
+    )
+    world.run(5)
+    assert moves(cluster) == [("restart", "app#1 was down: restart 1/1", ["svc0"])]
+    [outage] = cluster.histories("n1")["svc0"].outages
+    assert outage.begin.latest_s - outage.begin.earliest_s == pytest.approx(8.2, abs=0.1)

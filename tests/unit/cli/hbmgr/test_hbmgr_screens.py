@@ -17,7 +17,6 @@ from opensvc_hb.cli.hbmgr.commands import services as service_orders
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.status.live import truncate
 from opensvc_hb.cli.hbmgr.text import detail_texts, findings_lines, links_lines, links_text, services_lines
-from opensvc_hb.cli.hbmgr.times import local_text, parse_since
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.reporting.history import HistoryBuilder
@@ -30,6 +29,7 @@ from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.file_errors import file_error, service_error
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.times import local_text, parse_since
 from tests.unit.alarm_builders import findings_of_alarms
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")

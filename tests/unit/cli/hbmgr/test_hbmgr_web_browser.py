@@ -212,7 +212,7 @@ def test_failing_service_is_listed_first_among_200_services(browser, site, pictu
     world.run(5)
     browser.open(site.start(), scheme="dark")
     picture("200")
-    assert browser.text("#verdict h1") == "wiki07 is running nowhere"
+    assert browser.text("#verdict h1") == "wiki07 is down"
     assert browser.text("details").startswith("wiki07")
     assert browser.value("one('#alarms li').getBoundingClientRect().bottom < innerHeight")
     browser.type("#filter", "Mail1")

@@ -125,7 +125,7 @@ def test_order_is_in_progress_until_the_daemon_answers_and_few_run_at_once(clust
     may_answer.set()
     wait_for(lambda: actions["/progress"](ticket, VISITOR)["has_ended"], "the order has ended")
     result = actions["/progress"](ticket, VISITOR)
-    assert (result["ok"], result["text"]) == (False, "web: it stays here")
+    assert (result["ok"], result["text"]) == (False, "web: it stays on n1")
     assert requests == [{"request": "page-order", **SWITCH, "visitor": VISITOR}]
     assert "not known" in actions["/progress"]({"ticket": "of an earlier server"}, VISITOR)["text"]
 

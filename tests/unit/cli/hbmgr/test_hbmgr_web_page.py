@@ -62,14 +62,14 @@ def at(at_s):
         (document(db=service("STARTING")), "warn", "db is starting or stopping"),
         (document(alarm("link-down", ""), db=service()), "warn", "1 service is not protected"),
         (document(db=service(n2="UNKNOWN"), liveness="unknown"), "warn", "n2 is silent on every link"),
-        (document(db=service("START_FAILED")), "bad", "db is running nowhere"),
-        (document(db=service("FROZEN_STOP", "FROZEN_STOP")), "bad", "db is running nowhere"),
+        (document(db=service("START_FAILED")), "bad", "db is down"),
+        (document(db=service("FROZEN_STOP", "FROZEN_STOP")), "bad", "db is down"),
         (document(db=service("STOPPED", "UNKNOWN")), "bad", "db is not known to run"),
-        (document(db=service("STOPPED", "UNKNOWN"), is_dead=True), "bad", "db is running nowhere"),
+        (document(db=service("STOPPED", "UNKNOWN"), is_dead=True), "bad", "db is down"),
         (document(db=service("STOP_FAILED", target="off")), "bad", "db is stuck in a failed stop"),
         (document(alarm("resource-failed"), db=service()), "bad", "db is failing"),
         (document(db=service(n2="STARTED")), "bad", "db is running twice"),
-        (document(a=service("STOPPED"), b=service("STOPPED")), "bad", "2 services are running nowhere"),
+        (document(a=service("STOPPED"), b=service("STOPPED")), "bad", "2 services are down"),
         (document(a=service("STOPPED"), b=service(n2="STARTED")), "bad", "2 services are in trouble"),
     ],
 )
@@ -108,18 +108,18 @@ def test_services_moved_together_share_one_line():
     histories["b"] = History("b", (), (earlier,))
     text = words(document(**{name: service() for name in histories}), {}, histories)
     assert text.count("n1 → n2") == 2
-    assert text.index("a03 10.0 s and 96 more") < text.index("away: b 2.0 s")
+    assert text.index("a03 10.0 s and 96 more") < text.index("down: b 2.0 s")
 
 
 @pytest.mark.parametrize(
     ("cause", "shown"),
     [
-        (Cause(), "n2 → n1 the reason is not known away: db 8.0 s, web 1.0 s"),
-        (Cause("switch", is_planned=True, order="1"), "n2 → n1 by order switch away: db 8.0 s, web 1.0 s"),
-        (Cause("failback", is_planned=True), "n2 → n1 planned failback away: db 8.0 s, web 1.0 s"),
+        (Cause(), "n2 → n1 the reason is not known down: db 8.0 s, web 1.0 s"),
+        (Cause("switch", is_planned=True, order="1"), "n2 → n1 by order switch down: db 8.0 s, web 1.0 s"),
+        (Cause("failback", is_planned=True), "n2 → n1 planned failback down: db 8.0 s, web 1.0 s"),
         (
             Cause("n2 was silent", is_node_loss=True),
-            "takeover n2 was silent away: db up to 8 s, web up to 1 s",
+            "takeover n2 was silent down: db up to 8 s, web up to 1 s",
         ),
     ],
 )
@@ -144,7 +144,7 @@ def test_service_names_and_reasons_are_html_escaped():
 def test_service_row_shows_where_the_service_could_go_and_why_not():
     readiness = {"n2": {"answer": "not ready", "cause": "no image", "fix": "docker pull db"}}
     text = words(document(db=service(readiness=readiness)))
-    assert "running not ready n2: not ready: no image; there: docker pull db" in text
+    assert "running not ready n2: not ready: no image; on n2: docker pull db" in text
 
 
 def test_page_calls_an_etcd_the_witness():

@@ -64,7 +64,7 @@ def test_first_copy_of_a_move_is_not_counted_as_outage():
 
 
 @pytest.mark.parametrize(
-    ("down_at_s", "longest_s"), [(101, 58), (400, 2)], ids=["its restart", "a later crash"]
+    ("down_at_s", "longest_s"), [(101, 58), (400, 12)], ids=["its restart", "a later crash"]
 )
 def test_outage_of_a_hang_begins_with_its_first_waiting_client(down_at_s, longest_s):
     records = [
@@ -77,7 +77,7 @@ def test_outage_of_a_hang_begins_with_its_first_waiting_client(down_at_s, longes
     assert outage.duration_range(0.0)[1] == longest_s
 
 
-@pytest.mark.parametrize(("was_seen_down", "length_s"), [(False, (0, 10)), (True, (2, 2))])
+@pytest.mark.parametrize(("was_seen_down", "length_s"), [(False, (0, 10)), (True, (2, 12))])
 def test_crash_that_systemd_restarts_is_one_outage(was_seen_down, length_s):
     records = [
         change("n1", 10, "STARTING", "STARTED"),
@@ -203,11 +203,11 @@ def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_s
     """A report must not count that time as planned."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
-        entry("n1", 100, "monitor", Facts(part="app#1", after="down"), "web", rule="M4"),
+        entry("n1", 100, "monitor", Facts(part="app#1", after="down", seconds=4.0), "web", rule="M4"),
         change("n1", 110, "STARTED", "STOPPING", reason="switch by root"),
     ]
     (outage,) = histories([records])["web"].outages
-    assert outage.begin.at_s - BEGAN == 100
+    assert outage.begin.at_s - BEGAN == 96
     assert outage.cause.why == "app#1 was down, then switch by root"
     assert not outage.cause.is_planned
 
@@ -220,7 +220,7 @@ def test_repair_by_hand_ends_the_outage_of_a_resource_so_a_later_move_does_not_i
         change("n1", 600, "STARTED", "STOPPING"),
     ]
     outages = histories([records, [change("n2", 620, "STARTING", "STARTED")]])["web"].outages
-    assert [outage.away_s(BEGAN + 700) for outage in outages] == [10, 20]
+    assert [outage.duration_range(0.0) for outage in outages] == [(10, 20), (20, 20)]
 
 
 def test_resource_restart_appears_in_history_without_move():
@@ -232,7 +232,7 @@ def test_resource_restart_appears_in_history_without_move():
     known = histories([[change("n1", 10, "STARTING", "STARTED"), *night]])["web"]
     assert [run.end for run in known.runs] == [None]
     assert history_lines(known, 5, timezone.utc)[-1] == (
-        "2014-06-12 03:02:00  n1  20.0 s away  app#1 is down: restart 1/2"
+        "2014-06-12 03:02:00  n1  20 s to 30 s away  app#1 was down: restart 1/2"
     )
     upgrade = [
         look(200, "upgrading", "app#1 is upgrading", "M18"),
@@ -241,5 +241,5 @@ def test_resource_restart_appears_in_history_without_move():
     ]
     known = histories([[change("n1", 10, "STARTING", "STARTED"), *night, *upgrade]])["web"]
     assert history_lines(known, 5, timezone.utc)[2:] == [
-        "2014-06-12 03:03:52  n1  32.0 s away  app#1 is upgrading"
+        "2014-06-12 03:03:52  n1  32 s to 42 s away  app#1 was upgrading"
     ]

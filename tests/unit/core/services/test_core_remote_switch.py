@@ -84,7 +84,7 @@ def test_switch_request_ignored_by_peer_of_older_release_is_withdrawn():
     instance = state.instances["svc1"]
     late = switchover.with_switch_request(instance, replace(instance.switchover.request, deadline=NOW))
     _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
-    why = "it stays on deb2, which has not begun to stop it; there: hbmgr switch svc1"
+    why = "it stays on deb2, which has not begun to stop it; on deb2: hbmgr switch svc1"
     assert (replies_in(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")
 
 
@@ -197,4 +197,4 @@ def test_failed_start_on_the_requested_node_is_not_called_a_start_on_the_wrong_n
     failed = replace(state.instances["svc1"], state=State.START_FAILED)
     beat = make_beat(CONFIG, [make_entry(State.STOPPED, 4, sequence=3)], 61)
     _, effects = receive(replace(state, instances={"svc1": failed}), beat)
-    assert replies_in(effects) == [(ExitCode.FAILED, "START_FAILED on deb1: see hbmgr events there")]
+    assert replies_in(effects) == [(ExitCode.FAILED, "START_FAILED on deb1: see hbmgr events")]

@@ -33,6 +33,11 @@ def local_text(timestamp_text: str, time_zone: Optional[tzinfo] = None, with_ms:
     return f"{clock} {utc_offset[:3]}:{utc_offset[3:5]}"
 
 
+def with_local_times(text: str) -> str:
+    """Return a text in which each timestamp is a local time."""
+    return re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z", lambda stamp: local_text(stamp[0]), text)
+
+
 def parse_duration(text: str) -> Optional[float]:
     """Return the seconds of a duration with a unit, such as `20s` or `1min`; None for any other text."""
     duration = _DURATION_PATTERN.fullmatch(text)
