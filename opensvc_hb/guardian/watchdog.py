@@ -66,7 +66,7 @@ class Facts(NamedTuple):
     accepted_s: int = 0  # the time in force while a program has the device open; 0 if closed or unknown
     pretimeout_s: int = 0
     is_only_softdog: bool = False  # softdog is loaded, and the node has no other device
-    only_logs: bool = False  # softdog is told not to reboot
+    only_logs: bool = False  # softdog has `soft_noboot`
 
     @property
     def driver_name(self) -> str:

@@ -12,9 +12,8 @@ import re
 from dataclasses import dataclass
 from typing import Mapping, Optional
 
-from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.resource import ActionError, shell_words
 from opensvc_hb.linux.containers.docker_engine import Container, Snapshot
-from opensvc_hb.parsing.values import shell_words
 
 from ._run_options import RunOptions, split_env_values
 

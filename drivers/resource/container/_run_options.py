@@ -13,8 +13,7 @@ import re
 from dataclasses import dataclass
 from typing import Iterator, Mapping, Sequence
 
-from opensvc_hb.agent.resource import Named, Names
-from opensvc_hb.parsing.values import shell_words
+from opensvc_hb.agent.resource import Named, Names, shell_words
 
 _FLAG_OPTION_NAMES = """
     --disable-content-trust --help --init --interactive --no-healthcheck --oom-kill-disable --privileged

@@ -280,7 +280,7 @@ NO_BOOT = {"etc/modprobe.d/test.conf": "options softdog soft_margin=9 soft_noboo
         ({"etc/modprobe.d/test.conf": "# options softdog soft_noboot=1\n"}, True),
     ],
 )
-def test_softdog_that_is_told_not_to_reboot_is_no_watchdog(tmp_path, files, resets):
+def test_softdog_that_does_not_reboot_is_no_watchdog(tmp_path, files, resets):
     for name, text in {"sys/class/watchdog/watchdog0/identity": SOFTDOG_IDENTITY, **files}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)

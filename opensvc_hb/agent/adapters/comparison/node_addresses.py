@@ -28,7 +28,7 @@ class AddressLine(NamedTuple):
     number: int
     address: str
     # The addresses of other hosts in the file. Lines that listen, and lines that do not, count separately:
-    # a peer's address in `replicaof` does not make `bind` right.
+    # a replica that names its peer still cannot bind this node's address.
     others: tuple[str, ...]
 
     @property
