@@ -29,5 +29,5 @@ def renewal_state(files: Iterable[str]) -> list[str]:
         if settings.is_file() and other_writer(settings) is None:  # a user could name any file there
             paths += [top / "live" / name, top / "archive" / name, settings, *top.glob("renewal-hooks/*/*")]
             for account in _ACCOUNT.findall(text_of(settings)):
-                paths += top.glob(f"accounts/*/*/{account}")
+                paths += top.glob(f"accounts/**/{account}")  # below the whole path of the authority's URL
     return sorted(set(map(str, paths)))

@@ -32,9 +32,12 @@ def described_files(nodes, named, lines=""):
     return {row[2] for row in nodes.describe() if row[1] == "file"}
 
 
-def test_certificate_brings_its_state_and_neither_a_lock_nor_another_certificate(nodes):
+@pytest.mark.parametrize(
+    "server", ["acme.test/directory", "acme.zerossl.com/v2/DV90", "ca/acme/acme/directory"]
+)
+def test_certificate_brings_its_state_and_neither_a_lock_nor_another_certificate(nodes, server):
     own = ["live/shop/fullchain.pem", "live/shop/cert.pem", "archive/shop/cert1.pem", "renewal/shop.conf"]
-    own += ["accounts/acme.test/directory/a1/regr.json", "renewal-hooks/deploy/sync", "token.ini"]
+    own += [f"accounts/{server}/a1/regr.json", "renewal-hooks/deploy/sync", "token.ini"]
     others = ["live/n1/cert.pem", "renewal/n1.conf", "accounts/acme.test/directory/b2/regr.json"]
     for name in (*own, *others, ".certbot.lock", "archive/shop/.certbot.lock"):
         nodes.write(f"acme/{name}")
