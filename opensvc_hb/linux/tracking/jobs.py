@@ -65,19 +65,29 @@ class Job(NamedTuple):
 def scheduled_jobs(top: Path) -> list[Job]:
     """Return the jobs of the node whose root directory is `top`, except the timers of services."""
     jobs: list[Job] = []
-    cron_path = _stated_path(top / "etc/environment", CRON_PATH)  # cron reads that file through PAM
+    cron_path = _cron_path(top)
     for file in (str(top / "etc/crontab"), *_files_of(top / "etc/cron.d")):
         jobs += _lines_of(file, _SYSTEM_LINE, cron_path)
     for folder in _USER_FOLDERS:
         for file in _files_of(top / folder):
             jobs += _lines_of(file, _USER_LINE, cron_path)
-    script_path = _stated_path(top / "etc/anacrontab", _stated_path(top / "etc/crontab", cron_path))
+    hourly_path = _stated_path(top / "etc/crontab", cron_path)
     for period in _PERIODS:
+        script_path = hourly_path if period == "hourly" else _stated_path(top / "etc/anacrontab", hourly_path)
         for file in _files_of(top / f"etc/cron.{period}"):
             if os.access(file, os.X_OK):
                 script = without_comments(small_text(Path(file)) or "")
                 jobs.append(Job(JobKind.SCRIPT, file, script, files=(file,), search_path=script_path))
     return [*jobs, *_timers(top)]
+
+
+def _cron_path(top: Path) -> str:
+    """Cron sets its own PATH over that of PAM, unless it runs with -P, as on Ubuntu."""
+    folders = [str(top / folder) for folder in _UNIT_FOLDERS]
+    files = [*paths_of_unit("cron.service", folders), f"{top}/etc/default/cron", f"{top}/etc/sysconfig/crond"]
+    if re.search(r"""[\s"'=]-\w*P""", without_comments("\n".join(map(text_of, files)))):
+        return _stated_path(top / "etc/environment", SYSTEM_PATH)
+    return CRON_PATH
 
 
 def _files_of(folder: Path) -> list[str]:

@@ -19,6 +19,7 @@ from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.status import command
 from opensvc_hb.client import DaemonDown, DaemonForbidden
 from opensvc_hb.linux.managers import packages
+from opensvc_hb.linux.tracking.jobs import scheduled_jobs
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.node.comparison_records import decode_results
 from opensvc_hb.node.ownership import HoldingKind
@@ -299,3 +300,15 @@ def test_rules_that_cannot_be_written_are_a_finding_of_the_round(nodes):
     assert [each.subject for each in results.checked["db"]] == [
         str(mount_points.rules_file(nodes.root, "db"))
     ]
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"), [("-f $EXTRA_OPTS", "/usr/bin:/bin"), ("-f -P", "/opt/pip")]
+)
+def test_path_of_pam_counts_only_if_cron_inherits_it(nodes, options, expected):
+    nodes.write("node/etc/environment", 'PATH="/opt/pip"\n')
+    nodes.write(
+        "node/usr/lib/systemd/system/cron.service", f"[Service]\nExecStart=/usr/sbin/cron {options}\n"
+    )
+    nodes.write("node/etc/cron.d/backup", "@daily root true")
+    assert [job.search_path for job in scheduled_jobs(nodes.root.top)] == [expected]
