@@ -175,7 +175,7 @@ class NodeComparison(ServiceFacts):
         for unit in units:
             places = find_settings(self._graph, self._packages, [unit], ()).by_root if units[1:] else ()
             readers.append(unit_reader(run, unit, places))
-        readers += process_readers(service_pids(self._loader.root, self.config.svcname, ()))
+        readers += process_readers(service_pids(self._loader.root, self.config.svcname, ()), units)
         readers += [Reader(container.started_at) for container in self._ports.containers]
         return untried_note(self.config.svcname, self._loader.node, files, readers)
 
