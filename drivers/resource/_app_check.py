@@ -1,4 +1,4 @@
-"""What does `check = COMMAND` say of an application? It means the same for units, scripts and containers.
+"""Runs `check = COMMAND` for an application. It means the same for units, scripts and containers.
 
 This only reports. `agent/monitoring/failing_checks` judges whether the program deserves more time.
 """

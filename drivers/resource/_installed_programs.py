@@ -1,4 +1,4 @@
-"""Does this node have the programs that a start needs? For `findings`; shared by drivers."""
+"""Checks that this node has the programs that a start needs. For `findings`; shared by drivers."""
 
 from __future__ import annotations
 

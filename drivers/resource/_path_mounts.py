@@ -1,4 +1,4 @@
-"""On which file systems of its service does a path lie, and are they mounted here?
+"""Finds the file systems of its service on which a path lies, and whether they are mounted here.
 
 A path on an unmounted file system is missing, which is normal on a standby node.
 Shared by drivers; not a driver.

@@ -1,4 +1,4 @@
-"""Does this node hold the reservation of a resource's disks? Asked before the resource uses them.
+"""Checks that this node holds the reservation of a resource's disks, before the resource uses them.
 
 An action on some resources only (`--rid`) may leave the reservation out; the disks must not be used then.
 Reservations come first, when an array is not assembled yet: the array's own disks stand for it.

@@ -1,4 +1,4 @@
-"""What has a command decided about a service? Its file before and after, and the directories that move. Pure.
+"""Records a command's decision about a service: its old and new file, and the directories that move.
 
 `add`, a stack's joining and leaving, and `move-data` differ only in these two texts. A stored plan has this
 record, because an application that was stopped no longer shows where it writes. Later releases read it: a new

@@ -1,4 +1,4 @@
-"""What does this node's daemon know of a service, and how does it get an order?
+"""Asks this node's daemon about a service, and gives it orders.
 
 Without a daemon, each function raises DaemonDown unless it says otherwise.
 """

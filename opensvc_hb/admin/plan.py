@@ -1,4 +1,4 @@
-"""How does a command change a cluster? By a plan that it shows, stores, and then runs step by step.
+"""Shows, stores and runs the plan by which a command changes a cluster.
 
 After a failure or a signal the steps are undone in reverse order. If that is not possible, or the command is
 killed, the stored plan remains as a finding (`node/stored_plans.py`).

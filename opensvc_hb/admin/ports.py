@@ -1,4 +1,4 @@
-"""Which step opens ports in a machine's firewall, or closes them? For `setup`, `add` and `remove`.
+"""Builds the steps that open or close ports in a machine's firewall, for `setup`, `add` and `remove`.
 
 If the firewall refuses, the step only warns. The port may be open by another rule, and a later step of the
 command tests the connection.

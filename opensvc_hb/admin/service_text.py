@@ -1,4 +1,4 @@
-"""How is the text of a service's file written and compared? Pure."""
+"""Writes and compares the text of a service's file. Pure."""
 
 from __future__ import annotations
 

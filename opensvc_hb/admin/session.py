@@ -1,4 +1,4 @@
-"""What does one run of a command work with? This node, the other nodes, and the person who has typed it."""
+"""Holds what one run of a command works with: this node, the other nodes, and the operator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which driver serves a section?
+"""Finds the driver that serves a section.
 
 They are found by path: `resource/<group>/<type>.py` below the site's own `etc/opensvc/drivers/`, then below
 ours. A driver that cannot be imported is reported where it is needed, never taken for absent.

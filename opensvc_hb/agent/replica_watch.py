@@ -1,4 +1,4 @@
-"""In which condition are a service's replicated disks? Reconnects them, and marks them as old on request.
+"""Watches the condition of a service's replicated disks. Reconnects them, and marks them as old on request.
 
 Connecting is always safe: if both replicas have changed, DRBD drops the connection, and calls our handler.
 

@@ -1,4 +1,4 @@
-"""How does a driver run one of the system's tools? With a time limit, never by a shell.
+"""Runs one of the system's tools for a driver: with a time limit, never by a shell.
 
 The tool stays in our process group, so that the time limit of a whole action reaches it. An error message
 names the program, never its arguments: passwords may be among them.

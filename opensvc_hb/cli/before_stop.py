@@ -1,4 +1,4 @@
-"""May a command stop these services here? Asked before anything is stopped."""
+"""Checks that a command may stop these services here, before anything is stopped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does a command end? With an exit code, and one line when it failed, whatever failed."""
+"""Ends a command with an exit code, and with one line if anything has failed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How is a table read that is wider than the screen? In parts, one below the other, each with the names.
+"""Prints a table that is wider than the screen in parts, one below the other, each with the names.
 
 Pure. A pipe gets the table as it is.
 """

@@ -1,4 +1,4 @@
-"""svcmgr switch, giveback and freezestop: who moves a service that a heartbeat drives, or that none does?
+"""svcmgr switch, giveback and freezestop: moves a service, with or without a heartbeat.
 
 The daemon moves a service that the heartbeat drives, with or without --cluster. Another service is stopped
 here, and started on the other node by its svcmgr over ssh; a stop that fails is undone.

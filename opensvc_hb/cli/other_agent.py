@@ -1,4 +1,4 @@
-"""What do the embedded agent's commands do if another agent drives the services? They refuse to act.
+"""Makes the embedded agent's commands refuse to act if another agent drives the services.
 
 The exception is `svcmgr -s SVC --cluster start|stop`, which is forwarded to the service's agent. The guardian
 uses that command to stop the services that the daemon fails to stop.

@@ -1,4 +1,4 @@
-"""Would a start by hand be the second one of a service that another node has?
+"""Detects a start by hand of a service that another node has.
 
 `--cluster` passes the agents' safety net, so the daemon is asked what runs elsewhere. If none answers, the
 other node may run the service or be about to take it over. A service that is frozen started here is safe, and

@@ -1,4 +1,4 @@
-"""What changes when a new configuration comes into force?"""
+"""Applies a new configuration to the state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Would the rules start a service here, if the node that runs it lost its power now?
+"""Asks the rules whether a service would start here, if the node that runs it lost its power now.
 
 The real rules answer (`negotiation.matching_rule`), on a copy of the state in which that node is dead. All
 services of that node are placed together, because one may need or exclude another.

@@ -1,4 +1,4 @@
-"""When are the nodes checked and compared? A worker does each round (`agent/adapters/comparison_round`).
+"""Schedules checks and comparisons of nodes. A worker does each round (`agent/adapters/comparison_round`).
 
 This node's document (`links/wire/documents`) has the descriptions of the services that run here, the results
 of this node's checks and of its comparison with the peers' descriptions, and a request that makes all nodes

@@ -1,4 +1,4 @@
-"""How soon does a node check again while its checks have a finding? No event announces a repair. Pure."""
+"""Paces a node's checks while they have a finding. No event announces a repair. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does a node know why things happened on the others? It keeps a copy of each peer's journal.
+"""Keeps a copy of each peer's journal, so that a node knows why things happened on the others.
 
 This node's document (`links/wire/documents`) names the last line of each copy, and has the next lines of this
 node's journal for each live peer. A peer stores them and names its new last line, so a node that was off

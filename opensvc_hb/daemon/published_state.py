@@ -1,4 +1,4 @@
-"""What do the daemon's threads show to each other?
+"""Holds what the daemon's threads show to each other.
 
 Each field has one writer, holds a frozen value and is replaced as a whole; anybody may read it at any time.
 

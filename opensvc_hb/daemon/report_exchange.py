@@ -1,4 +1,4 @@
-"""How do all nodes reach the same verdict? Each sends its report, and keeps the current ones of its peers.
+"""Sends this node's report and keeps the current ones of its peers, so that all reach the same verdict.
 
 A report is a document that the heartbeats carry (`links/wire/documents`). The core learns nothing of this, so
 no finding permits or prevents a start. Runs in: its own thread.

@@ -1,4 +1,4 @@
-"""Which fence agents are installed, which options do they take, and are those configured correctly?
+"""Finds the installed fence agents and their options, and checks the configured values.
 
 The programs `fence_*` of the package fence-agents speak to management cards, power strips and hypervisors,
 and describe themselves in XML: a wrong option is found when it is written, not when a node has to be

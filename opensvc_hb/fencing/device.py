@@ -1,4 +1,4 @@
-"""What does hb.conf say of a device that switches a node off? `[fence#NAME]`, one section each.
+"""Reads the sections `[fence#NAME]` of hb.conf, one for each device that switches a node off.
 
     [fence#1]
     node = n2

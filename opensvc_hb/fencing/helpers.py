@@ -1,4 +1,4 @@
-"""Which programs of other packages does a fence agent call for a device, and are they installed?
+"""Checks that the programs of other packages are installed that a fence agent calls for a device.
 
 `fence_ipmilan` calls ipmitool, for instance, which its package does not install. An agent has a parameter for
 the path of each such program, and a device may use only one of several. Source: the metadata of fence-agents

@@ -1,4 +1,4 @@
-"""How does the guardian remove the addresses of the services that it has killed?
+"""Removes the addresses of the services that the guardian has killed.
 
 The guardian asks the kernel itself: on a busy node, a child may get the processor only after the deadline.
 An address can be removed at any time, because that writes to no disk. The result proves nothing:

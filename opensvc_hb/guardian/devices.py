@@ -1,4 +1,4 @@
-"""Has the kernel released the devices of a service? Without that proof the service has not ended.
+"""Proves that the kernel has released the devices of a service. Without that proof the service has not ended.
 
 The kernel is asked when nothing else is left of the service, and only an answer from after that moment
 counts. An unmount ends its claim only after the mount has vanished. So "in use" counts only if the kernel was

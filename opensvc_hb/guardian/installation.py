@@ -1,4 +1,4 @@
-"""Which installation of the package does this process run from?
+"""Identifies the installation of the package from which this process runs.
 
 After an upgrade an old guardian would keep running with the bugs that were fixed. The version is not enough,
 because a distribution's patch keeps it. But every installation rewrites the files, and the kernel records

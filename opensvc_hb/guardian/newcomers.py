@@ -1,4 +1,4 @@
-"""Does a process that begins after the kill of its service need a reset?
+"""Decides whether a process that begins after the kill of its service needs a reset.
 
 systemd runs the ExecStop= of a killed unit. On a slow node that comes so late that the process cannot exit
 before the reset. It has neither the disks nor the addresses, and after SIGKILL it runs no further

@@ -1,4 +1,4 @@
-"""Has a service ended? Turns the scans for its remains into observations for `guardian_schedule`.
+"""Turns the scans for a service's remains into observations for `guardian_schedule`.
 
 It waits only just before a reset, with a deadline: for a child's answer, or for harmless remains to go.
 

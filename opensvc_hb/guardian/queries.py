@@ -1,4 +1,4 @@
-"""Which declared containers exist, and who uses a device? A child asks.
+"""Has a child ask which declared containers exist, and who uses a device.
 
 An engine or a disk may hang, and the guardian must not. Runs in: the guardian process.
 """

@@ -1,4 +1,4 @@
-"""How does the guardian release the mounts and disks of a service that it has killed?
+"""Releases the mounts and disks of a service that the guardian has killed.
 
 The service's own stop is a Python program that takes longer to start than the lease has left. So a fork of
 the guardian, which has all its code loaded, asks the kernel directly. A hung disk blocks only that child.

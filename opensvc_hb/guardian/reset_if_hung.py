@@ -1,4 +1,4 @@
-"""Who resets the node if the guardian itself hangs?
+"""Resets the node if the guardian itself hangs.
 
 The guardian looks for a service's processes by their environment, and that read may block for as long as a
 disk hangs. So the guardian first forks a process that waits for the deadline and then resets the node, unless

@@ -1,4 +1,4 @@
-"""What is left of a service here, and can the guardian see all of it?
+"""Finds what is left of a service here, and tells whether the guardian can see all of it.
 
 The guardian sees mounts, addresses, disks, units, virtual machines and tagged processes through the kernel.
 It sees declared containers once their engine has answered. It sees the program of a start script only if a

@@ -1,4 +1,4 @@
-"""Does all storage of a service lie on replicas whose writes DRBD has suspended, or on reserved disks?
+"""Tells whether all storage of a service lies on replicas that DRBD has suspended, or on reserved disks.
 
 Such storage harms no other node while it cannot be released (`core/lease/replica_wait.py`). Only /proc, /sys
 and names in /dev are read. If anything is unknown, the answer is no, and the node is reset.

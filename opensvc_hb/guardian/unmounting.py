@@ -1,4 +1,4 @@
-"""How does the guardian unmount the file systems of a killed service, within a fraction of a second?
+"""Unmounts the file systems of a killed service for the guardian, within a fraction of a second.
 
 The other choice is a reset of the node. So a process that keeps a file system busy is killed at once, and
 cached data that the disk does not take in time are dropped, as in a power cut. Nothing that a program has

@@ -1,4 +1,4 @@
-"""Does the watchdog device reset a hung node before the other node takes over?
+"""Has the watchdog device reset a hung node before the other node takes over.
 
 A device resets the machine if it is not fed within its timeout. Drivers refuse some timeouts and round
 others, so the guardian reads back the granted value; `watchdog_drivers` turns that into the real time. The

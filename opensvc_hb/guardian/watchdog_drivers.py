@@ -1,4 +1,4 @@
-"""When does a watchdog really fire? That is not always the time that its driver has granted.
+"""Tells when a watchdog really fires. That is not always the time that its driver has granted.
 
 The table has only drivers whose source was read. For any other driver, nothing is promised.
 

@@ -1,4 +1,4 @@
-"""Which process has a watchdog device open? Runs in: commands, and the daemon's thread file-check."""
+"""Finds the process that holds a watchdog device. Runs in: commands, and the daemon's thread file-check."""
 
 from __future__ import annotations
 

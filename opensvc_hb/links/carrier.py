@@ -1,4 +1,4 @@
-"""What must a link type be able to do? Carry sealed datagrams (`Carrier`), or keep a slot (`SlotCarrier`).
+"""Defines a link type: it carries sealed datagrams (`Carrier`), or keeps a slot (`SlotCarrier`).
 
 Its few methods open, read, write and close. A carrier knows nothing of the contents. It raises `OSError` with
 a text for people; the loops report it, close the carrier, and open it again later.

@@ -1,4 +1,4 @@
-"""Can this machine send and listen on its links as the monitor file says?
+"""Checks that this machine can send and listen on its links as the monitor file says.
 
 An error refuses a start; a note does not. A disk or interface that is missing now is an error for commands,
 and a note for a daemon: the link is DOWN and tried again. Nothing is changed, and no block of a device is

@@ -1,4 +1,4 @@
-"""How does a message reach a chat or a mailbox? By the program `apprise`, which knows their URLs.
+"""Sends a message to a chat or a mailbox by the program `apprise`, which knows their URLs.
 
 The URL is a secret. The program gets it in its environment, which other users cannot read.
 """

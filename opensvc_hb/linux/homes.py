@@ -1,4 +1,4 @@
-"""Which directories are the homes of people? Each node needs its own, or nobody can log in there."""
+"""Finds the home directories of people. Each node needs its own, or nobody can log in there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may lock a file? Only its owner, because any user who can read a file can lock it and block us.
+"""Makes lock files that only their owner can open, because any reader could lock one and block us.
 
 So our lock files are 0600, including those of an earlier release. A lock that another user took before that
 cannot be revoked: where it matters, `is_held_by_ours` checks whether a program of ours holds it.

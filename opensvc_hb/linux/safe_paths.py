@@ -1,4 +1,4 @@
-"""How does root reach a path without following a link that another user can set?
+"""Lets root reach a path without following a link that another user can set.
 
 A path is opened one name at a time, each relative to the open directory before it. So the check and the open
 are one step. A link is followed only if it is root's, and lies in a directory in which no other user can

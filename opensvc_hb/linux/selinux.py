@@ -1,4 +1,4 @@
-"""Is SELinux enforcing, and how is our policy module loaded? DRBD's handler needs that module."""
+"""Tells whether SELinux is enforcing, and how to load our module. DRBD's handler needs that module."""
 
 from __future__ import annotations
 

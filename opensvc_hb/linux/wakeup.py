@@ -1,4 +1,4 @@
-"""How does a thread wait for another one, or for a timeout, whichever comes first?
+"""Lets a thread wait for another one, or for a timeout, whichever comes first.
 
 `queue.SimpleQueue.get(timeout=...)` of Python 3.9 to 3.12 may wait for ever if the time is over before it has
 begun to wait. A lock has no such fault, and a signal handler may release it too.

@@ -1,4 +1,4 @@
-"""How is a command in a finding or an answer typed on a node with an installed agent?
+"""Rewords a command in a finding or an answer for a node with an installed agent.
 
 All code names the embedded agent's commands, as `svcmgr -s SVC ...`. The daemon adapts them here, before a
 status, a report or an answer leaves it. Adapting a document again changes nothing.

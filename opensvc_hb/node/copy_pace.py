@@ -1,4 +1,4 @@
-"""How soon may one copy of a service's data follow another? The daemon and the timer both ask. Pure."""
+"""Limits how soon one copy of a service's data follows another. The daemon and the timer both ask. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does a command send a request to this node's daemon? A refusal and a missing daemon are errors."""
+"""Sends a command's request to this node's daemon. A refusal and a missing daemon are errors."""
 
 from __future__ import annotations
 

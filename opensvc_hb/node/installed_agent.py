@@ -1,4 +1,4 @@
-"""Which OpenSVC agent is installed on this node, and who drives its services?
+"""Finds the OpenSVC agent that is installed on this node, and chooses who drives its services.
 
 A node may have an agent of its own: 1.5 to 1.8, which OpenHA used to drive, or 2.1. Then that one starts and
 stops the services, and the agent of this package, the *embedded* one, touches nothing. `agent` in hb.conf can

@@ -1,4 +1,4 @@
-"""May the rotation of the cluster's key take its next step? Answers `hbmgr keygen` from the status alone.
+"""Decides from the status alone whether `hbmgr keygen` may take the next step of the key's rotation.
 
 A node that missed a step could no longer exchange heartbeats with the others.
 """

@@ -1,4 +1,4 @@
-"""Where do the cluster's messages go? To the URL in a file of its own, which only root can read.
+"""Reads the URL for the cluster's messages from a file of its own, which only root can read.
 
 The URL is a secret, so no error quotes it.
 Several targets are one line, joined by commas: Apprise splits that line.

@@ -1,4 +1,4 @@
-"""Under which version of its file did a service last run, on whichever node?
+"""Keeps the version of its file under which a service last ran, on whichever node.
 
 The daemon keeps a copy of that version in `var/lib/opensvc/proven`. If the service's file gets an error, the
 copy stands in for it (`agent/adapters/proven_loader.py`).

@@ -1,4 +1,4 @@
-"""Can this Python run a node? The daemon and the commands that prepare a node ask before they act."""
+"""Checks that this Python can run a node, before the daemon or a command that prepares a node acts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which services have run in this cluster, and from which files? This decides conflicts between services.
+"""Records which services have run in this cluster, and from which files. That decides their conflicts.
 
 A service must still start if its file is copied, or if another file is edited to use the same address. So the
 daemon keeps in `var/lib/opensvc/hb.ran` which services have run, on whichever node, with a digest of each

@@ -1,4 +1,4 @@
-"""How long may a service's name be, and how many nodes may a service have? The same for every agent. Pure."""
+"""Limits the length of a service's name, and the number of its nodes, for every agent. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which commands have begun on this node, and have not finished?
+"""Lists the commands that have begun on this node, and have not finished.
 
 A command that changes the cluster stores its plan before its first step, and deletes it after its last one.
 While it runs, it holds the plan's lock. So a plan whose lock is free is an unfinished command. Only reads.

@@ -1,4 +1,4 @@
-"""Which nodes could not be reached when this node sent a service's files?
+"""Records the nodes that could not be reached when this node sent a service's files.
 
 Each such transfer is a file `SVCNAME@NODE` in `var/lib/opensvc/unsent`, so it survives a reboot. The file has
 the digest of the version that was sent. A command writes it; the daemon watches the folder.

@@ -1,4 +1,4 @@
-"""What does an INI file say, and on which line?
+"""Parses an INI file, and keeps the line of each value.
 
 An INI reader of our own, because every complaint must name file, line, section and
 keyword, which the standard library's reader forgets. It knows the grammar only: sections,

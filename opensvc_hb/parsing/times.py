@@ -1,4 +1,4 @@
-"""How are times shown and read? In the local time, with its UTC offset. Pure."""
+"""Shows and reads times in the local time, with its UTC offset. Pure."""
 
 from __future__ import annotations
 

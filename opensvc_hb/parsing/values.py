@@ -1,4 +1,4 @@
-"""What does the value of a keyword mean, as people type it?
+"""Parses the value of a keyword, as people type it.
 
 A value comes from the reader of its file as it is written. People put quotes around it, as in a file of
 the shell, and a comment behind it; they write lists with commas. Which of these is part of the value

@@ -1,4 +1,4 @@
-"""What do start scripts and units share? The keywords for what else belongs to them, and its status."""
+"""Gives start scripts and units the keywords for what else belongs to them, and its status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is an application's position in the start and stop order, if its section may omit it?"""
+"""Finds an application's position in the start and stop order, if its section may omit it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What would a takeover of a container lack on this node? Starts nothing."""
+"""Finds what a takeover of a container would lack on this node. Starts nothing."""
 
 from __future__ import annotations
 

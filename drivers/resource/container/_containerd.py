@@ -1,4 +1,4 @@
-"""Which containerd does a service's own docker daemon use?
+"""Chooses the containerd of a service's own docker daemon.
 
 A private one: in the system's containerd the containers would not start and stop with the service. The
 configuration equals the one that a docker daemon writes when it starts a containerd itself, so existing data

@@ -1,4 +1,4 @@
-"""Where are the files and directories of a service's own docker daemon?
+"""Names the files and directories of a service's own docker daemon.
 
 Two services never share a path, and two roots on one machine neither. Socket and pid file are where the
 agents had them, since operators' scripts name them, but in /run on a node whose /var cannot be written.

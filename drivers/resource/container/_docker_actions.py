@@ -1,4 +1,4 @@
-"""How is a docker container started and stopped? `docker` adds the keywords, the status and the findings.
+"""Starts and stops a docker container. `docker` adds the keywords, the status and the findings.
 
 An existing container `SVC.container.N` is started as it is. A missing one is created from `run_image` by the
 docker client, which knows all options of `docker run`. If the daemon fails during a stop, signals end the

@@ -1,4 +1,4 @@
-"""Do the other nodes have a running machine's UEFI variables and TPM state? They are sent when they change.
+"""Sends a running machine's UEFI variables and TPM state to the other nodes when they change.
 
 A record in /run says what each node has received since the machine's start here. Without that record this
 node lacks the current state, and sends nothing at a stop. A node on which the machine runs receives nothing.

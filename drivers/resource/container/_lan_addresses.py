@@ -1,4 +1,4 @@
-"""How does the LAN learn that a container with its own address has moved? Docker 26 announces nothing.
+"""Tells the LAN that a container with its own address has moved. Docker 26 announces nothing.
 
 The frames have the container's MAC address, and leave by the parent of its macvlan. So switches learn the
 port, and neighbours the address.

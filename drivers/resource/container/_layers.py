@@ -1,4 +1,4 @@
-"""Has a power cut damaged an image? Docker records a new layer at once, and syncs none of its files.
+"""Detects images damaged by a power cut. Docker records a new layer at once, and syncs none of its files.
 
 A stamp in the data directory tells when the disk last had all files. A start examines the younger layers, and
 lists those whose files are incomplete. A layer stays on the list until docker has removed it.

@@ -1,4 +1,4 @@
-"""What does a running compose project use that its start on another node would lack? Changes nothing."""
+"""Finds what a running compose project uses that its start on another node would lack. Changes nothing."""
 
 from __future__ import annotations
 

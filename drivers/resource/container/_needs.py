@@ -1,4 +1,4 @@
-"""What must each node have for docker's containers? Facts for the comparison, and a guard for a start.
+"""Lists what each node must have for docker's containers: facts for the comparison, and a start's guard.
 
 Docker makes an empty directory in place of a missing source of a bind mount. A database would then begin with
 nothing. So such a container is kept from starting with the engine.

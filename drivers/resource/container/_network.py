@@ -1,4 +1,4 @@
-"""Where on the network are the containers of a service's own docker daemon?
+"""Places the containers of a service's own docker daemon on the network.
 
 Each daemon has its own bridge, address range and iptables chains, as docker's documentation requires for
 several daemons on one node. Docker does the rest as usual.

@@ -1,4 +1,4 @@
-"""How is the node's own docker started and ended as a whole?
+"""Starts and ends the node's own docker as a whole.
 
 systemd runs dockerd and containerd, and docker starts and stops the containers. But these live outside the
 units, and outlive a dead dockerd; with `live-restore` they also outlive its stop. So an end is complete only

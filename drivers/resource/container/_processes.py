@@ -1,4 +1,4 @@
-"""Which processes belong to a service's own docker daemon, whether it still runs or not?
+"""Finds the processes of a service's own docker daemon, whether it still runs or not.
 
 dockerd, its containerd and the shim of each container have a directory in their command lines that no other
 daemon has; what runs in the containers descends from the shims, or is in a control group with the id of a

@@ -1,4 +1,4 @@
-"""How are the containers of a compose project started and repaired, and which of them are missing?
+"""Starts and repairs the containers of a compose project, and finds the missing ones.
 
 The kept description (`linux/containers/stack`) answers while a service runs: a call of compose would add a
 third of a second to each outage.

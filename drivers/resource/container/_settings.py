@@ -1,4 +1,4 @@
-"""Which settings does a service's own docker daemon get?
+"""Builds the settings of a service's own docker daemon.
 
 A second daemon cannot start with the paths, sockets and bridges of the node's /etc/docker/daemon.json. The
 settings that suit any daemon, such as registries, logs and storage, are copied into a private file, unless

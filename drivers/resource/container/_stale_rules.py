@@ -1,4 +1,4 @@
-"""Which firewall rules has a killed docker left that would cut a container off? They are removed.
+"""Removes the firewall rules of a killed docker that would cut a container off.
 
 From version 28 on, docker drops each packet for a container's address unless it comes from that container's
 bridge. Only the container's stop removes this rule. Later, another bridge may get the same address.

@@ -1,4 +1,4 @@
-"""On which file system of the service are the data of its docker daemon, and what is mounted in them?
+"""Finds the service's file system with the data of its docker daemon, and the mounts in those data.
 
 The daemon may live only where its data are mounted, and must leave nothing mounted in them.
 """

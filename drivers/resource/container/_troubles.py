@@ -1,4 +1,4 @@
-"""Which containers of the node's engine should run, and do not? Docker restarts them; this only reports.
+"""Finds the containers of the node's engine that should run, and do not. Only docker restarts them.
 
 A container that a person has stopped is no trouble. One without a restart policy should run only if it ran
 when the engine left its last node (`linux/containers/interrupted`).

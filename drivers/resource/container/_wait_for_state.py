@@ -1,4 +1,4 @@
-"""Has a container come up, or gone down? The docker daemon is polled until it has."""
+"""Polls the docker daemon until a container has come up, or gone down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is registered on a disk, and who holds it, as each of its paths reports that? Pure."""
+"""Tells who is registered on a disk, and who holds it, as each of its paths reports that. Pure."""
 
 from __future__ import annotations
 

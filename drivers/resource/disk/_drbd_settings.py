@@ -1,4 +1,4 @@
-"""Is a DRBD resource configured so that no data are lost, and does a boot leave it to the cluster?
+"""Checks that a DRBD resource's settings lose no data, and that a boot leaves it to the cluster.
 
 The answers come from `drbdadm dump` and from systemd. A setting that the dump omits has DRBD's default, and
 some defaults lose data: drbd.conf(5).

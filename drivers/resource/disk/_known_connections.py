@@ -1,4 +1,4 @@
-"""Has a path shown, since its last login, that it is registered? Then a status need not ask it again.
+"""Records that a path has shown its registration since its last login, so that a status need not ask.
 
 The question is a registration, for which some arrays hold all commands of the disk and write a file. The
 answers are kept in `run/opensvc`. If one is lost, the path is only asked once more.

@@ -1,4 +1,4 @@
-"""Does multipath's configuration let `mpathpersist` register this node's key? Pure.
+"""Checks that multipath's configuration lets `mpathpersist` register this node's key. Pure.
 
 Source: multipath.conf(5), `reservation_key`; the text is that of `multipath -t`.
 """

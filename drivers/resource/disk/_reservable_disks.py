@@ -1,4 +1,4 @@
-"""Which SCSI or NVMe disks are below a block device, on which paths, and is anything above them in use?
+"""Finds the SCSI or NVMe disks below a block device, their paths, and any use of what lies above them.
 
 Answers from sysfs and the device mapper. A volume, a partition or an encrypted device leads down to
 its disks; a multipath device is one disk with several paths.

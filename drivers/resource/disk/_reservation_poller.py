@@ -1,4 +1,4 @@
-"""Does this node still hold the disks that it reserved? Judged by comparing one poll with the next.
+"""Checks that this node still holds the disks that it reserved, by comparing one poll with the next.
 
 Another node has taken a disk if its key holds the reservation and ours is gone, or if the disk's generation
 has grown by more than our own release explains. A disk array that lost power restarts its count: that is no

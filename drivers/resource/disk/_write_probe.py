@@ -1,4 +1,4 @@
-"""Does a reservation make a disk refuse this node's writes? If the disk accepts them, no data change."""
+"""Tests that a reservation makes a disk refuse this node's writes. If the disk accepts, no data change."""
 
 from __future__ import annotations
 

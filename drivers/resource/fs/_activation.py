@@ -1,4 +1,4 @@
-"""Does a spare node have the volume or the array of a file system active, because no section moves it?
+"""Detects a file system's volume or array that is active on a spare node, because no section moves it.
 
 Each node reads the layout once, when it activates the device. If the running node changes the layout, as
 pvmove and lvextend do, a takeover reads and writes at the old places.

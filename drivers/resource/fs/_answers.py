@@ -1,4 +1,4 @@
-"""Does a disk answer: do its requests complete, and can this node read it?"""
+"""Tests that a disk answers: its requests complete, and this node can read it."""
 
 from __future__ import annotations
 

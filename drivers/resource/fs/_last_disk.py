@@ -1,4 +1,4 @@
-"""Is the device of a file system known to be another disk than the one on which the service last ran?"""
+"""Detects that a file system's device is another disk than the one on which the service last ran."""
 
 from __future__ import annotations
 

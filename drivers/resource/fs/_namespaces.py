@@ -1,4 +1,4 @@
-"""What do other processes of this node have mounted, that we do not see?
+"""Finds the mounts of this node's other processes that we do not see.
 
 A process may have mounts of its own: a container, a program of systemd with `PrivateMounts`. An unmount
 reaches those that follow ours; one that was copied stays, and keeps the file system alive.

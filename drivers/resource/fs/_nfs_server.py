@@ -1,4 +1,4 @@
-"""What does the kernel's NFS server keep of a file system that is to be unmounted?
+"""Releases what the kernel's NFS server keeps of a file system that is to be unmounted.
 
 It holds what is exported, what clients have locked, and what NFSv4 clients have open; no process shows any
 of it. Each is given up by a file of the server.

@@ -1,4 +1,4 @@
-"""Is a mounted file system nearly full? A takeover does not help then, so a person must know early."""
+"""Detects a nearly full file system. A takeover does not help, so a person must know early."""
 
 from __future__ import annotations
 

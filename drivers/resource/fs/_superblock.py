@@ -1,4 +1,4 @@
-"""What does an ext superblock say: is a journal replay enough, or is a full check needed?
+"""Reads an ext superblock, and tells whether a journal replay is enough or a full check is needed.
 
 Read from the disk's own bytes: each of the tools that tell it takes longer than a mount.
 

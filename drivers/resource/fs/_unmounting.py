@@ -1,4 +1,4 @@
-"""How is a mount removed that is still in use?
+"""Removes a mount that is still in use.
 
 Mounts on top of it go first. Then the force grows: try; sync; make the kernel's NFS server release it; end
 the processes that use it, TERM before KILL. Each obstacle is logged. The same applies to mounts in other

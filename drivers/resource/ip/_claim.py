@@ -1,4 +1,4 @@
-"""Which address does a resource have, where on this node is it, and does it belong to the service?
+"""Finds a resource's address on this node, and tells whether it belongs to the service.
 
 A record is written before an address is added. So a name is resolved at the start and not at the stop, when
 name servers may fail and the service's file may name another address or interface.

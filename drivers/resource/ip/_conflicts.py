@@ -1,4 +1,4 @@
-"""Which other host has or wants an address, and does that prevent taking it?
+"""Finds another host that has or wants an address, and decides whether that prevents taking it.
 
 The kernel of a hung node still answers. Once that node is proven to run no service, its answer is ignored.
 For this the nodes exchange the hardware addresses of their interfaces.

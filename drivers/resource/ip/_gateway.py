@@ -1,4 +1,4 @@
-"""How do the replies of an address reach its own gateway? By a routing table that only this address uses.
+"""Routes the replies of an address to its own gateway, by a routing table that only this address uses.
 
 The node's own routes stay as they are, and its specific ones still come first. The kernel drops the table's
 route when the interface goes down, and keeps the address. So each status of the running service sets the

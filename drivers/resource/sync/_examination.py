@@ -1,4 +1,4 @@
-"""Which files of the other node must a copy not simply replace? Changes nothing.
+"""Finds the files of the other node that a copy must not simply replace. Changes nothing.
 
 The epochs tell whether that node has run the service, and the listings what it has written since the last
 copy. A node that has neither run the service nor had a copy is never a source.

@@ -1,4 +1,4 @@
-"""Which files has the last copy left on its receiver? Its sender and its receiver each keep that listing.
+"""Lists the files that the last copy has left on its receiver. Sender and receiver each keep the listing.
 
 So after a takeover each node's changes are known without a clock: a file's size and time are only compared
 for equality. The file has one line of JSON, and then the compressed entries.

@@ -1,4 +1,4 @@
-"""How does root change a file in the directory of a running service?
+"""Lets root change a file in the directory of a running service.
 
 No link below that directory is followed. A file appears whole, never replaces what the service has written
 or opened meanwhile, and the old version is kept.

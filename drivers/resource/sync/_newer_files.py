@@ -1,4 +1,4 @@
-"""Which of a service's own files must a copy leave on the other node? Those that were changed there.
+"""Finds a service's own files that were changed on the other node, and that a copy must leave there.
 
 The records of `last_equal` decide, as for settings. Runs in: a child process of a sync action.
 """

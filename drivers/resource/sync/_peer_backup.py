@@ -1,4 +1,4 @@
-"""How is a file kept that a copy is about to delete or replace? The other node copies it aside first.
+"""Has the other node copy a file aside before a copy deletes or replaces it.
 
 Rsync's own backup has no limit, and would fill /var there. Runs in: a child process of a sync action.
 """

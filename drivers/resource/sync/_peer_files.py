@@ -1,4 +1,4 @@
-"""What does a copy ask of the other node, apart from rsync? Only its shell, so any release can receive.
+"""Asks the other node what a copy needs apart from rsync. Its shell answers, so any release can receive.
 
 Runs in: a child process of a sync action.
 """

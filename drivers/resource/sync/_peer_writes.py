@@ -1,4 +1,4 @@
-"""What does this node know of another node's writes?
+"""Records what this node knows of another node's writes.
 
 After a takeover the running node has the older data. The daemon's epochs tell whether the other node has run
 the service since this node last examined its files. Files that only that node has, and that it does not

@@ -1,4 +1,4 @@
-"""Which files has a node set aside after a takeover, and what would bringing each of them back do?
+"""Lists the files that a node has set aside after a takeover, and what bringing each back would do.
 
 Both nodes keep the record, so its note outlasts either of them. Only a command removes a record.
 """

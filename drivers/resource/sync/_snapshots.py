@@ -1,4 +1,4 @@
-"""Which SQLite files does a copy send as snapshots? Rsync would mix the pages of different commits.
+"""Finds the SQLite files that a copy sends as snapshots. Rsync would mix the pages of different commits.
 
 An idle file is copied byte for byte, because it may be an upload. A snapshot has other bytes. Its time is
 just before the database's last change, so the database is not read again, and a last copy replaces it.

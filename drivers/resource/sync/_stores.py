@@ -1,4 +1,4 @@
-"""Which files of a copy belong together? Those of a database, of a git repository, and of a Maildir. Pure."""
+"""Groups the files of a database, of a git repository, and of a Maildir for a copy. Pure."""
 
 from __future__ import annotations
 

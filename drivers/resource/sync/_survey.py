@@ -1,4 +1,4 @@
-"""Which files does a copy have here, and what would it do to the other node? Changes nothing.
+"""Lists a copy's files here, and what it would do to the other node. Changes nothing.
 
 A dry run of rsync names the files, so the section's `exclude` and `options` count.
 """

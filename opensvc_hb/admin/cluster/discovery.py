@@ -1,4 +1,4 @@
-"""What does this node have that could guard a cluster: disks and a watchdog? Changes nothing."""
+"""Finds this node's disks and watchdog, which could guard a cluster. Changes nothing."""
 
 from __future__ import annotations
 

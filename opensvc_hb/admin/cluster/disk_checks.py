@@ -1,4 +1,4 @@
-"""Does the name of a heartbeat disk mean the same disk on two nodes? Called by `hbmgr setup`."""
+"""Checks that the name of a heartbeat disk means the same disk on two nodes. Called by `hbmgr setup`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which steps give a cluster other settings, a witness, or a new or replaced node? Called by `hbmgr setup`.
+"""Plans the steps that give a cluster other settings, a witness, or another node.
 
 The lines of a new node reach the node that was named last, so that node shows whether a join is complete.
 """

@@ -1,4 +1,4 @@
-"""How does `hbmgr setup` write the cluster's files on a node, and take them back?"""
+"""Writes the cluster's files on a node for `hbmgr setup`, and takes them back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does a new, reinstalled or restored node get the settings, images and data of the services that run?
+"""Gives a new, reinstalled or restored node the settings, images and data of the running services.
 
 That node is never a source, whatever the times of its files. It keeps each file that is replaced.
 """

@@ -1,4 +1,4 @@
-"""Are the heartbeat's disks the intended ones? After a boot their names may point to other disks.
+"""Checks that the heartbeat's disks are the intended ones. After a boot their names may point to other disks.
 
 `hbmgr check` makes the checks that the daemon makes before its first write. If the operator confirms, `hbmgr
 clear-disk` erases other data from a disk to make room for the heartbeat.

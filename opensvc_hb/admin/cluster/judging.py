@@ -1,4 +1,4 @@
-"""Would each node's daemon take the cluster's new files? Changes nothing."""
+"""Checks that each node's daemon would accept the cluster's new files. Changes nothing."""
 
 from __future__ import annotations
 

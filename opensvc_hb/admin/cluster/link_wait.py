@@ -1,4 +1,4 @@
-"""Do two nodes hear each other on every link, after `hbmgr setup` has started their daemons?"""
+"""Waits until two nodes hear each other on every link, after `hbmgr setup` has started their daemons."""
 
 from __future__ import annotations
 

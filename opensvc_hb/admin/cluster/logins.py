@@ -1,4 +1,4 @@
-"""How do the nodes reach each other after `hbmgr setup USER@NODE`, also when nobody is logged in?
+"""Leaves the logins by which the nodes reach each other after `hbmgr setup USER@NODE`.
 
 The timer and the daemon copy files, and have no person's keys. So each node gets a key of its own, which the
 others accept only from that node's addresses. The key logs in as the operator's user. If that user's sudo

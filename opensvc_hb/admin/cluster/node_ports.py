@@ -1,4 +1,4 @@
-"""Which ports must each node open for the others? Those of the `unicast` lines, and a limited ssh."""
+"""Lists the ports that each node opens for the others: those of the `unicast` lines, and a limited ssh."""
 
 from __future__ import annotations
 

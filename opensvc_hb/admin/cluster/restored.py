@@ -1,4 +1,4 @@
-"""Which requests does a node answer for `hbmgr rejoin`?"""
+"""Defines the requests that a node answers for `hbmgr rejoin`."""
 
 from __future__ import annotations
 

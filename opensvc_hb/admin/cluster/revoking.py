@@ -1,4 +1,4 @@
-"""`hbmgr setup --revoke NODE`: how do the logins end that `logins.py` has made, when a node leaves?
+"""`hbmgr setup --revoke NODE`: ends the logins that `logins.py` has made, when a node leaves.
 
 With its last login, a node also loses its key, the user of the logins, and that user's rule for sudo. A purge
 does the same in `debian/opensvc-hb.postrm`, when this code is gone. The ports that `setup` has opened for

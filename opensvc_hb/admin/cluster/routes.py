@@ -1,4 +1,4 @@
-"""Over which addresses can two nodes without a common network send heartbeats? The routes propose them.
+"""Proposes heartbeat addresses for two nodes without a common network, from their routes.
 
 A route proves no delivery, and a provider's firewall may drop UDP. So the other node sends a datagram as a
 heartbeat would go, and this node answers it in the same way. If a node's own firewall may be the obstacle,

@@ -1,4 +1,4 @@
-"""How does a cluster that runs get another timeout, or a watchdog? By new files and a reload, node by node.
+"""Gives a running cluster another timeout or a watchdog, by new files and a reload, node by node.
 
 No service stops. While the nodes differ, a takeover waits for the longer of their timeouts. Each node's own
 `monitor` is edited, so the same command completes a change that was interrupted.

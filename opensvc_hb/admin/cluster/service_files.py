@@ -1,4 +1,4 @@
-"""How do the services' files get to a node that is new or was rebuilt? One node packs, the other unpacks.
+"""Carries the services' files to a new or rebuilt node. One node packs, the other unpacks.
 
 A service's directory travels in the archive, with its owners and times. The links to the command are made on
 the receiving node, because they depend on its agent.

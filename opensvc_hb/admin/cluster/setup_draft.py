@@ -1,4 +1,4 @@
-"""What has one `hbmgr setup` learnt of the nodes, and what has it decided? Changes no node."""
+"""Holds what one `hbmgr setup` has learnt of the nodes, and what it has decided. Changes no node."""
 
 from __future__ import annotations
 

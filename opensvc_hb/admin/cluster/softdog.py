@@ -1,4 +1,4 @@
-"""How does a node without a watchdog device get the kernel's softdog, now and at each boot?
+"""Loads the kernel's softdog on a node without a watchdog device, now and at each boot.
 
 A unit of ours calls modprobe. A file in modules-load.d would not do, because systemd skips a module that a
 blacklist names, and Ubuntu's blacklist names each watchdog.

@@ -1,4 +1,4 @@
-"""What is the cluster to have? From the options of `hbmgr setup`, and on a terminal from questions."""
+"""Collects the wanted settings of a cluster from the options of `hbmgr setup`, and from questions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does a cluster use its nodes' watchdogs, and with which timeout?
+"""Decides whether a cluster uses its nodes' watchdogs, and with which timeout.
 
 Without a watchdog, a node that hangs may still run a service when it wakes, after the other node has started
 it. A watchdog resets machines, so it is used only if the operator says so.

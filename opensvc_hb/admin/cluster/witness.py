@@ -1,4 +1,4 @@
-"""`hbmgr setup --witness`: what does a third machine lack to be the witness, and what do the nodes get?
+"""`hbmgr setup --witness`: prepares a third machine as the witness, and gives the nodes access to it.
 
 The witness is the distribution's etcd program, as an instance of its own (`witness_scripts.py`). So another
 etcd on that machine is never changed. Each cluster has its own user and keys there.

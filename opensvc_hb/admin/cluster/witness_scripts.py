@@ -1,4 +1,4 @@
-"""What runs on the witness? Scripts for sh, because that machine has nothing of ours. Pure.
+"""Builds the scripts that run on the witness. They are for sh, because it has nothing of ours. Pure.
 
 Each script can be repeated. It comes on the standard input, with its values as variables of the shell, so no
 command line has a password. The etcd has a unit, a user, settings and data of its own.

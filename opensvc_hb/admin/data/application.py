@@ -1,4 +1,4 @@
-"""Could this node run a new application, and how is that stopped and restarted before it has a service?"""
+"""Checks that this node could run a new application, and stops and restarts it before it has a service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What else does the stop of a new service's application take down, and is it back at the end of `add`?"""
+"""Finds what else the stop of a new application takes down, and checks that it is back after `add`."""
 
 from __future__ import annotations
 

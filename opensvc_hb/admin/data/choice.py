@@ -1,4 +1,4 @@
-"""Which directories go to a new service's disk, which are copied, and which stay? Only the operator decides.
+"""Lets the operator choose which directories go to a new service's disk, are copied, or stay.
 
 A place where the application is seen to write needs an answer. A hint (`hints.py`) is a guess:
 without a terminal it is a warning. Changes nothing.

@@ -1,4 +1,4 @@
-"""What does one node have on a service's disk and in its directories, and how does it set those aside?"""
+"""Lists what a node has on a service's disk and in its directories, and sets those aside."""
 
 from __future__ import annotations
 

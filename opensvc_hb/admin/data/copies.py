@@ -1,4 +1,4 @@
-"""How do directories that are copied begin equal on all nodes?
+"""Makes the directories that are copied begin equal on all nodes.
 
 A first copy leaves the files that only the other node has. So the operator says whose data count, and the
 spare nodes rename theirs. That happens before any node has the service's file: later, one of them may run the

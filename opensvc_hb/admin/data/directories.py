@@ -1,4 +1,4 @@
-"""What does a data directory hold on this node, and how is it kept out of an application's way?
+"""Describes a data directory on this node, and keeps it out of an application's way.
 
 A directory whose data have gone to a shared disk is renamed, and an empty one takes its place. So no mount
 hides files, and nothing starts on the old ones.

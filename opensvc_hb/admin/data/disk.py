@@ -1,4 +1,4 @@
-"""How do a new service's data get onto its disk, so that a part of a copy never counts as the data?
+"""Copies a new service's data onto its disk, so that a part of a copy never counts as the data.
 
 A single directory is the disk's root. Of several, each lies below `.hbmgr`, by its whole path, and the
 service mounts it from there. The disk's root may belong to the application's user, so each path on the disk

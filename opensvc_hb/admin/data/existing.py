@@ -1,4 +1,4 @@
-"""What do the nodes have of a service whose disks or stacks a command is to change? Changes nothing."""
+"""Surveys the nodes for a service whose disks or stacks a command is to change. Changes nothing."""
 
 from __future__ import annotations
 

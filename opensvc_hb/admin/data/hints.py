@@ -1,4 +1,4 @@
-"""Where may an application keep data that it does not write just now?
+"""Guesses where an application keeps data that it does not write just now.
 
 The sources are its units, its packages, its users and its settings. No application is known by name. Each
 hint is a guess, so `hbmgr add` only proposes it. Changes nothing.

@@ -1,4 +1,4 @@
-"""Whose data does a service get? Pure.
+"""Decides whose data a service gets. Pure.
 
 Each of its directories may have files on several nodes, and on the disk. If they differ, only the operator
 knows which are right.

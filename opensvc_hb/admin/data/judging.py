@@ -1,4 +1,4 @@
-"""May a change begin? The nodes judge its file, and one rule settles whose data count. Changes nothing.
+"""Has the nodes judge the file of a change, and settles whose data count. Changes nothing.
 
 `add`, a stack's joining and `move-data` all come here, so none of them accepts what another one refuses.
 """

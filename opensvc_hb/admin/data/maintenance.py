@@ -1,4 +1,4 @@
-"""How does one node get the disks of a service that is off, while no node can start it?
+"""Gives one node the disks of a service that is off, while no node can start it.
 
 Every node of the service must agree first, and freezes the service in its agent. That flag outlasts a boot,
 and no daemon starts a service that has it. The nodes are asked in the order of their names, so of two

@@ -1,4 +1,4 @@
-"""How do the other nodes get the directories above a service's data, with this node's owners?
+"""Gives the other nodes the directories above a service's data, with this node's owners.
 
 A mount would make them for root, and the user in whose home they lie could no longer write there.
 """

@@ -1,4 +1,4 @@
-"""What does one node have of a service that exists? Changes nothing."""
+"""Lists what one node has of an existing service. Changes nothing."""
 
 from __future__ import annotations
 

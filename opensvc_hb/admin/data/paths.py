@@ -1,4 +1,4 @@
-"""Which directories may go to a service's disk, and where is a disk with several of them mounted?"""
+"""Decides which directories may go to a service's disk, and where a disk with several is mounted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How is the plan of a change run, and what is the operator told about the old files?"""
+"""Runs the plan of a change, and tells the operator about the old files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does one node read, write, change and remove a service's file, so that its daemon follows?"""
+"""Reads, writes, changes and removes a service's file on one node, so that its daemon follows."""
 
 from __future__ import annotations
 

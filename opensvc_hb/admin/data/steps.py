@@ -1,4 +1,4 @@
-"""Which steps lead from a service's old file to its new one? Pure.
+"""Plans the steps from a service's old file to its new one. Pure.
 
 Data always move in one order: stop, copy, rename. Until a directory is renamed, it has the application's
 data, and its copy is made again. The difference of the files decides what is stopped, and what keeps every

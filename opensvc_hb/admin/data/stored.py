@@ -1,4 +1,4 @@
-"""Which changes of a service are unfinished on this node, and may a command continue one of them?"""
+"""Finds a service's unfinished changes on this node, and decides whether a command may continue one."""
 
 from __future__ import annotations
 

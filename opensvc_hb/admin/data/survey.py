@@ -1,4 +1,4 @@
-"""What does this node know about the data of a new service's application? Changes nothing.
+"""Collects what this node knows about the data of a new service's application. Changes nothing.
 
 The kernel shows where it writes now (`agent/service/local_data`), and `hints.py` adds the rest.
 """

@@ -1,4 +1,4 @@
-"""What do the steps that move data do on this node? One record for each piece of work."""
+"""Does the local work of the steps that move data, with one record for each piece of work."""
 
 from __future__ import annotations
 

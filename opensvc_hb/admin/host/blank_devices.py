@@ -1,4 +1,4 @@
-"""Which room does this node have for a replica: a blank device, or free space of a volume group?
+"""Finds this node's room for a replica: a blank device, or free space of a volume group.
 
 A device counts as blank only if that is proven. Whatever cannot be read or asked counts as data.
 """

@@ -1,4 +1,4 @@
-"""Which device does a name stand for on this node, and does it hold data? Only `probe_disk` writes.
+"""Resolves the name of a device on this node, and tells whether it holds data. Only `probe_disk` writes.
 
 The same name on two nodes need not be the same disk: virtual machines often have private disks with equal
 names. So one node writes a marker, the other reads it, and the marker is removed.

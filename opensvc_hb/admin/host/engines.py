@@ -1,4 +1,4 @@
-"""Which containers does the node's own docker have? Several kinds need that."""
+"""Lists the containers of the node's own docker, for several kinds of applications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which ports have we opened in a machine's ufw or firewalld, and how does one open or close?
+"""Lists, opens and closes our ports in a machine's ufw or firewalld.
 
 Each rule of ours admits one address to one port, and has a mark: in ufw a comment, in firewalld a priority.
 No other rule is ever changed, and no firewall is reloaded, enabled or disabled. A purge closes the ports by

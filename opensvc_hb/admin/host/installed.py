@@ -1,4 +1,4 @@
-"""What does `hbmgr add` do differently on a node whose services an installed OpenSVC agent drives?
+"""Adapts `hbmgr add` to a node whose services an installed OpenSVC agent drives.
 
 Our drivers may not be installed there, and the agent may know more than they do. So only the facts that hold
 for every agent are checked here.

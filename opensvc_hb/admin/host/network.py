@@ -1,4 +1,4 @@
-"""Which addresses does this node have, and from which one does it reach another? Changes nothing."""
+"""Lists this node's addresses, and finds the one from which it reaches another node. Changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does this node read the text of a service's file that it has not got yet? Changes nothing."""
+"""Reads the text of a service's file that this node has not got yet. Changes nothing."""
 
 from __future__ import annotations
 

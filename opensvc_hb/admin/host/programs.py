@@ -1,4 +1,4 @@
-"""How does a step run a program on this node?"""
+"""Runs a program on this node for a step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does one node make, use and give up its replica of a new DRBD resource?
+"""Makes, uses and gives up one node's replica of a new DRBD resource.
 
 Only `MakeReplica` writes to a device that is not ours yet, and it proves first that the device is blank.
 Before that write it leaves a claim. The claim says that the replica holds nothing but an unfinished copy, and

@@ -1,4 +1,4 @@
-"""What can one node do to protect a service's shared disks? Its survey, and its steps of a trial."""
+"""Surveys how one node could protect a service's shared disks, and does its steps of a trial."""
 
 from __future__ import annotations
 

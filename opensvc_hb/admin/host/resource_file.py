@@ -1,4 +1,4 @@
-"""Which name and which times does a DRBD resource get, and how is its file edited later? Pure.
+"""Chooses the name and the times of a DRBD resource, and edits its file. Pure.
 
 Source: drbd.conf(5).
 """

@@ -1,4 +1,4 @@
-"""What do the files of this node's services name, also those of removed services? Changes nothing."""
+"""Lists what the files of this node's services name, also those of removed services. Changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What does systemd on this node say about units, and which of them use a directory? Changes nothing."""
+"""Asks this node's systemd about units, and finds those that use a directory. Changes nothing."""
 
 from __future__ import annotations
 

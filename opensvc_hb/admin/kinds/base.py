@@ -1,4 +1,4 @@
-"""What must a kind of application or of disk tell the commands? Each member has a default that does nothing.
+"""Defines what a kind of application or disk tells commands. Each member has a default that does nothing.
 
 A member that takes a name is called for the kind that the operator has chosen. A member that takes a service
 or a disk is called for every kind, because `--kw` can add any section; a kind answers for its own parts only.

@@ -1,4 +1,4 @@
-"""A compose project as an application: which keywords give the same one again, and where are its data?
+"""A compose project as an application: the keywords that give the same one again, and its data.
 
 Only `keep_stacks` changes something.
 """

@@ -1,4 +1,4 @@
-"""A block device with a file system: what does this node see, and do all nodes see the same one?"""
+"""A block device with a file system: what this node sees, and whether all nodes see the same one."""
 
 from __future__ import annotations
 

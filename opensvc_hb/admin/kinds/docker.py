@@ -1,4 +1,4 @@
-"""The node's own docker as an application: which directories move with it, and what forbids that?
+"""The node's own docker as an application: the directories that move with it, and the obstacles.
 
 Only the start after a `remove` changes something.
 """

@@ -1,4 +1,4 @@
-"""How does a node get its copy of a replicated disk: at first, and after it or its device was replaced?
+"""Gives a node its copy of a replicated disk: at first, and after it or its device was replaced.
 
 DRBD copies by itself from the replica that is up to date to one without data, so nothing is forced here.
 """

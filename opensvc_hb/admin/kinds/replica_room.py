@@ -1,4 +1,4 @@
-"""Which device or volume of a node takes a replica? Changes nothing."""
+"""Chooses the device or volume of a node that takes a replica. Changes nothing."""
 
 from __future__ import annotations
 

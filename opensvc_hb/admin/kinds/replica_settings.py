@@ -1,4 +1,4 @@
-"""How does a DRBD resource follow the cluster: to another timeout, and out of it?
+"""Makes a DRBD resource follow the cluster: to another timeout, and out of it.
 
 The command that asks for this has other work, too. So a resource that DRBD does not adjust is a warning.
 """

@@ -1,4 +1,4 @@
-"""Which keywords create an existing container again? Pure; the input is the engine's `inspect`.
+"""Derives the keywords that create an existing container again. Pure; the input is the engine's `inspect`.
 
 Podman keeps the command line. Docker keeps only the settings, so a setting without a known option is refused.
 Source: Docker Engine API, docker-run(1), podman-run(1).

@@ -1,4 +1,4 @@
-"""Which kinds of applications and disks are there? A further one is a module and a line here."""
+"""Lists the kinds of applications and disks. A further one is a module and a line here."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does a command get root's rights on another machine? By root's ssh, or as `USER@HOST` with sudo.
+"""Gets root's rights on another machine: by root's ssh, or as `USER@HOST` with sudo.
 
 For `USER@HOST`, ssh runs as the person who has typed sudo, with that person's keys, agent and settings. Only
 `hbmgr setup` takes such a name. It leaves a login for all later commands (`cluster/logins.py`).

@@ -1,4 +1,4 @@
-"""How does a request get to a node? This node answers directly, and another one by ssh.
+"""Carries a request to a node. This node answers directly, and another one by ssh.
 
 There `hbmgr setup --told` answers each line with a JSON object. Both nodes run the same code. A login and the
 start of Python take longer than most requests, so one session carries many of them.

@@ -1,4 +1,4 @@
-"""How does an address that a provider routes to the nodes get into a new service's file?"""
+"""Writes an address that a provider routes to the nodes into a new service's file."""
 
 from __future__ import annotations
 

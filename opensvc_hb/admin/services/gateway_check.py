@@ -1,4 +1,4 @@
-"""Which check does a new service get for its network? A port that has lost its VLAN still has a link."""
+"""Chooses a new service's check of its network. A port that has lost its VLAN still has a link."""
 
 from __future__ import annotations
 

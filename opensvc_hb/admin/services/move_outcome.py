@@ -1,4 +1,4 @@
-"""A move has failed: where does the service run now, and why did it not start on the other node?
+"""Reports where a service runs after a failed move, and why it did not start on the other node.
 
 The daemon answers as soon as it knows of the failure. The way back takes a moment longer.
 """

@@ -1,4 +1,4 @@
-"""Does a service stay up on the node to which it has just moved? A program may die after a good start.
+"""Watches whether a service stays up on the node to which it has moved. A program may die after a good start.
 
 A restart can be so quick that no status shows the death. The journal has each one, and a peer's entries
 arrive within a second.

@@ -1,4 +1,4 @@
-"""Which text does the file of a new service get? It is laid out as if written by hand."""
+"""Renders the file of a new service. It is laid out as if written by hand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What does one node have that a new service could use, and on which interface lies an address?"""
+"""Lists what one node has that a new service could use, and finds the interface of an address."""
 
 from __future__ import annotations
 

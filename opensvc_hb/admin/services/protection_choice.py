@@ -1,4 +1,4 @@
-"""What is to stop a paused node's writes to a service's shared disk? A reservation, if the disk can do that.
+"""Chooses what stops a paused node's writes to a shared disk: a reservation, if the disk can do that.
 
 Otherwise the operator chooses. Nobody accepts the risk on the operator's behalf, not even Enter or `--yes`.
 """

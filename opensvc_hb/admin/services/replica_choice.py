@@ -1,4 +1,4 @@
-"""Where do the two replicas of a new disk lie, and over which network? Changes nothing."""
+"""Chooses where the two replicas of a new disk lie, and their network. Changes nothing."""
 
 from __future__ import annotations
 

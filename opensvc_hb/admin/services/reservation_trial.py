@@ -1,4 +1,4 @@
-"""Would a reservation stop a paused node's writes to these disks? The nodes try a takeover to find out.
+"""Has the nodes try a takeover, to show that a reservation would stop a paused node's writes.
 
 One node registers, a second one reserves, the first one preempts, and the second one's write must fail. The
 first node can write at each moment, so it may be running the service. If no node uses the disks, each node

@@ -1,4 +1,4 @@
-"""Which compose stacks does a command take? It proposes those that belong to the chosen ones.
+"""Chooses the compose stacks that a command takes. It proposes those that belong to the chosen ones.
 
 Asks this node's engine and compose. Changes nothing.
 """

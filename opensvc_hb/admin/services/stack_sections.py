@@ -1,4 +1,4 @@
-"""Which sections does a stack get in a service that has several? Pure.
+"""Builds the sections of a stack in a service that has several. Pure.
 
 The stacks of a subset start side by side. A stack that needs another one's network is in a later subset.
 """

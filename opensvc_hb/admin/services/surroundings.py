@@ -1,4 +1,4 @@
-"""What does the running node have that a spare node lacks? Listening units, jobs, and its own files in /etc.
+"""Finds what a spare node lacks of the running node's listening units, jobs and own files in /etc.
 
 Nobody can know all that belongs to an application, so `add` and `drill` compare the whole hosts. A difference
 is a note, unless it names the service. The lists are too large for each heartbeat, and go by ssh.

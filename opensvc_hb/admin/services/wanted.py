@@ -1,4 +1,4 @@
-"""Which service does the operator want? What `hbmgr add` was given, and the questions that complete it."""
+"""Holds what `hbmgr add` was given, and the questions that complete it."""
 
 from __future__ import annotations
 

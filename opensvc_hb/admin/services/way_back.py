@@ -1,4 +1,4 @@
-"""How does `hbmgr remove` give a node an application back, such as its docker? It copies from the disk.
+"""Gives a node an application back for `hbmgr remove`, such as its docker, by a copy from the disk.
 
 The copies get their names only when all are complete. Then the directories on the disk are renamed, so that
 nothing takes them for the data again. Until the service's file is gone, a repeated command copies anew

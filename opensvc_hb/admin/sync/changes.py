@@ -1,4 +1,4 @@
-"""What must change on this node, so that it has what another one offers? Changes nothing."""
+"""Lists what must change on this node, so that it has what another one offers. Changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does `hbmgr sync` settle the data of a [sync#N]? The running node makes one copy, with a decision."""
+"""Settles the data of a [sync#N] for `hbmgr sync`. The running node makes one copy, with a decision."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is each node to get from a source? `sync` and `add` both plan here, and record what is equal."""
+"""Plans what each node gets from a source, for `sync` and `add`, and records what is equal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is at a path of this node, and may a sync touch it? Changes nothing."""
+"""Describes a path of this node, and tells whether a sync may touch it. Changes nothing."""
 
 from __future__ import annotations
 

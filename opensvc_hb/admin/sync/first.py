@@ -1,4 +1,4 @@
-"""How do the other nodes get a new service's files and images? `add` offers a sync, which never fails it."""
+"""Offers a sync of a new service's files and images. That sync never fails the `add`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How do the files that have arrived get to their places, so that each is whole at every moment?
+"""Puts the files that have arrived in their places, so that each is whole at every moment.
 
 They arrive in a directory of ours. First all of them are verified, and each old file is copied aside. Then
 each new file is written next to its place, flushed and renamed. Rsync's own backup would move the old file

@@ -1,4 +1,4 @@
-"""What does a service use on this node? All that the nodes compare, and all that its file names."""
+"""Lists what a service uses on this node: all that the nodes compare, and all that its file names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What can this node give another one of a service? Its facts become paths, images and requirements."""
+"""Lists what this node can give another one of a service. Its facts become paths, images and requirements."""
 
 from __future__ import annotations
 

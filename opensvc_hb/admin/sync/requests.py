@@ -1,4 +1,4 @@
-"""Which requests does one node answer for `hbmgr sync`?"""
+"""Defines the requests that a node answers for `hbmgr sync`."""
 
 from __future__ import annotations
 

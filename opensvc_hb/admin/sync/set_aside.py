@@ -1,4 +1,4 @@
-"""How does a person bring back the files that a node has set aside after a takeover, and end their note?"""
+"""Brings back the files that a node has set aside after a takeover, and ends their note."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which steps deliver the files and images?
+"""Plans the steps that deliver files and images.
 
 A node or a file that fails holds no other one back. Nothing is undone: each file is whole, old or new, and
 the next run finds what is left.

@@ -1,4 +1,4 @@
-"""Who else on this node uses what a sync would change? The answer only causes a question."""
+"""Finds who else on this node uses what a sync would change. That only causes a question."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does an action go through the resources of a service: in which order, and what if one fails?
+"""Takes an action through the resources of a service in their order, and handles a failure.
 
 The first phase only checks, the second acts. As with the agents, a failed start is rolled back, and the
 failure of an optional resource does not stop the action.

@@ -1,4 +1,4 @@
-"""What does an action do to one resource? A driver may break in any way: that ends here, in the log. Pure."""
+"""Does an action to one resource. A driver may break in any way: that ends here, in the log. Pure."""
 
 from __future__ import annotations
 

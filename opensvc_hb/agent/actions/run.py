@@ -1,4 +1,4 @@
-"""What does an action on a service need before it begins, and what becomes of it?
+"""Prepares an action on a service, runs it, and handles its result.
 
 `run_action` is the only entry point, for commands and the daemon. A state that is already reached is no
 error.

@@ -1,4 +1,4 @@
-"""May this action be done by hand on a service that the heartbeat drives?
+"""Decides whether an action may be done by hand on a service that the heartbeat drives.
 
 The rule is the agents': with an enabled hb resource, actions that move resources need --cluster (or the link
 `.cluster`); with all of them disabled, which means maintenance, those with --cluster are refused. A refusal

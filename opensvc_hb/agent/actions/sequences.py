@@ -1,4 +1,4 @@
-"""Which verbs does an action do, and on which families of resources, in which order?
+"""Lists the verbs of each action, and the families of resources in their order.
 
 Data alone, and the options that say on which of them.
 """

@@ -1,4 +1,4 @@
-"""What does a service's file tell the heartbeat? Its hb section, its nodes, its time limits.
+"""Reads what a service's file tells the heartbeat: its hb section, its nodes, its time limits.
 
 Read from the file alone: a service whose heartbeat part can be read is declared although another section
 of its file is bad. The same for every agent, whose files have these words in common. Pure.

@@ -1,4 +1,4 @@
-"""Which services of this node does the heartbeat drive, and what is wrong with their files?
+"""Lists the services of this node that the heartbeat drives, and the errors of their files.
 
 The same for every agent: the loader knows how that agent reads a file. Starts nothing.
 """

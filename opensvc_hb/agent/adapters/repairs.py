@@ -1,4 +1,4 @@
-"""What ends a difference between two nodes: `hbmgr sync`, or a command that only a person may type? Pure."""
+"""Chooses the fix of a difference: `hbmgr sync`, or a command that only a person may type. Pure."""
 
 from __future__ import annotations
 

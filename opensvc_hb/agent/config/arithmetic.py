@@ -1,4 +1,4 @@
-"""What is `$(2 * 512)` in a value? The later agents' arithmetic, on numbers only.
+"""Evaluates the later agents' arithmetic in a value, such as `$(2 * 512)`, on numbers only.
 
 Pure. Imported where a value has one.
 """

@@ -1,4 +1,4 @@
-"""How is one keyword of a service's file changed, and every other byte left as it is?
+"""Changes one keyword of a service's file, and leaves every other byte as it is.
 
 A file belongs to the person who wrote it: comments, order, blank lines and the way of writing `key = value`
 stay. So the text is edited at the line that holds, and read back: a result that says anything else than what

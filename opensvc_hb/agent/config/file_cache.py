@@ -1,4 +1,4 @@
-"""Has a file changed since it was read? If not, the cached result is used.
+"""Caches what was read from a file until that file changes.
 
 Decided by the file's inode, size and times. The times are coarse, so a file that was changed a moment ago is
 always read again.

@@ -1,4 +1,4 @@
-"""Which OpenSVC keywords have no effect here, and which must not be ignored?
+"""Lists the OpenSVC keywords that have no effect here, and those that must not be ignored.
 
 The agents up to 1.8 know many keywords besides those that our drivers declare. Most of them change nothing
 here: they are for provisioning, for the collector, or for other systems. `classify_keyword` tells them from

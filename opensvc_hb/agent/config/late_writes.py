@@ -1,4 +1,4 @@
-"""Does a service's file name a shared disk that a woken node could write to after a takeover?
+"""Finds the shared disks of a service's file that a woken node could write to after a takeover.
 
 Only the file is read, so the answers hold for every agent.
 """

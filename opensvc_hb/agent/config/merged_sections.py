@@ -1,4 +1,4 @@
-"""Are two resources in one section?
+"""Detects two resources in one section.
 
 If a section is copied without renaming it, or the header between two sections is commented out, a resource is
 silently lost. A single repeated keyword is only an override: its last value applies. Pure. Called by

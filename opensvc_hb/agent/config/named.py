@@ -1,4 +1,4 @@
-"""Which objects of a node does a keyword's value name? Pure; `service/presence` looks for them."""
+"""Lists the objects of a node that a keyword's value names. Pure; `service/presence` looks for them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which services are there, and which file is whose?
+"""Lists the services, and finds the file of each.
 
 A `SVC.env` or `SVC.conf` in `etc/opensvc` alone makes a service, also without the links that the agents
 want. A command called through the link `SVC` acts on SVC, through `SVC.cluster` with --cluster, and

@@ -1,4 +1,4 @@
-"""What does this node's own file, `etc/opensvc/node.conf`, say?
+"""Reads this node's own file, `etc/opensvc/node.conf`.
 
 Keywords that only the agents use are ignored. An invalid value of ours is reported and counts as unset,
 except for `prkey`: with another key a node would not recognise its own reservations.

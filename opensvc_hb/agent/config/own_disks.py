@@ -1,4 +1,4 @@
-"""Does a service's file say that each node has a disk of its own for a file system?
+"""Tells whether a service's file gives each node a disk of its own for a file system.
 
 Only the file is read, so the answer holds for every agent.
 """

@@ -1,4 +1,4 @@
-"""What does a service's file say on one node?
+"""Resolves a service's file for one node.
 
 The file as it is written has scopes (`mnt@n2`), references (`{svcname}`, `{env.base}`, `{fs#1.mnt}`), quotes
 and comments behind values. `ResolvedConfig` is the one way to the text that holds on a node.

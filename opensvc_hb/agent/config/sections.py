@@ -1,4 +1,4 @@
-"""What may stand in a service's file besides the drivers' own keywords?
+"""Lists what may stand in a service's file besides the drivers' own keywords.
 
 The keywords of [DEFAULT], those common to all resources, those of a subset, and how a section's name is
 read. `start_timeout`, `stop_timeout`, `ready_timeout`, `restart_window`, `max_moves`, `move_window` and

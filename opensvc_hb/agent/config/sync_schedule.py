@@ -1,4 +1,4 @@
-"""May a copy be sent now, and is a node's copy late? The times of the sync resources.
+"""Decides whether a copy may be sent now, and whether a node's copy is late.
 
 Times are seconds since the epoch, of the wall clock: two nodes compare them, and `sync_period` speaks of
 hours of the day. Nothing that makes a service run, or end, depends on them. Keywords, stamps and the words

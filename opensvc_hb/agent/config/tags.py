@@ -1,4 +1,4 @@
-"""Which words of `tags` nearly are one of ours? Any word is valid there, so a misspelt one has no effect."""
+"""Finds near misses of our words in `tags`. Any word is valid there, so a misspelt one has no effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How is a status that the daemon cached brought up to date?
+"""Brings a status that the daemon has cached up to date.
 
 The resources are shown as they were, while that is fresh; the hb and the agent's own freeze are asked now,
 and the overall status follows. Called by svcmon.

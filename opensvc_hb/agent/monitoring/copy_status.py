@@ -1,4 +1,4 @@
-"""What does a status tell the daemon of a service's copied data? Their age, and what they lack."""
+"""Puts the age of a service's copied data, and what they lack, into its status for the daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does a service's disk keep several directories inside one that belongs to the application?
+"""Detects a service's disk that keeps several directories inside one of the application's.
 
 A disk with one directory is mounted on that directory. A disk with more is mounted on a directory of root,
 and keeps each of them below `.hbmgr`, by its whole path. Inside an application's directory, a deployment

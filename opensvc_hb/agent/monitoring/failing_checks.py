@@ -1,4 +1,4 @@
-"""A failing check is not a dead program: which such resources get more time?
+"""Gives more time to some resources whose check fails, because that need not be a dead program.
 
 The drivers report the failure, and `linux/hangs/checked_program` judges it. If the program's doings are
 unknown, the check alone decides.

@@ -1,4 +1,4 @@
-"""Which units of a service does systemd restart itself? The daemon counts those restarts like its own.
+"""Finds the units that systemd restarts itself. The daemon counts those restarts like its own.
 
 systemd does not restart a unit if the file forbids restarts. Nor does it if the application has containers or
 untracked work: only our restart ends what is left of those, and a stop's proof needs the unit's last result.

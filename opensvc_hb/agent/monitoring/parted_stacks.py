@@ -1,4 +1,4 @@
-"""Which compose projects belong with a service's, and would not move with it?
+"""Finds the compose projects that belong with a service's, and would not move with it.
 
 Such a project shares a network or a volume, and has no service, or one without a `hard_affinity` to this one.
 Or it has no service, and lies on this one's disk or among its stacks. It only warns, and changes nothing.

@@ -1,4 +1,4 @@
-"""Monitored resources: which are they, how is one restarted, and what does `resource monitor` do?
+"""Lists the monitored resources, restarts one, and runs `resource monitor`.
 
 The heartbeat daemon decides when a resource is restarted and when its service moves; it learns here what to
 watch, and has the restart done here. The command is the agents', for sites that still call it from cron: the

@@ -1,4 +1,4 @@
-"""What is this service on this node: which resources, in which sets, with which options?
+"""Builds a service for this node: its resources, their sets and their options.
 
 A file is refused as a whole, with one line for everything that is wrong: the agents built a service without
 the file system whose section was bad. Only a keyword that nobody knows stops no service that runs. Reads and

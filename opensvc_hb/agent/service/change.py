@@ -1,4 +1,4 @@
-"""How does a service's file change, so that nobody ever reads half of it, or a wrong one?
+"""Changes a service's file, so that nobody ever reads half of it, or a wrong one.
 
 The new text is judged as `validate config` does before it replaces the old one; the file is
 replaced at once (temporary file, fsync, rename), with its mode and owner; one that has a password is

@@ -1,4 +1,4 @@
-"""Which keywords may stand in a section? Prepared once, since each service's file is read against them."""
+"""Prepares the keywords of each section once, since each service's file is read against them."""
 
 from __future__ import annotations
 

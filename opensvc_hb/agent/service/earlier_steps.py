@@ -1,4 +1,4 @@
-"""May a start itself repair what a check has found, before the start needs it?
+"""Decides whether a start itself may repair what a check has found, before the start needs it.
 
 Nobody knows what a site's trigger does: it may log in to a disk array, or create an interface or a program.
 So an error after a trigger is only a prediction. It becomes unknown, which refuses no switch and which a

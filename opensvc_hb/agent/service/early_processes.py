@@ -1,4 +1,4 @@
-"""What runs already, before the data that it runs on are here?
+"""Finds what runs already, before the data that it runs on are here.
 
 A package upgrade starts the database that it has installed, on the node that does not run the service. If
 adopted by the service, that database would keep writing below the mount point after a takeover. So it is

@@ -1,4 +1,4 @@
-"""Which files may differ between the nodes? The comparison and `hbmgr sync` both ask here."""
+"""Lists the files that may differ between the nodes. The comparison and `hbmgr sync` both ask here."""
 
 from __future__ import annotations
 

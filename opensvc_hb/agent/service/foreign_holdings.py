@@ -1,4 +1,4 @@
-"""What belongs to a service that no driver of ours runs: one of an installed agent, or of scripts only?
+"""Lists what belongs to a service of an installed agent, or of scripts only: no driver of ours runs it.
 
 Its file cannot have our keywords, so comments in its scripts and units have them
 (`linux/tracking/belongings`).

@@ -1,4 +1,4 @@
-"""What does a service hold while it runs? Its sections say so, and the managers that these sections name.
+"""Lists what a running service holds, by its sections and the managers that they name.
 
 The daemon passes the result on to the guardian. Changes nothing, except in `protect`.
 """

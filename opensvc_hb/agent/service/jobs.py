@@ -1,4 +1,4 @@
-"""Which scheduled jobs use a service, and do they run only where it runs?
+"""Finds the scheduled jobs that use a service, and checks that they run only where it runs.
 
 A job uses a service if it names its directory, its unit or its engine, itself or in a script that it calls.
 No shell is parsed, so the answer only warns. Changes nothing.

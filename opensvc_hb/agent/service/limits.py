@@ -1,4 +1,4 @@
-"""Does the file of a heartbeat service exceed a limit of docs/5-reference/limits.md?
+"""Checks the file of a heartbeat service against docs/5-reference/limits.md.
 
 This is asked by `validate config`, and before a file is written. A start or a stop never asks. Pure.
 """

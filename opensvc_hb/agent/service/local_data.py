@@ -1,4 +1,4 @@
-"""Which data of a service stay on this node when the service moves?
+"""Finds the data of a service that stay on this node when the service moves.
 
 These are the places where its processes and containers write (`linux/tracking/data_paths`), outside its file
 systems, the directories that it syncs, and the paths in `node_paths`. The answer is the same for every kind

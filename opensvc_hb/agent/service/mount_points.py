@@ -1,4 +1,4 @@
-"""How is a job kept from taking an empty mount point for a service's data? The directory is removed.
+"""Removes an empty mount point, so that no job takes it for a service's data.
 
 A backup with `rsync --delete` of an empty directory erases itself; one of a missing directory fails. So a
 mount point exists only while it is mounted (`guard_jobs`). Each round of the comparison writes that as rules

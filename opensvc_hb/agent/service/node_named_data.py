@@ -1,4 +1,4 @@
-"""Does a service keep data under the name of its node? It would then start empty on another node.
+"""Detects data that a service keeps under its node's name. It would then start empty on another node.
 
 Only what the application has written since its start counts, so old files cause no warning after a repair.
 Runs in: a worker of the daemon's runner; `hbmgr add`.

@@ -1,4 +1,4 @@
-"""What works for a running service without a declaration, and which line settles that?
+"""Finds what works for a running service without a declaration, and the line that settles that.
 
 The findings (`linux/tracking/strangers`) are warnings. They are also recorded, so that only a successful stop
 ends the service until the line is written. Runs in: a worker of the daemon's runner, with each comparison.

@@ -1,4 +1,4 @@
-"""In which order do the families of a service's resources start and stop? Pure."""
+"""Orders the families of a service's resources for a start and a stop. Pure."""
 
 from __future__ import annotations
 

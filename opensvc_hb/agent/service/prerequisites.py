@@ -1,4 +1,4 @@
-"""What is wrong on this node for a resource of the embedded agent?
+"""Finds what is wrong on this node for a resource of the embedded agent.
 
 Joins what its driver finds with the checks of what its keywords name. Changes nothing. Called by the
 background status, the resource monitor and `adapters/preflight`.

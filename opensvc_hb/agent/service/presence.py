@@ -1,4 +1,4 @@
-"""Does this node have an object that a keyword names? One check for each kind of object, for every agent.
+"""Checks that this node has what a keyword names. One check for each kind of object, for every agent.
 
 An object that the service's start brings along is never missing. Nodes and services are checked with the
 file (`builder`, `relations`), and `Names.OTHER` by its driver. Changes nothing.

@@ -1,4 +1,4 @@
-"""Which relations to other services does a file state, and may it be written? The same for every agent."""
+"""Reads and checks the relations to other services that a file states, for every agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Do the resources of one service stand in each other's way?
+"""Finds the resources of one service that stand in each other's way.
 
 Each section may be right and the whole wrong: two file systems on one mount point, a service that both the
 heartbeat and the boot start. This is judged from the file alone, for `validate config` and before a change

@@ -1,4 +1,4 @@
-"""Do two services of one node want the same thing?
+"""Finds two services of one node that want the same thing.
 
 A backup of a service's file is a service, too: `web.old.env` mounts what `web.env` mounts. If only one of the
 two has run, the other is not started. If both have run, the one whose file has changed since is not started.

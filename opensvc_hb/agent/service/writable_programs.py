@@ -1,4 +1,4 @@
-"""Which programs of a service can a user other than root replace? Such a user can act as root here.
+"""Finds a service's programs that a user other than root can replace. Such a user can act as root here.
 
 Every directory in the path of a launcher or command is checked, because write access to one is enough to
 replace the program. A password that others can read in a service's file is also reported. Nothing is refused,

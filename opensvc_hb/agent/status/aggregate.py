@@ -1,4 +1,4 @@
-"""What is the status of a service, given those of its resources? By the agents' merge table and rules."""
+"""Derives a service's status from those of its resources, by the agents' merge table and rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In which state is a service on this node, now?
+"""Evaluates the state of a service on this node.
 
 Asks every resource, in parallel, each with a time limit that holds: one that hangs or breaks down is a
 warning, and `known` is False. The rules that say which one is not asked at all stand here. It changes no

@@ -1,4 +1,4 @@
-"""Is any part of a service still active here? If not, its stop succeeded and another node may start it.
+"""Finds the parts of a service that are still active here. Without any, another node may start it.
 
 Every resource is asked by itself (`Resource.held`), all at once, each with a time limit. `always_on`
 resources are no instance's; what is disabled, or tagged `noaction`, no start has touched.

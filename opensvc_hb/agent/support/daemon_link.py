@@ -1,4 +1,4 @@
-"""What does the heartbeat daemon of this node know? That it does not run is a value, and no error."""
+"""Asks the heartbeat daemon of this node. A daemon that does not run is a value, and no error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which connection does ssh use for a node during this copy? `agent/sync/routes` opens it.
+"""Holds the connection that ssh uses for a node during a copy. `agent/sync/routes` opens it.
 
 A driver gives `remote` only a node's name, so the choice belongs to the context of the driver's call.
 A forked child inherits that context, and another thread does not.

@@ -1,4 +1,4 @@
-"""What can be wrong with a resource on this node? The records of `Resource.findings`."""
+"""Defines the records of `Resource.findings`: what can be wrong with a resource on this node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Is a service, or the whole node, frozen by an operator of the agent?
+"""Tells whether an operator of the agent has frozen a service, or the whole node.
 
 A flag file each: `FROZEN.SVC` and `FROZEN` in `var/lib/opensvc`. This has nothing to do with the heartbeat's
 FROZEN_STOP and FROZEN_START. A flag that `hbmgr mount` has made names the node with the disks.

@@ -1,4 +1,4 @@
-"""Does another action run on this service? One at a time, by flock on `run/opensvc/lock/SVC`.
+"""Lets one action at a time run on a service, by flock on `run/opensvc/lock/SVC`.
 
 The lock's file says for people who holds it. The kernel drops the lock when the holder dies; the file stays.
 

@@ -1,4 +1,4 @@
-"""How does the agent say what it does? On stderr for the operator, in SVC.log for later.
+"""Writes what the agent does to stderr for the operator, and to SVC.log for later.
 
 Several processes may write the same file, each line by one write. A log that cannot be written (full disk)
 never stops an action.

@@ -1,4 +1,4 @@
-"""How are many tasks run at once, each with a time limit that really holds?
+"""Runs many tasks at once, each with a time limit that really holds.
 
 By forked children: a thread that hangs in the kernel (a dead file system) would keep the whole process from
 exiting. A child that hangs is killed with its process group. If the parent is dead by then, the child kills

@@ -1,4 +1,4 @@
-"""How are the resources of one service probed inside a process that its parent can kill?
+"""Probes the resources of one service inside a process that its parent can kill.
 
 Each in a thread, with a time limit. A process for each (`parallel`) would cost a child of the daemon's runner
 a fork, and a second copy of every page that it then writes. A hung thread ends with the process: `os._exit`

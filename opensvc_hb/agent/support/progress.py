@@ -1,4 +1,4 @@
-"""What does a long action work on, and for how long already? One line on a terminal, rewritten.
+"""Shows what a long action works on, and for how long, in one rewritten line of a terminal.
 
 `fs#1 start 12 s` stands below the log lines from the second second on, and is gone when the work ends. Where
 there is no terminal it is a line of its own each ten seconds.

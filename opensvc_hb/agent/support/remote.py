@@ -1,4 +1,4 @@
-"""How is another node reached? By ssh, as the administrator has set it up, and without a question.
+"""Reaches another node by ssh, as the administrator has set it up, and without a question.
 
 The keys, the user and the check of host keys are those of ssh's own configuration. If `hbmgr setup` has left
 a login for the node, that file is the configuration, and each command runs by sudo. Our options keep a

@@ -1,4 +1,4 @@
-"""How is a script of OpenHA's kind run? As OpenHA runs it, with its output kept.
+"""Runs a script as OpenHA runs it, and keeps its output.
 
 The path is executed as it stands, with one argument, `start` or `stop`; exit 0 is success. What it writes
 goes to a file, and from there to a log: a daemon that it leaves behind holds no pipe of ours.

@@ -1,4 +1,4 @@
-"""What did a service's file say when the service was started?
+"""Keeps a service's file as it was when the service was started.
 
 A file may be empty, cut or gone when its service has to stop; its resources must still be stopped. So a full
 start saves a copy in `run/opensvc`, if possible, which is kept until the next full start.

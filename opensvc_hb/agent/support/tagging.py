@@ -1,4 +1,4 @@
-"""Which service owns a process? Every program that an action starts inherits tags in its environment.
+"""Tags the environment of each program that an action starts with its service.
 
 The tags are set only during an action, also a manual one, so that a status evaluation belongs to no service.
 The guardian finds the processes of an instance by them (`ownership`), and by a tag that survives a new

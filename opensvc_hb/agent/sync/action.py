@@ -1,4 +1,4 @@
-"""Who gets which copies now, and what if one fails? The actions syncnodes, syncdrp and syncall.
+"""Runs syncnodes, syncdrp and syncall: chooses who gets which copies, and handles a failed one.
 
 Only the node on which the service is up sends. Every node is first asked who it is; then each resource is
 sent to all of them at the same time; at last the stamps that tell both sides, and `postsync` on the other

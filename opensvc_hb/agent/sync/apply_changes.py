@@ -1,4 +1,4 @@
-"""A service runs, and its file has changed since it was started: what makes it what the file says now?
+"""Applies the changes of a running service's file since its start.
 
 New resources are started. Removed or disabled resources are stopped with their old settings. A resource that
 now names another object (address, device) must be stopped and started again, which needs the operator's

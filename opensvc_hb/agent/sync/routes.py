@@ -1,4 +1,4 @@
-"""How does a copy reach another node? By one ssh connection, over the usual network or a heartbeat's.
+"""Opens one ssh connection for a copy, over the usual network or a heartbeat's.
 
 All commands of a copy share that connection, because a firewall may limit new ones, as `ufw limit` does.
 On another network, the host key must be the one of the usual address, so no other machine gets the data.

@@ -1,4 +1,4 @@
-"""hbmgr agent: who starts and stops the services of this node, and does that agent show the heartbeat?"""
+"""hbmgr agent: shows which agent drives this node's services, and whether it shows the heartbeat."""
 
 from __future__ import annotations
 

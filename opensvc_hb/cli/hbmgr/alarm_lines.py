@@ -1,4 +1,4 @@
-"""How does an alarm fit four lines of 80 columns? Its parts share lines, and at last its cause is cut.
+"""Fits an alarm into four lines of 80 columns. Its parts share lines, and at last its cause is cut.
 
 A command and its condition are never cut or wrapped, so only a command can exceed the width.
 """

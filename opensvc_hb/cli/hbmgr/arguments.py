@@ -1,4 +1,4 @@
-"""How does a command of hbmgr declare its options, and how is the command line read?
+"""Declares the options of hbmgr's commands, and reads the command line.
 
 Options may come before or after the command. An unknown word gets a suggestion.
 """

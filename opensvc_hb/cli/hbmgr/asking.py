@@ -1,4 +1,4 @@
-"""How does hbmgr send an order to this node's daemon, and print the answers?"""
+"""Sends an order of hbmgr to this node's daemon, and prints the answers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which commands does hbmgr have? One line for each, in the order of `hbmgr help`.
+"""Lists the commands of hbmgr, one on each line, in the order of `hbmgr help`.
 
 The modules are named, not imported, so that a command loads only its own code.
 """

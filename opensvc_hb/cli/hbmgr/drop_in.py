@@ -1,4 +1,4 @@
-"""How is a drop-in added to a systemd unit? As one file of ours, which can be removed without a trace."""
+"""Adds a drop-in to a systemd unit, as one file of ours that can be removed without a trace."""
 
 from __future__ import annotations
 

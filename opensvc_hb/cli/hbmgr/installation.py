@@ -1,4 +1,4 @@
-"""What does an installation with pip need outside its environment? `hbmgr install`, `uninstall`, `check`.
+"""Keeps the system's files for an installation with pip: `hbmgr install`, `uninstall` and `check`.
 
 The list of files is `data_files` of setup.cfg, as pip has recorded it: the environment's `lib` goes to /etc,
 its `bin` and `share` to /usr/local. Digests tell a file that we wrote from one that the administrator edited.

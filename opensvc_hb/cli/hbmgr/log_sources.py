@@ -1,4 +1,4 @@
-"""Which logs does a service have on this node, and how are they printed? Each by the program that owns it."""
+"""Lists a service's logs on this node, and prints each by the program that owns it."""
 
 from __future__ import annotations
 

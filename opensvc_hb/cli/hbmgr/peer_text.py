@@ -1,4 +1,4 @@
-"""How is a peer's state shown to people? In self-explanatory words; programs get the short names.
+"""Words a peer's state for people; programs get the short names.
 
 Pure. Called by all that hbmgr shows to people.
 """

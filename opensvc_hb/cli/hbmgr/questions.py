@@ -1,4 +1,4 @@
-"""How is a question put on a terminal?
+"""Puts a question on a terminal.
 
 Each question shows its default in brackets, which an empty line accepts. After an invalid answer one line
 explains the error, and the question is repeated.

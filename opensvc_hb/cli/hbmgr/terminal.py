@@ -1,4 +1,4 @@
-"""How does a command that changes something speak with the person or the script that has typed it?"""
+"""Lets a command that changes something speak with the person or the script that has typed it."""
 
 from __future__ import annotations
 

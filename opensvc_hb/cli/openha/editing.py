@@ -1,4 +1,4 @@
-"""How do OpenHA's commands edit a file of the heartbeat? Under a lock, replacing the whole file."""
+"""Edits a file of the heartbeat for OpenHA's commands: under a lock, replacing the whole file."""
 
 from __future__ import annotations
 

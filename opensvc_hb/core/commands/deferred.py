@@ -1,4 +1,4 @@
-"""Which operator commands must wait for a moment, and for what?
+"""Defers the operator commands that must wait for a moment.
 
 A daemon that has just started, or was stalled, does not know yet what runs here and on the other node. An
 order that depends on that waits: a refusal would break a script that restarts a daemon and goes on.

@@ -1,4 +1,4 @@
-"""`hbmgr leave` without `--force`: may this node leave after it has switched its services?
+"""`hbmgr leave` without `--force`: decides whether this node may leave after switching its services.
 
 A service can come back only while this daemon runs. So each service that another node can take
 moves by an ordinary switch; if that fails, the node stays. `shutdown` stops the others.

@@ -1,4 +1,4 @@
-"""Which orders were given while this node was away? A node that boots alone finds them in its peers' slots.
+"""Finds the orders given while this node was away. A node that boots alone finds them in its peers' slots.
 
 A node writes its table with each beat until all peers have acknowledged it. So the slot of a dead node has
 the targets and the standby orders that an absent node has missed. Orders are numbered, so an old slot

@@ -1,4 +1,4 @@
-"""`standby` and `online`, typed on any node: how does the order spread, and what is the answer?
+"""Spreads `standby` and `online`, typed on any node, and answers them.
 
 Only the node itself decides whether its services can leave. It completes the order, or calls it off.
 """

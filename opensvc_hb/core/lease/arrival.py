@@ -1,4 +1,4 @@
-"""When did a beat arrive? The silence of its link, and the age of its sender's lease, count from then.
+"""Dates the arrival of a beat. The silence of its link, and the age of its sender's lease, count from then.
 
 A busy event loop processes beats late, which would delay a takeover. So each listener reports the time of
 arrival, and a beat that arrives on several links counts from its first arrival.

@@ -1,4 +1,4 @@
-"""How do the services of n1 outlast a reboot of n2 while neither node reaches the disk or etcd?
+"""Lets the services of n1 outlast a reboot of n2 while neither node reaches the disk or etcd.
 
 n1 cannot write a waiver then. So n2 gives a pledge in its final beat: it claims no lease of n1 for some
 minutes. n2 stores the pledge before it sends that beat, and each of its next daemons counts the whole time

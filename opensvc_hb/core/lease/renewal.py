@@ -1,4 +1,4 @@
-"""This node's lease: until when may it run its services, and what renews that permission?
+"""Renews this node's lease, which says until when it may run its services.
 
 One lease covers all instances. Two proofs of contact renew it: every peer acknowledges a beat, or a write of
 our slot is read back (`SlotWritten`). The lease's age counts from just before that beat or write. At an age

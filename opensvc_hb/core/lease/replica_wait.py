@@ -1,4 +1,4 @@
-"""May a node whose lease has expired wait for a suspended replica or a reserved disk, without a reset?
+"""Lets a node whose lease has expired wait for a suspended replica or a reserved disk, without a reset.
 
 DRBD suspends the writes of a replica that has lost its peer, so nothing can unmount it. No other node has
 that disk. If the programs are killed and the addresses are removed, the rest harms nobody while it waits.

@@ -1,4 +1,4 @@
-"""May the services go on after a stall in which the lease has expired? Only if no peer has taken over.
+"""Lets the services go on after a stall in which the lease has expired, if no peer has taken over.
 
 After a stall of the whole machine, the guardian freezes the services for `RECHECK_S` instead of killing them.
 Meanwhile the daemon decides nothing, and looks for a proof for each peer.

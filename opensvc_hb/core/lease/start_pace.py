@@ -1,4 +1,4 @@
-"""How many services may start at once after this node has lost its lease?
+"""Limits how many services start at once after this node has lost its lease.
 
 The starts themselves may have overloaded the node. If all began again together, the lease would be lost again
 without end. So a loss limits the starts, and each loss among many starts halves that limit. A start counts

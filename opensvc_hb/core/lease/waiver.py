@@ -1,4 +1,4 @@
-"""How does a node that boots learn that its peer runs services without a lease?
+"""Tells a node that boots that its peer runs services without a lease.
 
 After `confirm-dead n2`, n1 runs its services without a lease, and starts them without a claim. So an
 unchanged slot of n1 no longer proves to n2 that these services have stopped. n1 therefore names n2 in every

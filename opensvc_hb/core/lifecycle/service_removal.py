@@ -1,4 +1,4 @@
-"""When may a service be dropped? When none of its resources runs here, or when an operator orders it.
+"""Drops a service when none of its resources runs here, or when an operator orders it.
 
 A running service must stay managed if its file is moved away, empty or half written. Otherwise it would have
 no lease and no guardian, and another node could start it a second time. Pure.

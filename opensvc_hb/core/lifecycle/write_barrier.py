@@ -1,4 +1,4 @@
-"""What may be sent and begun while a state is being written to the disk?
+"""Decides what may be sent and begun while a state is being written to the disk.
 
 Whatever a node announces or starts must survive a power cut, so it waits for its record. Beats meanwhile
 repeat what is stored, because the peers would take over from a silent node.

@@ -1,4 +1,4 @@
-"""How does a crash of the daemon become a restart? The daemon leaves its restart promise with the guardian.
+"""Turns a crash of the daemon into a restart. The daemon leaves its restart promise with the guardian.
 
 The crash notice is a beat that promises a restart, and is newer than every other beat of its daemon. The
 daemon hands it over before each beat that changes it. If the daemon dies, the guardian writes the notice to

@@ -1,4 +1,4 @@
-"""When does the guardian act? The deadlines of a lease, for the process that outlives the daemon.
+"""Decides when the guardian, the process that outlives the daemon, acts on the deadlines of a lease.
 
 The daemon stops its services when the lease is `END_SHARE` of T old. Whatever became of the daemon, the
 guardian then runs the missing stop actions, kills and releases what is left, ends the last stop action, and

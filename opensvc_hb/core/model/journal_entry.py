@@ -1,4 +1,4 @@
-"""What does a journal entry contain? A text and a reason for people, and the same as facts for programs.
+"""Defines a journal entry: a text and a reason for people, and the same as facts for programs.
 
 The core gives the facts with each entry. Entries of earlier releases have none: only
 `daemon/journal/old_entries` parses their sentences, into the same facts.

@@ -1,4 +1,4 @@
-"""What does the state of a replicated disk mean for this node? `agent/replica_watch` has DRBD's words."""
+"""Defines what the state of a replicated disk means for this node. `agent/replica_watch` has DRBD's words."""
 
 from __future__ import annotations
 

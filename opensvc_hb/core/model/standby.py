@@ -1,4 +1,4 @@
-"""Is a node in standby? Every node stores and announces the newest order for each node."""
+"""Defines the orders of standby. Every node stores and announces the newest order for each node."""
 
 from __future__ import annotations
 

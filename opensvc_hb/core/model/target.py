@@ -1,4 +1,4 @@
-"""What is a service's target? It applies to all its nodes, whichever node it was given on.
+"""Defines a service's target. It applies to all its nodes, whichever node it was given on.
 
 The newest target wins, and all nodes find the same one newest. A counter above every known count orders them,
 because wall clocks may be wrong. Of two that were given at once, the more careful one wins.

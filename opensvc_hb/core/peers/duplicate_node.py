@@ -1,4 +1,4 @@
-"""Does another machine use this node's name?
+"""Detects another machine that uses this node's name.
 
 A clone or a restored copy has the name, key, store and services of its original. Its first beat would be
 newer than all others, and report that nothing runs. So a node that was switched on sends nothing at first: it

@@ -1,4 +1,4 @@
-"""Is a silent node powered off? Its devices are asked before any of its services starts here.
+"""Has a silent node powered off by its devices, before any of its services starts here.
 
 If `hb.conf` names devices that power a node off, silence alone permits no start: the node must be off. Then
 it counts as confirmed dead until it is heard again.

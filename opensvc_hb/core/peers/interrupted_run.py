@@ -1,4 +1,4 @@
-"""Where does a service start again that an outage of the networks has stopped? Where it ran.
+"""Starts a service again where it ran, after an outage of the networks has stopped it.
 
 When two nodes hear each other again, each notes which of them had the service. `start_order` lets that node
 go first, until the service has run again. The note only delays a start, and permits none.

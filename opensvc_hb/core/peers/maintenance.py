@@ -1,4 +1,4 @@
-"""Which services are under maintenance, and need no lease since every peer leaves them alone?
+"""Follows the services under maintenance, which need no lease since every peer leaves them alone.
 
 Services that are FROZEN_START here, once every peer has acknowledged that state. A peer stores what it
 has acknowledged. It may lose its store, or get an older one, so the slot names these services as well.

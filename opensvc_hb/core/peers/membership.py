@@ -1,4 +1,4 @@
-"""Is the peer alive? Beats, links, silence, restart promises and final beats.
+"""Decides whether a peer is alive, from beats, links, silence, restart promises and final beats.
 
 Liveness depends only on the age of the last authentic, advancing beat, by our own clock and from its arrival.
 A link that fails, hangs or has lost its thread counts as silent. Silence counts only once every received beat

@@ -1,4 +1,4 @@
-"""Has this node gone back in time? Only another machine can tell: a peer, the witness, or the heartbeat disk.
+"""Detects that this node has gone back in time. Only a peer, the witness or the heartbeat disk can tell.
 
 Each beat has the sender's run time (`model/run_time`), after that number has reached the sender's disk. The
 peers and the sender's slot keep the highest number. A node that finds a higher number there than on its own

@@ -1,4 +1,4 @@
-"""May a start, a restart or a stop that was decided a moment ago still begin?
+"""Decides whether a start, a restart or a stop that was decided a moment ago may still begin.
 
 A start's permission (`negotiation`) rests on a peer's report or silence, and is renewed with each turn. If
 the grounds fall, no waiting start may begin: a peer that is back may have the service.

@@ -1,4 +1,4 @@
-"""Which peers could claim this node's lease? Only such a peer is a reason to stop the services.
+"""Finds the peers that could claim this node's lease. Only such a peer is a reason to stop the services.
 
 A peer reads our slot before each claim. So one write that was read back can hold it off without any
 acknowledgement: a waiver until we take it back, and a restart promise for the promised time. The peer's own

@@ -1,4 +1,4 @@
-"""Which copies of its data belong to the stop of a service? Pure.
+"""Chooses the copies of its data that belong to the stop of a service. Pure.
 
 The copies are a part of the stop action, so the instance is STOPPING and no other node may start meanwhile.
 """

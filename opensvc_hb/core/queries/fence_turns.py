@@ -1,4 +1,4 @@
-"""When may this node power a silent peer off, so that the peer cannot do the same to it?
+"""Decides when this node may power a silent peer off, so that the peer cannot do the same to it.
 
 Without a lease, two nodes that do not hear each other take turns. An order begins only in the first `BEGIN_S`
 of a node's own turn, and a turn lasts until the order has ended. So the orders of the two nodes never

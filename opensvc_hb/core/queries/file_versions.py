@@ -1,4 +1,4 @@
-"""Which version of a service's file does each node have, and which node still waits for one? Pure.
+"""Tells which version of a service's file each node has, and which node still waits for one. Pure.
 
 A version is the digest of the file. The time of a file decides nothing here, because clocks may be wrong.
 """

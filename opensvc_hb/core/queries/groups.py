@@ -1,4 +1,4 @@
-"""Which services belong together when one of them is placed or moved? Pure.
+"""Finds the services that belong together when one of them is placed or moved. Pure.
 
 A follower runs only beside its leader (`hard_affinity`), and a child stops before its parent (`children`).
 A node may lack a follower's file, so heartbeats name the followers of each service.

@@ -1,4 +1,4 @@
-"""What is a service's status on this node, given the status of its resources?
+"""Derives a service's status on this node from the status of its resources.
 
 A resource that is `optional` fails no service, one that warns fails nothing, and one that cannot tell
 is named as such. `always_on` resources are up where the service does not run: they are part of what a

@@ -1,4 +1,4 @@
-"""Which node has the newest data of a service with copies? The node that ran the service last.
+"""Finds the node with the newest data of a service with copies: the node that ran the service last.
 
 The epochs tell that, and no clock does. A restored node is no source of data, whatever its epoch. The answers
 only delay a start, and permit none. Pure.

@@ -1,4 +1,4 @@
-"""Which other nodes could have a service? Each has to agree, or to be proven dead, before it starts here.
+"""Lists the other nodes that could have a service. Each must agree, or be proven dead, before a start.
 
 A service's file names the nodes that are to run it. It is edited on one node before the other, and may leave
 out the very node that runs the service. So a node that reports the service also counts, as does a node

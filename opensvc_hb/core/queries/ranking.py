@@ -1,4 +1,4 @@
-"""Which node is the best for a group of services? The one choice for starts, switches and automatic moves.
+"""Chooses the best node for a group of services. The one choice for starts, switches and automatic moves.
 
 `ranked_nodes` orders all nodes; a start follows that order, and may end on an unfit node. `choose_node` takes
 the first of them to which a running group may move. A choice never permits a start. Pure.

@@ -1,4 +1,4 @@
-"""Does a relation between two services hold, and which one keeps a service from a node? Pure.
+"""Tells whether a relation between two services holds, and which one keeps a service from a node. Pure.
 
 Only this node and the peers that are heard or restart their daemon count. The last table of a silent node
 does not: at a takeover it still says that the parent is STARTED.

@@ -1,4 +1,4 @@
-"""Which command gets an instance out of a frozen or failed state, here or on another node?
+"""Names the command that gets an instance out of a frozen or failed state, here or on another node.
 
 Another node may run OpenHA.
 

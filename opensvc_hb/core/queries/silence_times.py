@@ -1,4 +1,4 @@
-"""Since when is a peer silent, and what follows from that?
+"""Dates a peer's silence, and the deadlines that follow from it.
 
 T is the longest timeout of both nodes' monitor files. A path with a shorter timeout is DOWN earlier, which
 says nothing about its node.

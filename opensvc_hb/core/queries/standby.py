@@ -1,4 +1,4 @@
-"""What does this node's standby mean for a service: where does it move, and does it run nowhere? Pure."""
+"""Tells where this node's standby moves a service, and whether it then runs nowhere. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which node could take a service over from this node now, and if none can, why not?
+"""Finds a node that could take a service over from this node now, or the reason why none can.
 
 Checked before an operator, a leaving node or the resource monitor stops a service here, and by `hbmgr check`.
 Only a peer's own beats count: they report its state, and why a start would fail there. Pure.

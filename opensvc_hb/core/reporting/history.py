@@ -1,4 +1,4 @@
-"""Which node ran a service when, and what caused each outage? The event journals, merged into one history.
+"""Merges the event journals into one history: which node ran a service when, and each outage's cause.
 
 A node's own journal is trusted. Other nodes' reports about it count only for times that it does not cover. A
 node that fell silent ran nothing from its last beat on, unless its own journal, or its return, says

@@ -1,4 +1,4 @@
-"""In which order did the events in the journals of several nodes happen?
+"""Orders the events in the journals of several nodes.
 
 Within one boot a node's own clock never jumps, so each journal is split into boots. The wall clock, which
 people set, only places a boot in time, by its value at the boot's end. The first journal's wall clock is the

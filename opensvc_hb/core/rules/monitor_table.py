@@ -1,4 +1,4 @@
-"""What follows from the status of a monitored resource? A table of rows, each with an id and a sentence.
+"""Decides what follows from a monitored resource's status: rows with an ID and a sentence.
 
 Asked only where the service is STARTED and nothing else is to be done with it. A row is chosen by
 what the agent says of the resource, how often it was restarted, and whether another node can take

@@ -1,4 +1,4 @@
-"""When is a failed start tried again?
+"""Decides when a failed start is tried again.
 
 Its cause may pass: an address that still answered, a mount that timed out. So it is tried again after a few
 seconds, then after growing pauses, and soon after a change that matters: another node has died, the file was

@@ -1,4 +1,4 @@
-"""Rows about services that run here, or did: must they stop, yield, keep running, or stay frozen?"""
+"""Rows about services that run here, or did: they stop, yield, keep running, or stay frozen."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who should run a service? The decision table: rows with an ID and a sentence.
+"""Decides who should run a service. The decision table: rows with an ID and a sentence.
 
 A row depends on this node's state, the peer's state, who goes first of the two, and whether the peer is
 alive. The first row that matches decides; `negotiation` and `services/split_brain` act. The table refines

@@ -1,4 +1,4 @@
-"""What is the state of an instance after an action has ended?
+"""Sets the state of an instance after an action has ended.
 
 A start has succeeded if its action did, unless a resource is down after its time to get ready. A stop has
 succeeded if nothing is active here, whatever its exit status: a state that permits the peer to start

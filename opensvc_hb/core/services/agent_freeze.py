@@ -1,4 +1,4 @@
-"""An operator froze a service in the agent of this node: what does the heartbeat do?
+"""Follows an operator's freeze of a service in the agent of this node.
 
 The agent refuses to start a frozen service, but still stops it. So while the agent's flag is there, a service
 that is stopped here counts as FROZEN_STOP: the other node may start it, and nobody hands it to this node. A

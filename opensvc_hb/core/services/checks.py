@@ -1,4 +1,4 @@
-"""Is this node fit for a service by its `[check#N]`, and should the service's group leave an unfit node?
+"""Judges this node's fitness for a service by its `[check#N]`, and moves its group from an unfit node.
 
 A result may be a whole interval old. So before a move a node announces a numbered request, each node checks
 again, and announces the number that its result answers.

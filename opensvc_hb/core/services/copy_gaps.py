@@ -1,4 +1,4 @@
-"""Since when has each spare node had no copy of a service's data? The node that runs the service knows that.
+"""Follows, on the running node, since when each spare node has had no copy of a service's data.
 
 A gap opens when a spare is away or a copy is late, and the next complete copy closes it. The gap's beginning
 is this node's run time, so no wall clock decides. Beats and the slot carry the gaps; a spare that finds a

@@ -1,4 +1,4 @@
-"""Should a running service return to an earlier node of its list? Pure.
+"""Decides whether a running service returns to an earlier node of its list. Pure.
 
 The running node owes the service only to a node that it has seen away. So an operator's switch is not undone.
 """

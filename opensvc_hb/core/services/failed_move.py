@@ -1,4 +1,4 @@
-"""The stop of a planned move was refused, or has failed: is it tried again, or does the service stay here?
+"""Retries the refused or failed stop of a planned move, or lets the service stay here.
 
 The instance is STOPPING until that is decided, which permits no other node to start it. A new daemon takes
 such a stop up again (`startup`). The restart is that of `partial_restart`.

@@ -1,4 +1,4 @@
-"""A start has failed: when are its resources stopped, and when is the failure forgotten?
+"""Decides when the resources of a failed start are stopped, and when the failure is forgotten.
 
 Active resources keep every other node from starting the service, so they are stopped at once. The instance is
 STOPPING until a probe has found nothing active, as after any stop.

@@ -1,4 +1,4 @@
-"""Has the application died on this node within a minute of its start, although it runs on another node?
+"""Detects an application that dies on this node within a minute of its start, but runs on another node.
 
 Then its start has failed here, whatever the start action said. The node is not ready for the service until
 the service has stayed up on it, or an operator has said `retry`. Only the verdict reads that: no rule does,

@@ -1,4 +1,4 @@
-"""How do the epochs of a service with copies keep the order of its runs?
+"""Makes the epochs of a service with copies keep the order of its runs.
 
 A node that starts alone may not know the peer's last epoch. Without a correction, the peer's older data would
 count as the newest at the next boot.

@@ -1,4 +1,4 @@
-"""May this node start a service? Offers, acknowledgements, and acting on the table's verdict.
+"""Negotiates the start of a service: offers, acknowledgements, and acting on the table's verdict.
 
 START_READY is an offer, stamped with the incarnation and sequence of its first beat. It
 becomes a start only when a beat of the peer acknowledges that stamp and announces STOPPED or

@@ -1,4 +1,4 @@
-"""An operator orders `on` for a service that is already started here: is all of it really up?
+"""Checks that all of a service is up, if an operator orders `on` although it is started here.
 
 The application may have died since the last check. So it is checked before the answer, and what is down is
 started. A service that is frozen while started, was only declared to run, or may have to end is only checked.

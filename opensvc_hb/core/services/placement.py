@@ -1,4 +1,4 @@
-"""Should a running service move to another node? The one place that begins such a move by itself.
+"""Decides whether a running service moves to another node. The one place that begins such a move by itself.
 
 Each planner looks at one reason, and may return a `Move`. The first move that can be made counts, so two
 reasons never pull a service in two directions. A move is an ordinary switch of the service's group: the other

@@ -1,4 +1,4 @@
-"""Which services may start here soon? A worker reads their files and probes their addresses now.
+"""Has a worker read the files and probe the addresses of the services that may start here soon.
 
 It takes 0.6 s to find out whether another host has an address. So the network is asked in advance: near the
 end of a peer's timeout, and while a living peer stops a service that would start here. A start uses the

@@ -1,4 +1,4 @@
-"""How does a group move, and which moves do relations ask for? Together, apart, or to a follower's node."""
+"""Moves a group, and begins the moves that relations ask for: together, apart, or to a follower's node."""
 
 from __future__ import annotations
 

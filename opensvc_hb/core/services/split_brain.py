@@ -1,4 +1,4 @@
-"""Two nodes run the same service: which one keeps it, and what happens on the other?
+"""Decides which of two nodes that run the same service keeps it, and what happens on the other.
 
 The order is total and computed alike on both sides from what each announces: an instance
 whose resources are not up yields whatever its epoch, then the higher epoch stays, then the

@@ -1,4 +1,4 @@
-"""Several nodes could start a service: which one goes first?
+"""Decides which node goes first if several could start a service.
 
 The node to which it was switched, or else the best one (`ranking`) that is heard and can start it; after an
 outage, see `interrupted_run`. A node whose own check has found an error comes last. The others wait for the

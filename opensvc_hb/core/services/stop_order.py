@@ -1,4 +1,4 @@
-"""In which order do a parent and its `children` stop?
+"""Orders the stops of a parent and its `children`.
 
 A parent whose stop waits for its children is STOPPING already, so no child starts elsewhere against it. A
 stop that protects data never waits.

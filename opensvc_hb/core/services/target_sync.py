@@ -1,4 +1,4 @@
-"""How does this node learn a service's newest target, and how does it obey the target?
+"""Learns a service's newest target, and obeys it.
 
 The target travels with the instance's entry in every table. The decision table (rows D1 to D11) obeys it by
 freezes: `off` is FROZEN_STOP on all nodes, `held` is FROZEN_STOP or FROZEN_START. So all rules for frozen

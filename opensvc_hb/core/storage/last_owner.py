@@ -1,4 +1,4 @@
-"""Both nodes have lost power, and only n1 is back. May n1 start from a replica that DRBD cannot vouch for?
+"""Decides whether n1 may start from a replica that DRBD cannot vouch for, if only n1 is back from a blackout.
 
 It may if n2 has not written alone. n2 can get that permission in two ways, and each leaves a trace:
 

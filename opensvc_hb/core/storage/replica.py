@@ -1,4 +1,4 @@
-"""Which replica of a disk is up to date? Each node has one, and only one may be written to.
+"""Follows which replica of a disk is up to date. Each node has one, and only one may be written to.
 
 If the copies lose their connection, writes stop until it is proven that nobody can start from the other copy
 (`write_permit`): its node has marked it as old, or runs nothing and cannot, because it is off, has left, or

@@ -1,4 +1,4 @@
-"""Who has the reserved disks of a service? A node that loses them stops the service.
+"""Follows who has the reserved disks of a service. A node that loses them stops the service.
 
 A node that starts a service takes its disks from the previous one, whose writes the disk then refuses.
 `daemon/watchers/reservation_watch.py` reports that, and the service ends here at once.

@@ -1,4 +1,4 @@
-"""Has another host taken an instance's reserved disks? All changes of `DiskLoss`. Pure."""
+"""Records that another host has taken an instance's reserved disks. All changes of `DiskLoss`. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is known of an instance's resources? All changes of `InstanceHealth`. Pure."""
+"""Records what is known of an instance's resources. All changes of `InstanceHealth`. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What permits or delays the next start of an instance? All changes of `NextStart`. Pure."""
+"""Records what permits or delays the next start of an instance. All changes of `NextStart`. Pure."""
 
 from __future__ import annotations
 

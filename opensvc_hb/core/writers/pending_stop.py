@@ -1,4 +1,4 @@
-"""Which stop is due for an instance, and which state follows it? All changes of `PendingStop`. Pure."""
+"""Records the due stop of an instance, and the state after it. All changes of `PendingStop`. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What may the page of `hbmgr web` order? Nothing that can lose data, or run a service twice. Pure.
+"""Limits the orders of `hbmgr web` to those that cannot lose data, or run a service twice. Pure.
 
 The page names a button, and the daemon writes the request for it. So no `force`, and no other verb, can reach
 the core, even if somebody has taken the page's process over.

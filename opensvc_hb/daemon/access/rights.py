@@ -1,4 +1,4 @@
-"""Who may read this daemon's status, and who may give it commands?
+"""Decides who may read this daemon's status, and who may give it commands.
 
 Root may do both. `hb.conf` names a group for each: `control_group` reads, `control_admin_group` reads and
 acts. The user of `hbmgr web` may read, if that user exists. With `--buttons` that program keeps a further

@@ -1,4 +1,4 @@
-"""What would become of the services if something broke now? Told by `hbmgr check`, in plain words.
+"""Tells in plain words what would become of the services if something broke now, for `hbmgr check`.
 
 The failures, and the words for what follows, are those of docs/1-plan/safety.md
 (`core/reporting/failure_outcomes.py`); the tests compare what is told here with what a simulated pair does.

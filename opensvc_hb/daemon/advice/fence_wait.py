@@ -1,4 +1,4 @@
-"""How long does a node wait before it powers a silent node off, why, and how is that shortened?
+"""Explains how long a node waits before it powers a silent node off, and how that is shortened.
 
 Pure. Called by the control thread for `hbmgr status`, and by `hbmgr check`.
 """

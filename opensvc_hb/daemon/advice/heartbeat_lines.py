@@ -1,4 +1,4 @@
-"""What stands below [hb#N] about this node's lease, its peers and its links? Pure.
+"""Words the lines below [hb#N] about this node's lease, its peers and its links. Pure.
 
 The drivers put an unusual state before these lines, and `control/documents` adds the verdict after them.
 """

@@ -1,4 +1,4 @@
-"""On which nodes may a service run, or have resources up? An agent asks before it acts. Pure."""
+"""Lists the nodes on which a service may run, or has resources up. An agent asks before it acts. Pure."""
 
 from __future__ import annotations
 

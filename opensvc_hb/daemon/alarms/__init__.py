@@ -1,4 +1,4 @@
-"""What should an operator look at? A file for each subject, and the order in which they are told.
+"""The alarms for an operator: a file for each subject, and the order in which they are told.
 
 Each alarm names a cause and says what to do. Its level, traits and words are in `node/finding/catalog`.
 CONTRIBUTING.md says where a new one belongs.

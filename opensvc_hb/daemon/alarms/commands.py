@@ -1,4 +1,4 @@
-"""Which command should an operator type for a service in trouble? One for each rule that raises an alarm.
+"""Names the command for a service in trouble, for each rule that raises an alarm.
 
 Nobody is told to confirm a node dead that may be alive: the command is shown with its condition, and is
 omitted if there is any sign that the node is alive.

@@ -1,4 +1,4 @@
-"""What is wrong with the copies of a service's data? The node that runs the service reports it. Pure."""
+"""Reports what is wrong with the copies of a service's data, on the node that runs the service. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which services run here, but accept none of their waiting clients?"""
+"""Reports the services that run here, but accept none of their waiting clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is missing on this node, and where might a takeover fail although every node is alive?"""
+"""Reports what is missing on this node, and where a takeover might fail although every node is alive."""
 
 from __future__ import annotations
 

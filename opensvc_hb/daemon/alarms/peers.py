@@ -1,4 +1,4 @@
-"""Which other node is silent, deaf, not understood, different, or there twice?"""
+"""Reports another node that is silent, deaf, not understood, different, or there twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which replicated disks are unusable here, block writes, or were written to on both nodes?
+"""Reports the replicated disks that are unusable here, block writes, or were written to on both nodes.
 
 If both replicas have changed, an operator must discard one. `hbmgr replica split-brain` prints the commands,
 beginning with those that save the data of the discarded replica; none is ever run automatically.

@@ -1,4 +1,4 @@
-"""Would the other node take over what this one has? Does it have the service's file, and the same version?
+"""Reports another node that lacks a service's file, or has another version of it.
 
 The nodes exchange a digest and the modification time of each file: the time shows whose changes a copy would
 overwrite. A node of release 0.1.0 sends no digest, and causes no alarm.

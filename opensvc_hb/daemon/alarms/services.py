@@ -1,4 +1,4 @@
-"""Which services need somebody: failed, slow, frozen for a reason, down though started, or without a file?"""
+"""Reports services that are failed, slow, frozen for a reason, down though started, or without a file."""
 
 from __future__ import annotations
 

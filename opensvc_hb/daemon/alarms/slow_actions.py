@@ -1,4 +1,4 @@
-"""Which program does a slow start or stop wait for, and how can it be ended?
+"""Names the program for which a slow start or stop waits, and how it can be ended.
 
 The worker's name says whose action it runs. It waits for its child, or for a process that it has told to end.
 An action whose program is ended treats that as a failure, and continues with the next resource.

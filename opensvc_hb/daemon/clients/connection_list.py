@@ -1,4 +1,4 @@
-"""Which connections does a node report to its peers, and in which form?
+"""Chooses and encodes the connections that a node reports to its peers.
 
 The document has a text for each address of a service: the connections as sorted binary records, in base64.
 Pure.

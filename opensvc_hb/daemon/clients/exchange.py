@@ -1,4 +1,4 @@
-"""How does the next node know a service's clients? Each node sends its list, and keeps those of its peers.
+"""Sends this node's list of clients and keeps those of its peers, so that the next node knows them.
 
 The list is a document that the heartbeats carry (`links/wire/documents`). The core learns nothing of this,
 and no start or stop waits for it. On a node that runs no service with an address, only events wake the

@@ -1,4 +1,4 @@
-"""When does this node tickle the clients that a service had on another node?
+"""Tickles the clients that a service had on another node.
 
 As soon as a client could connect again: when its port has a listener, or else when the start has finished.
 A list that arrives after the start is used at once.

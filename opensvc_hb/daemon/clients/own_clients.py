@@ -1,4 +1,4 @@
-"""Which clients of this node's services must the next node tell?
+"""Lists the clients of this node's services that the next node must tell.
 
 While a service is active here, the list follows the kernel. From the beginning of its stop, the list only
 grows: if the cable is out, a socket may vanish without a word to its client.

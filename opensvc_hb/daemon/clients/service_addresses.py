@@ -1,4 +1,4 @@
-"""On which nodes are the services' addresses in use, by the states of their services?
+"""Derives from the services' states on which nodes their addresses are in use.
 
 The addresses are those of the services' holdings, so the answer is the same with each kind of agent.
 """

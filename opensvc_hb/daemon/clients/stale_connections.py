@@ -1,4 +1,4 @@
-"""Which connections did a service leave on this node, and which of them have their clients replaced?
+"""Follows the connections that a service has left on this node, and those that clients have replaced.
 
 A server that keeps running, such as that of NFS, keeps its sockets when the address moves. Its client may
 connect to the next node from the same port. If the service then returns, the old socket takes the client's

@@ -1,1 +1,1 @@
-"""Which configuration is in force? Read from the files, checked, joined with the services, and read again."""
+"""The configuration in force: read from the files, checked, joined with the services, and read again."""

@@ -1,4 +1,4 @@
-"""Where are the daemon's files if an OpenSVC agent is installed? In directories of their own.
+"""Puts the daemon's files into directories of their own if an OpenSVC agent is installed.
 
 `apt purge opensvc` removes /etc/opensvc, /var/lib/opensvc and /var/log/opensvc with our key, nodes and
 states. So a daemon that finds an installed agent first moves its files to `etc/opensvc-hb` and its likes, and

@@ -1,4 +1,4 @@
-"""Could a new daemon start from the cluster's files as they are now? Changed files are not put in force.
+"""Checks that a new daemon could start from the cluster's present files. Changed files are not put in force.
 
 The files are read at intervals: inotify misses a replaced folder, a link's target, and files that hb.conf
 names. The configuration in force is examined too: see `self_check`.

@@ -1,4 +1,4 @@
-"""What do the files in `etc/opensvc/hb` say together? Read and checked, every error at once.
+"""Reads and checks the files in `etc/opensvc/hb` together, and reports every error at once.
 
 Invalid settings, and settings that this machine cannot support, are refused before anything starts.
 

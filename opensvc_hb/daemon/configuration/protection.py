@@ -1,4 +1,4 @@
-"""What protection would a changed configuration take away?
+"""Finds the protection that a changed configuration would take away.
 
 A truncated or old file may be valid and contain less: no disk, so no lease; no `takeover = ask`. So a reload
 that loses protection reports it, and needs `hbmgr reload --force`.

@@ -1,4 +1,4 @@
-"""Which network links led to and from nodes that were removed from the cluster?
+"""Remembers the network links to and from nodes that were removed from the cluster.
 
 A removed node may boot with its old files. If it heard nobody, it would fence the others and start their
 services. So these links stay in use: the removed node hears who runs the services, and we report that node.

@@ -1,4 +1,4 @@
-"""Which services are still managed although their files are missing or wrong at the moment?
+"""Keeps managing the services whose files are missing or wrong at the moment.
 
 A file is edited or moved while its service runs. Until a valid file is back, the daemon keeps the state,
 freeze and nodes that it knew; only a new start waits. A stopped service is forgotten if its file has been

@@ -1,4 +1,4 @@
-"""What is wrong with a configuration that a daemon accepts? Sources of findings for it and `hbmgr check`.
+"""Finds what is wrong with a configuration that a daemon accepts, for that daemon and `hbmgr check`.
 
 The daemon reports each fault as an advisory warning, because the cluster still works; it leaves advice out,
 except for an unprotected disk, which becomes a note of the status.

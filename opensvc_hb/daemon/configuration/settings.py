@@ -1,4 +1,4 @@
-"""What does hb.conf say? Policies and the daemon's own settings, every error at once.
+"""Reads the policies and the daemon's own settings from hb.conf, and reports every error at once.
 
 `hb.conf`, then `conf.d/*.conf` in name order; later files replace earlier values. An unknown section or
 keyword is an error. Without any file the defaults apply.

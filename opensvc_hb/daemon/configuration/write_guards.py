@@ -1,4 +1,4 @@
-"""Do the cluster's settings keep a paused node from writing to a shared disk after a takeover?
+"""Checks that the cluster's settings keep a paused node from writing to a shared disk after a takeover.
 
 A woken program writes within milliseconds, so the guardian is no such protection. Neither is the watchdog of
 a virtual machine, which may pause with it.

@@ -1,4 +1,4 @@
-"""How do commands reach the daemon, without ever holding it up?
+"""Carries commands to the daemon, without ever holding it up.
 
 A UNIX stream socket; one JSON object per line, each with its `version`:
 

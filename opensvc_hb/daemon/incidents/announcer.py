@@ -1,4 +1,4 @@
-"""Which node sends the cluster's message? The first one that is ready, and can.
+"""Chooses the node that sends the cluster's message: the first one that is ready, and can.
 
 Each node tells its peers of the last message, and whether it is about to send. A node that fails steps back
 for a while, so that another one tries. Nodes that do not hear each other each send. Pure.

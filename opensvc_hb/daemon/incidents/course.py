@@ -1,4 +1,4 @@
-"""Is a message due? It is if the situation has differed for long enough from the cluster's last message.
+"""Makes a message due if the situation has differed for long enough from the cluster's last message.
 
 No finished message waits in a queue. The facts wait, and each attempt words them again, so a late message is
 still true. The wall clock only selects the outages of the journals. Pure.

@@ -1,4 +1,4 @@
-"""What could a message tell? Lasting causes, past events, and the outages that nobody planned. Pure."""
+"""Collects what a message could tell: lasting causes, past events, and unplanned outages. Pure."""
 
 from __future__ import annotations
 

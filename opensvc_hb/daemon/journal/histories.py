@@ -1,4 +1,4 @@
-"""Where did the services run, and why did they move? Read from the journals that this node has."""
+"""Reads where the services ran, and why they moved, from the journals that this node has."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Was this node reset by its guardian? Asked once, when the first daemon of a boot starts.
+"""Tells whether this node was reset by its guardian. Asked once, when the first daemon of a boot starts.
 
 Before a reset the guardian gives notice (`guardian/notice`) in its own log, and to the daemon, which journals
 it. If either file ends with such a notice, the reset came.

@@ -1,4 +1,4 @@
-"""Since when does each service run on this node, and where did it come from?
+"""Tells since when each service runs on this node, and where it came from.
 
 Each entry of this boot is read once, so the time of a status does not depend on the journal's size.
 Runs in: the thread of `daemon/journal_exchange`; any thread may read `by_service`.

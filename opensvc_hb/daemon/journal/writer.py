@@ -1,4 +1,4 @@
-"""Why did this service move? The event journal answers without any log being read.
+"""Writes the event journal, which explains each move without any log being read.
 
 Each `Journal` effect of the core becomes one line of JSON in `var/log/opensvc/hb.journal`:
 

@@ -1,4 +1,4 @@
-"""Which findings have begun, and which have ended? Each counts once, after two checks in a row.
+"""Follows which findings have begun, and which have ended. Each counts once, after two checks in a row.
 
 Pure. Called by the observer.
 """

@@ -1,4 +1,4 @@
-"""What does Prometheus see of this node? The status, as text in its exposition format.
+"""Renders this node's status for Prometheus, in its exposition format.
 
 Pure: the document of `hbmgr status --format json` in, text out. `hbmgr metrics` prints it, and the observer
 thread keeps it in a file for node_exporter, which serves that also when the daemon has died: then

@@ -1,4 +1,4 @@
-"""How does the next daemon know which findings were notified? It must send their ends, and not repeat them.
+"""Tells the next daemon which findings were notified. It must send their ends, and not repeat them.
 
 One file always has the open findings, and survives a power cut. Another exists only between a clean end and
 the next start. Without that one an event may have been lost, so each lasting finding is sent again.

@@ -1,4 +1,4 @@
-"""Which findings does this node notify, after how long, and when is a missing finding really over?
+"""Chooses which findings this node notifies, after how long, and when a missing one is really over.
 
 This only filters the verdict's list. Pure.
 """

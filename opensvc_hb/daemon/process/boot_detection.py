@@ -1,4 +1,4 @@
-"""Has the node booted, or does it shut down?
+"""Tells whether the node has booted, or shuts down.
 
 - The kernel's boot ID and the start time of process 1 distinguish a boot from a restart, in a PID namespace
   as well.

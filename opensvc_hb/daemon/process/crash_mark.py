@@ -1,4 +1,4 @@
-"""Has the previous daemon crashed? A daemon leaves a mark while it runs, and removes it at a clean exit."""
+"""Detects a crashed daemon. A daemon leaves a mark while it runs, and removes it at a clean exit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where do the daemon's log lines go?
+"""Directs the daemon's log lines.
 
 To journald with fields (`notifications/entry_log`) if it reads our stderr, else to stderr as `HH:MM:SS LEVEL
 name: text`. If the reader of a pipe is slow, lines are dropped after `LOG_WRITE_TIMEOUT_S` and counted,

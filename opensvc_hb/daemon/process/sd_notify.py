@@ -1,4 +1,4 @@
-"""How does systemd know that the daemon is ready, well, or about to end?
+"""Tells systemd that the daemon is ready, well, or about to end.
 
 The protocol of sd_notify(3): `NAME=value` lines in a datagram to the socket in NOTIFY_SOCKET. Without that
 variable nothing happens. The variables are removed from the environment, so that no child can use them.

@@ -1,1 +1,1 @@
-"""What must a daemon still know after it was killed, or its node lost power? States, epochs, promises."""
+"""The states, epochs and promises that a daemon must still know after a kill or a power cut."""

@@ -1,4 +1,4 @@
-"""Where do states go while the disk below /var cannot be written? Into a file in /run.
+"""Keeps the states in a file in /run while the disk below /var cannot be written.
 
 So stops and starts do not depend on that disk. After a restart of the daemon the spare is as good as the
 store. A power cut deletes it: so nothing is announced that an older record in the store would not cover

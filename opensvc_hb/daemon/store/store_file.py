@@ -1,4 +1,4 @@
-"""What must a daemon still know after it was killed, or its node lost power?
+"""Stores what a daemon must still know after it was killed, or its node lost power.
 
 The `Stored` record of the core, in a preallocated file of two copies. Each write replaces the older copy and
 ends with fdatasync. So a full disk stops no takeover, and a power cut during a write leaves the other copy.

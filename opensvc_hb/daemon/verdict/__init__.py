@@ -1,1 +1,1 @@
-"""Would a power cut be survived? The findings of all nodes, and the one verdict that each output shows."""
+"""The findings of all nodes, and the one verdict on whether a power cut would be survived."""

@@ -1,4 +1,4 @@
-"""Which findings come from one interface without a link? They get facts that say so. Pure."""
+"""Marks the findings that come from one interface without a link, by facts. Pure."""
 
 from __future__ import annotations
 

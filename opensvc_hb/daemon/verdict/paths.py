@@ -1,4 +1,4 @@
-"""What does a person call the links of a finding? A network, the witness, or the heartbeat disk. Pure."""
+"""Names the links of a finding for people: a network, the witness, or the heartbeat disk. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Would a service survive the death of its node? It would if another node is ready.
+"""Tells whether a service would survive the death of its node. It would if another node is ready.
 
 A node is ready only with three pieces of evidence: its rules would start the service, it has checked what the
 start needs, and it does not differ from the running node. Without one of them the answer is unknown. Pure.

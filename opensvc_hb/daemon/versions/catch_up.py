@@ -1,4 +1,4 @@
-"""When does a peer get the service files that it has missed (`node/unsent_files`)? As soon as it is heard.
+"""Sends a peer the service files that it has missed (`node/unsent_files`), as soon as it is heard.
 
 Nothing is written to a node that runs the service, or over a newer file: the alarm about different files
 leaves those cases to an operator. A restored node sends nothing.

@@ -1,4 +1,4 @@
-"""When are the data of a service that runs here copied? At their interval, and when a spare node returns.
+"""Copies the data of a service that runs here at their interval, and when a spare node returns.
 
 Runs in: its own thread; each service's copy in a process (`agent/sync/frequent`), so none waits for another.
 """

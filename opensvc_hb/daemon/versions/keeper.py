@@ -1,4 +1,4 @@
-"""Which version of a service's file is kept as proven (`node/proven_files`), and for how long?
+"""Chooses the version of a service's file that is kept as proven (`node/proven_files`), and for how long.
 
 A usable file is proven while a node runs the service with the same version. The copy ends when operators
 stop the service on all nodes, because they may then move its data. Runs in: its own thread.

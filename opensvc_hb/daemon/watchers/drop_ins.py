@@ -1,4 +1,4 @@
-"""Has somebody removed our drop-in from a service's unit, as `systemctl revert` does?
+"""Notices that somebody has removed our drop-in from a service's unit, as `systemctl revert` does.
 
 The services are then read again, which writes the drop-in. They are also read after a change of /etc/fstab or
 of a mount unit, which may need a new drop-in.

@@ -1,4 +1,4 @@
-"""When is a service checked after a sign of a failure, and when are its main processes looked up?
+"""Schedules a service's checks after a sign of a failure, and the search for its main processes.
 
 Pure. Called by the thread `failures`.
 """

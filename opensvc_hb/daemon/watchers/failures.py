@@ -1,4 +1,4 @@
-"""Has a monitored service just lost a main process or a disk, or had an error of a file system?
+"""Notices that a monitored service has lost a main process, or had an error of a file system.
 
 The kernel reports that. Such a sign decides nothing: it only has the ordinary check run at once. The periodic
 check finds what has no sign.

@@ -1,4 +1,4 @@
-"""Do clients wait in vain for a service that runs here?
+"""Notices clients that wait in vain for a service that runs here.
 
 The kernel answers (`linux/hangs/finder`), so the agent does not matter. It has no event for a queue, so this
 polls. Each stall is an alarm. A hang is also recorded for the service's status, which knows what the file

@@ -1,4 +1,4 @@
-"""Which services have just lost an address, or have one on an interface that has lost or got its link?
+"""Notices that a service has lost an address, or that its interface has lost or got its link.
 
 The peers must learn at once on which node clients can reach these services, or a switch would choose a node
 without a cable. The kernel reports each change. Polling would miss a link that returns only briefly, and a

@@ -1,4 +1,4 @@
-"""Could this node take a service over now? Checked all the time, because nobody would notice otherwise.
+"""Checks all the time that this node could take a service over, because nobody would notice otherwise.
 
 The states are stored regularly although nothing has changed, and the folders for programs' files are checked.
 The core tells the other node of problems, and of the hardware addresses from which this node answers.

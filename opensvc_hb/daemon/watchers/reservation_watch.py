@@ -1,4 +1,4 @@
-"""Are the reserved disks of running services still this node's, and replicated disks whole?
+"""Watches that the reserved disks of running services are still this node's, and replicated disks whole.
 
 A process (`agent/disk_watch`) checks that while services with such disks run here, or stay away because
 another node has their disks. The core stops a service whose disks were taken. An unknown result is only an

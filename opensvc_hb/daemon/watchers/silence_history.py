@@ -1,4 +1,4 @@
-"""How long were other nodes, and the shared disk, silent at worst, in each hour of a month?
+"""Records the longest silence of each other node and of the shared disk, in each hour of a month.
 
 `hbmgr check` compares the timeout with that. For a node it is the longest time between two beats on any path,
 beyond the usual pause; restarts, lost nodes and sleeping machines do not count. For the disk it is the time

@@ -1,4 +1,4 @@
-"""Does this node have a mount, an address or a device of a service that is stopped here?
+"""Notices a mount, an address or a device on this node of a service that is stopped here.
 
 The kernel answers, so neither the agent nor the cause matters. Its lists are read at each poll. The probe of
 a device needs a process, so it runs only after I/O on the device, while the device is in use, and once a

@@ -1,4 +1,4 @@
-"""Does systemd answer? Without it, no service with a unit can start or stop on this node.
+"""Checks that systemd answers. Without it, no service with a unit can start or stop on this node.
 
 Runs in: a thread of its own.
 """

@@ -1,4 +1,4 @@
-"""Does a service write to the node's own disks, even if it has each file open only for a moment?
+"""Notices a service's writes to the node's own disks, even if each file is open only for a moment.
 
 The writes are noted in `linux/tracking/recent_writes`, and the next comparison warns of them. A writer that
 has ended before its event is read cannot be assigned to a service. Runs in: its own thread.

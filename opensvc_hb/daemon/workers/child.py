@@ -1,4 +1,4 @@
-"""How is a child process talked to in lines, and restarted when it ends? Runs in: a worker of its own."""
+"""Talks to a child process in lines, and restarts it when it ends. Runs in: a worker of its own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who does the rare jobs of the event loop, which must neither wait nor start a thread?
+"""Does the rare jobs of the event loop, which must neither wait nor start a thread.
 
 A job may take long, and must not delay another one, such as the power-off of a node. So each job gets a
 thread. If the node cannot create one, the worker does the job itself.

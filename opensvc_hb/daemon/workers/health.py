@@ -1,4 +1,4 @@
-"""When does a worker count as failing, or as late? Pure."""
+"""Decides when a worker counts as failing, or as late. Pure."""
 
 from __future__ import annotations
 

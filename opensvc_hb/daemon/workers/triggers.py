@@ -1,4 +1,4 @@
-"""What ends a worker's wait before its time? A call from another thread, or also news from the kernel."""
+"""Ends a worker's wait before its time, at a call from another thread, or also at news from the kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which data would a node's first write to a disk damage? A boot may change the names of devices.
+"""Finds the data that a node's first write to a disk would damage. A boot may change the names of devices.
 
 The slot's blocks may be written if they hold a slot of our cluster or of OpenHA, and the other node's blocks
 hold nothing foreign. They may also be written on a disk that is empty, or has only other clusters' slots.

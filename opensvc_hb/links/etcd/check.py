@@ -1,4 +1,4 @@
-"""Could the nodes use etcd as their witness? `hbmgr check` tests every URL before a takeover needs it.
+"""Tests every URL of the witness for `hbmgr check`, before a takeover needs it.
 
 The check writes nothing: does each URL answer, do all belong to one etcd, has each node written its slot
 there, is there room for another year, and would the vote die with one of the nodes?

@@ -1,4 +1,4 @@
-"""Is this the same etcd that a link used before? The answer survives reopening the link.
+"""Checks that a link reaches the same etcd as before, also after the link is reopened.
 
 An etcd may be installed again, restored from a copy, or replaced, while the other node still uses the old
 one. If another etcd answers than before:

@@ -1,4 +1,4 @@
-"""When should the kernel drop datagrams? After many that were not our heartbeats.
+"""Has the kernel drop datagrams after many that were not our heartbeats.
 
 For a quarter of a timeout, similar datagrams are then dropped unread. Foreign datagrams that matter (another
 key, the C program) are dropped only if they were reported recently, so that no alarm and no sign of life is

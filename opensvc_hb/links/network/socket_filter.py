@@ -1,4 +1,4 @@
-"""Which datagrams need not even wake us? A kernel filter (classic BPF) drops them on arrival.
+"""Builds a kernel filter (classic BPF) that drops datagrams on arrival, so that they do not wake us.
 
 The filter is attached only during a flood. Otherwise every datagram is read, counted and reported by reason,
 since a stray datagram is a hint: of a wrong line, another version, another cluster on the same port.

@@ -1,4 +1,4 @@
-"""Does another machine use this node's name? Its own lines are listened to while this node is silent.
+"""Listens on this node's own lines while it is silent, to find another machine that uses its name.
 
 On a multicast line the evidence is a beat with our key and name that this daemon did not send; in our slot it
 is any change. A unicast line leads to the other node, so nothing of it arrives here. Old content of a slot

@@ -1,4 +1,4 @@
-"""Which thread, carrier and codec does a line of the monitor file get?
+"""Chooses the thread, carrier and codec for a line of the monitor file.
 
 Three formats (`Protocol`) and two kinds of link make six pairs of sender and listener; only this module looks
 at the protocol. If a disk's slots are too close for a native slot after the OpenHA packet, `both` sends only

@@ -1,4 +1,4 @@
-"""Which peers does a heartbeat list, if it has no room for all that its node hears?
+"""Chooses the peers that a heartbeat lists, if it has no room for all that its node hears.
 
 With many nodes, long names and several links, a datagram has room for only some peers; the others are listed
 in the next beat. In every release, a peer that is not listed takes that as "no news". Peers with news come

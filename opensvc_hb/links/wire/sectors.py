@@ -1,4 +1,4 @@
-"""Which sectors of a disk does a slot touch, and are they its own?
+"""Finds the sectors of a disk that a slot touches, and checks that they are its own.
 
 With sectors of 4,096 bytes direct I/O transfers more than a slot. Two nodes that write one sector would undo
 each other's beats, so slots must not share one. Offsets 0 and 16 do not, nor do 0 and 10 with sectors of 512

@@ -1,4 +1,4 @@
-"""How is the program of a container engine called? One client for docker, and one for podman.
+"""Calls the program of a container engine. One client for docker, and one for podman.
 
 A method that ends in `_command` only returns the words, for a caller that logs them, shows them, or runs them
 on another node. Docker's containers are managed through its socket instead (`docker_engine`).

@@ -1,4 +1,4 @@
-"""Which containers does a command line of docker, podman or compose start?
+"""Finds the containers that a command line of docker, podman or compose starts.
 
 The options are parsed as the program parses them. So a name in another option, or among the arguments of the
 container's own program, does not count. No file is read: `unit_project` asks compose for its project.

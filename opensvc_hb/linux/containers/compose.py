@@ -1,4 +1,4 @@
-"""What is a compose project? Compose itself is asked, with the options that the project's user gives it.
+"""Asks compose itself about a project, with the options that the project's user gives it.
 
 Nothing here changes a container. Runs in: the process of an action or a query; `hbmgr add`.
 Source: `docker compose --help`, the Compose Specification.

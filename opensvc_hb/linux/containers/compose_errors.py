@@ -1,4 +1,4 @@
-"""What may be said of compose's output? It quotes `.env` and the compose file, with their passwords. Pure.
+"""Filters compose's output, which quotes `.env` and the compose file with their passwords. Pure.
 
 If compose refuses the files, nobody knows which of their words are secret. So none of its text is passed on:
 only a cause from our own list, a file's name and a line's number. After compose has read the files, their

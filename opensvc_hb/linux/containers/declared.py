@@ -1,4 +1,4 @@
-"""The containers that a service declares by name or by compose project: how are they, and how are they ended?
+"""Queries and ends the containers that a service declares by name or by compose project.
 
 The engine is asked each time, so a container that was replaced is found. If the engine is gone, or fails
 during a stop, its files tell whose containers still run.

@@ -1,4 +1,4 @@
-"""Is somebody deploying a compose project right now? The process table shows each call of compose.
+"""Detects a running deployment of a compose project. The process table shows each call of compose.
 
 The answer only makes the resource monitor wait. Runs in: the process of an action or a query.
 """

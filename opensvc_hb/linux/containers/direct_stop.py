@@ -1,4 +1,4 @@
-"""How are containers ended by signals, if their docker daemon has failed, or a lease expires?
+"""Ends containers by signals if their docker daemon has failed, or a lease expires.
 
 The daemon needs seconds to clear up after dozens of containers, and answers nobody meanwhile. Their mounts go
 with their processes, so an unmount need not wait for it. The daemon's files tell whose containers they are.

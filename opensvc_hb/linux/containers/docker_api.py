@@ -1,4 +1,4 @@
-"""How is a docker daemon queried? By HTTP on its socket, each request with a time limit.
+"""Queries a docker daemon by HTTP on its socket, each request with a time limit.
 
 Three failures differ: if nobody listens, the daemon is down; after a timeout, any container may be running;
 after a refusal, nothing may be concluded.

@@ -1,4 +1,4 @@
-"""What does a docker daemon run, and how is it told to start or stop something?
+"""Lists what a docker daemon runs, and has it start or stop something.
 
 Every request has a time limit; all requests of one `query` share one deadline. Source: Docker Engine API.
 """

@@ -1,4 +1,4 @@
-"""Which networks does a docker daemon have, and how is one made again? Source: Docker Engine API."""
+"""Lists the networks of a docker daemon, and makes one again. Source: Docker Engine API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which containers do the node's docker and podman have, by their files? No engine is asked.
+"""Lists the containers of the node's docker and podman by their files. No engine is asked.
 
 The files count only if they name each container that the kernel runs.
 Runs in: the process of an action or a query; a child of the guardian.

@@ -1,4 +1,4 @@
-"""What does the name of an image mean? Pure."""
+"""Interprets the name of an image. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How does an image get to another engine? One program saves it, and another one loads what that prints."""
+"""Carries an image to another engine. One program saves it, and another one loads what that prints."""
 
 from __future__ import annotations
 

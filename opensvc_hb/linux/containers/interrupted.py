@@ -1,4 +1,4 @@
-"""Which containers ran when docker ended? Docker does not start all of them again.
+"""Finds the containers that ran when docker ended. Docker does not start all of them again.
 
 One without a restart policy then looks like one that has finished its work. And a dockerd that finds the
 containers of a dead one stops them, and records that as a person's stop, so `unless-stopped` keeps them down

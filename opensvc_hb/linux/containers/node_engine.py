@@ -1,4 +1,4 @@
-"""What does the node's own docker consist of: which units, which directories, which running containers?
+"""Lists the units, directories and running containers of the node's own docker.
 
 No daemon is asked, so the answers also hold while docker is down or hangs. Changes nothing.
 Runs in: any process; the guardian calls only `running_container_ids`, which reads names in /run.

@@ -1,4 +1,4 @@
-"""How does a Quadlet unit start after it was killed?
+"""Lets a Quadlet unit start after it was killed.
 
 The kill also ends podman's monitor process, and podman's next removal of that container fails once. The
 unit's `podman run --replace` would be that removal. Runs in: the process of an action.

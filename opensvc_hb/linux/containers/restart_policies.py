@@ -1,4 +1,4 @@
-"""Which restart policy did a container have before the cluster removed it? The cluster restarts it instead.
+"""Records the restart policy that the cluster has removed from a container, and obeys in its place.
 
 The engine forgets a removed policy, and a container outlives a boot, so each has a file with its name. If the
 file is lost, a failed container is restarted only with its whole resource.

@@ -1,4 +1,4 @@
-"""What does a compose project consist of? The description that each node keeps of it.
+"""Defines the description that each node keeps of a compose project.
 
 A spare node cannot read files that are on the service's disk, and a prune removes networks and containers.
 So the running node describes the project (`stack_survey`), and each node keeps that in a file. A description

@@ -1,4 +1,4 @@
-"""Which networks must exist before a stack starts, and what keeps this node from making them?
+"""Finds the networks that a stack needs before its start, and what keeps this node from making them.
 
 Compose does not create an external network, and a prune removes it. And docker gives a network without a
 subnet the next free range, which another stack may need. So each start first makes these networks for all

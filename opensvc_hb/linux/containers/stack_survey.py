@@ -1,4 +1,4 @@
-"""How is a compose project described? `compose config` gives what a start needs, the engine what it has made.
+"""Describes a compose project: `compose config` gives what a start needs, the engine what it has made.
 
 An earlier description fills the gaps, such as the volumes of a container that somebody has removed.
 Changes nothing. Runs in: the process of an action or a query; `hbmgr add`. The functions raise ActionError.

@@ -1,4 +1,4 @@
-"""Which compose projects of a node belong together? Those that share a network, a volume or a directory.
+"""Finds the compose projects of a node that share a network, a volume or a directory.
 
 One list of the engine's containers answers for all projects. A kept description speaks for a project that
 does not run here. Changes nothing. Runs in: the process of a query; `hbmgr add` and `remove`.

@@ -1,4 +1,4 @@
-"""Would docker refuse a start on this node, for a port that is taken or for an option of its daemon?"""
+"""Predicts that docker would refuse a start, for a port that is taken or for an option of its daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which containers does a data directory of docker have, and what does each need of its node?
+"""Lists the containers in a data directory of docker, and what each needs of its node.
 
 Only these files tell that before the engine starts. They also tell whether a person has stopped a container,
 which docker's socket does not. Changes nothing.

@@ -1,4 +1,4 @@
-"""Which compose project does a unit's command mean? Compose is asked, and systemd runs it as for that unit.
+"""Finds the compose project of a unit's command. Compose is asked, and systemd runs it as for that unit.
 
 Where compose would fall back to something else, the project is unknown: without a file in its directory it
 takes that of a parent directory, which may be the node's own. The answer is kept until the unit starts again

@@ -1,4 +1,4 @@
-"""What are a service's processes doing? Only /proc is read.
+"""Tells what a service's processes are doing. Only /proc is read.
 
 Source: proc_pid_stat(5).
 """

@@ -1,4 +1,4 @@
-"""When did the check of an application last pass, and how has it failed since?
+"""Records when the check of an application last passed, and how it has failed since.
 
 Each status is a new process, so this is kept in files. Without them, a failure counts as the first one.
 """

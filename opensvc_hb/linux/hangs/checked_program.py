@@ -1,4 +1,4 @@
-"""The check of an application fails, and its program runs: is that a reason to restart it?
+"""Decides whether to restart an application whose check fails while its program runs.
 
 The kernel has no event for progress, so this watches the processes for a moment. A healthy application
 costs nothing here. Runs in: a worker of the daemon's runner, or a command that restarts a resource.

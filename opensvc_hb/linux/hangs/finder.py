@@ -1,4 +1,4 @@
-"""Which ports of the services have clients that nobody accepts?
+"""Finds the services' ports with clients that nobody accepts.
 
 A poll costs more only as the suspicion grows. It lists the listeners. If a queue has not shrunk since the
 last poll, it lists that port's connections. If none of those was accepted, it searches for the processes.

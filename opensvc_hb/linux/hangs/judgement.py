@@ -1,4 +1,4 @@
-"""What is a program doing that does not answer: does it serve others, is it busy, or does it hang?
+"""Judges a program that does not answer: it serves others, is busy, or hangs.
 
 The one judgement for a port that accepts no client (`port_history`), and for a failing check
 (`checked_program`). Pure.

@@ -1,4 +1,4 @@
-"""Which other network namespaces have a process? Each container has its own list of sockets.
+"""Lists the other network namespaces that have a process. Each container has its own list of sockets.
 
 No namespace is kept open, because that would keep its interfaces alive.
 """

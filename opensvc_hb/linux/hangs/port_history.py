@@ -1,4 +1,4 @@
-"""Does a port accept its clients, and if not, does its server hang?
+"""Follows whether a port accepts its clients, and if not, whether its server hangs.
 
 Time is counted in polls, so a node that was paused does not find that all its servers have stalled.
 Pure. Called by `finder`.

@@ -1,4 +1,4 @@
-"""Which servers of a service hang? The daemon writes that at each poll, and the service's status reads it.
+"""Records hung servers. The daemon writes that at each poll, and the service's status reads it.
 
 A record expires, so a daemon that no longer polls causes no restart.
 """

@@ -1,4 +1,4 @@
-"""How does another daemon run something for a service: a unit of systemd's, a container, a virtual machine?
+"""Drives what another daemon runs for a service: a unit of systemd's, a container, a virtual machine.
 
 Queries, orders and the search for processes differ by daemon (`ExternallyManaged`); the answers are
 interpreted in the same way for all.

@@ -1,4 +1,4 @@
-"""Which files does a virtual machine of libvirt's need, next to its definition, and which is its process?
+"""Finds the process of a virtual machine of libvirt's, and the files that it needs besides its definition.
 
 Its disks; the boot entries of UEFI, and the keys of its TPM. It may not boot without the entries, and cannot
 open an encrypted disk without the keys. If these two are missing, libvirt makes new ones, and says nothing:

@@ -1,4 +1,4 @@
-"""Is anything left of a login by su, sudo or runuser? logind keeps a session while it has a process.
+"""Finds what is left of a login by su, sudo or runuser. logind keeps a session while it has a process.
 
 Changes nothing. Runs in: the process of an action or a query. Source: pam_systemd(8), loginctl(1).
 """

@@ -1,4 +1,4 @@
-"""Is the node's package manager at work?
+"""Tells whether the node's package manager is at work.
 
 A program that it has stopped may be half installed, and must not be started. dpkg and rpm lock a file for as
 long as they change anything. The lock is asked for, never taken: neither would wait for us.

@@ -1,4 +1,4 @@
-"""Which package has installed an application, and what else belongs to it? dpkg or rpm is asked.
+"""Asks dpkg or rpm for the package of an application, and for what else belongs to that package.
 
 Changes nothing. Source: dpkg-query(1), rpm(8).
 """

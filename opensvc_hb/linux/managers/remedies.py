@@ -1,4 +1,4 @@
-"""Which command installs a missing package on this node's distribution? The one table of their names.
+"""Names the command that installs a missing package on this distribution, from the one table of names.
 
 Callers name a package as Debian 13 does. The other names were read in the distributions' documents; no test
 asks their repositories. Runs in: any thread. Source: os-release(5).

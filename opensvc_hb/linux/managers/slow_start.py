@@ -1,4 +1,4 @@
-"""When did an action last find a unit still starting, within the unit's own time limit?
+"""Records when an action last found a unit still starting, within the unit's own time limit.
 
 That wait is systemd's to end, so the runner counts the action's time limit from that moment.
 Runs in: the process of a start; the runner.

@@ -1,4 +1,4 @@
-"""A unit of systemd's: what do its states mean, and how is it stopped without a deadlock?
+"""Interprets the states of a unit of systemd's, and stops it without a deadlock.
 
 As root, `systemctl` needs no D-Bus daemon. A query is repeated if systemd has just re-executed itself (seen
 with 252 and 257).

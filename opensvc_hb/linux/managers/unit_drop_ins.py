@@ -1,4 +1,4 @@
-"""How is a service's unit kept from being started outside the cluster? By a drop-in file.
+"""Keeps a service's unit from being started outside the cluster, by a drop-in file.
 
 The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
 service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us.

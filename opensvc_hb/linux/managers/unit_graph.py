@@ -1,4 +1,4 @@
-"""Which units does a service's unit pull in, and which of them are the node's own? systemd is asked.
+"""Asks systemd which units a service's unit pulls in, and which of them are the node's own.
 
 A unit that the boot starts anyway is the node's own. So are container engines, the daemons of storage
 clients, systemd's own units, and mounts. Every other unit that a service's unit pulls in belongs to that

@@ -1,4 +1,4 @@
-"""Which processes does a unit of systemd's have, and may it start on this node?
+"""Finds the processes of a unit of systemd's, and tells whether it may start on this node.
 
 A unit that systemd calls inactive may have processes left. So the processes of its control group are asked
 for, and never systemd, which may be gone.

@@ -1,4 +1,4 @@
-"""Is our daemon part of an ordering cycle of systemd units at boot?
+"""Detects an ordering cycle of systemd units at boot that includes our daemon.
 
 systemd then drops one unit of the cycle, perhaps the daemon, and says so only in its journal. Lines that
 somebody has added to other units can cause a cycle. Runs in: the process of a command.

@@ -1,4 +1,4 @@
-"""How is a path written into a unit file, so that systemd reads the same path? Pure."""
+"""Quotes a path for a unit file, so that systemd reads the same path. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What does a unit run, and how? systemd is asked, because only it knows what the unit's files mean.
+"""Asks systemd what a unit runs, and how, because only systemd knows what the unit's files mean.
 
 `systemctl show` has all settings, but it joins the words of a command with blanks. `busctl` gives the words,
 and needs the D-Bus daemon. Without that daemon the words are a guess, which may only warn.

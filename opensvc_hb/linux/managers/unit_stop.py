@@ -1,4 +1,4 @@
-"""Has a unit's own stop succeeded? If the unit has untracked work, nothing else shows that this work ended.
+"""Tells whether a unit's own stop has succeeded: nothing else shows that its untracked work has ended.
 
 systemd runs `ExecStop=` once. A second stop finds the unit inactive and does nothing, so it proves nothing. A
 failure is therefore recorded until the unit has started again, or an operator has ordered another stop.

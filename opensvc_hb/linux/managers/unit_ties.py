@@ -1,4 +1,4 @@
-"""Which dependencies tie a service's units to units of the node, or of another service?
+"""Finds the dependencies that tie a service's units to units of the node, or of another service.
 
 systemd passes a stop on to the units that require the stopped one. And a unit that the node pulls in runs on
 each node. Each such tie is reported with the line that settles it.

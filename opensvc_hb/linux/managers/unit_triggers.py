@@ -1,4 +1,4 @@
-"""Which socket and path units start a service's unit on each node, and which commands make them move with it?
+"""Finds the socket and path units that start a service's unit, and the commands that move them with it.
 
 A package enables them for the boot. If the service's unit wants them instead, they belong to the service
 (`unit_graph`). Changes nothing. Source: systemctl(1).

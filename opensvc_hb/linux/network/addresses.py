@@ -1,4 +1,4 @@
-"""Which addresses does this node have, on which interfaces, and which of them were added for a service?
+"""Lists this node's addresses with their interfaces, and those that were added for a service.
 
 The kernel lists the addresses. Each resource writes a record in the runtime directory before it adds one, so
 that a crash loses none: a name, or the service's file, may mean another address by now.

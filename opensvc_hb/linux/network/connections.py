@@ -1,4 +1,4 @@
-"""Which TCP connections end in a socket of this node, and can they have changed?
+"""Lists the TCP connections that end in a socket of this node, and tells whether they can have changed.
 
 A listing makes the kernel walk a large table, even if the table is empty. Its counters are much cheaper.
 

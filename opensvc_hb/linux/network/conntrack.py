@@ -1,4 +1,4 @@
-"""Which TCP connections does the packet filter pass on to another address or port (DNAT)?
+"""Lists the TCP connections that the packet filter passes on to another address or port (DNAT).
 
 A container's published port has no socket on the node: only the kernel's connection tracking knows its
 clients. If the node tracks no connection, nothing is asked, so that no kernel module is loaded.

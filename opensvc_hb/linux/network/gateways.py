@@ -1,4 +1,4 @@
-"""Which gateways does this node reach through an interface? Only the kernel's main table is read.
+"""Lists the gateways that this node reaches through an interface. Only the kernel's main table is read.
 
 Source: proc_net(5).
 """

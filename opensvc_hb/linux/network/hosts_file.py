@@ -1,4 +1,4 @@
-"""Which names does a hosts file give to other machines? No name server is asked. Source: hosts(5)."""
+"""Reads the names that a hosts file gives to other machines. No name server is asked. Source: hosts(5)."""
 
 from __future__ import annotations
 

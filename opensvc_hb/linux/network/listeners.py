@@ -1,4 +1,4 @@
-"""Which TCP and UDP ports wait for clients, and which of them exclude each other? Only /proc is read.
+"""Lists the listening TCP and UDP ports, and tells which of them exclude each other. Only /proc is read.
 
 Source: proc_net(5); ip(7) and ipv6(7) for the rules of bind.
 """

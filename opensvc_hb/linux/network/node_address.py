@@ -1,4 +1,4 @@
-"""Is this the node's own address, which somebody configured for a service by mistake?
+"""Detects the node's own address, which somebody has configured for a service by mistake.
 
 A stop would take the node off the network. An address that a service took is known by its record, and by its
 label (DEV:N, which the OpenSVC agents also give).

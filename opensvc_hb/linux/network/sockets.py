@@ -1,4 +1,4 @@
-"""Which TCP sockets does a network namespace have? The kernel lists them, and aborts one on request.
+"""Has the kernel list the TCP sockets of a network namespace, or abort one.
 
 A list of listeners is cheap. For any other state the kernel walks its whole table of connections.
 

@@ -1,4 +1,4 @@
-"""Does an interface reach other machines? VLANs, bonds and bridges are followed down to the real ports.
+"""Tells whether an interface reaches other machines, following VLANs, bonds and bridges to the real ports.
 
 A bridge with guests keeps its own link without a cable, and so does each interface above that bridge.
 Source: the kernel's /sys/class/net.

@@ -1,4 +1,4 @@
-"""How are answers from other programs read? Always with a limit on their size and on the total time.
+"""Reads the answers of other programs, always with a limit on their size and on the total time.
 
 A sender that trickles times out as soon as a silent one, and an endless answer costs no more memory than any
 other. Runs in: any thread.

@@ -1,4 +1,4 @@
-"""Where does a service live? In a control group of its own, which outlives the daemon's.
+"""Gives a service a control group of its own, which outlives the daemon's.
 
 systemd may end, or limit, a whole control group. So the action runner moves once, long before anything is
 urgent, into a scope that systemd leaves to it. Below that a worker makes a group for each service, and is in

@@ -1,4 +1,4 @@
-"""How is a program of ours started as a child process?"""
+"""Starts a program of ours as a child process."""
 
 from __future__ import annotations
 

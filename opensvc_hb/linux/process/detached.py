@@ -1,4 +1,4 @@
-"""How does an action leave a small process behind that is not part of its service?
+"""Lets an action leave a small process behind that is not part of its service.
 
 Such a process outlives its action by seconds and holds nothing. So that it is not killed with the service,
 its environment has the tags of a stop action, and of a service that cannot exist.

@@ -1,4 +1,4 @@
-"""How does a process stay one release while an upgrade replaces its files?
+"""Keeps a process at one release while an upgrade replaces its files.
 
 Until the daemon is restarted, a late import would mix a new module with the old ones, and fail. So a process
 reads the files of such modules at its start, and later imports use those. To import them all at once would

@@ -1,4 +1,4 @@
-"""How does one program answer many questions? It ends each answer with a mark, and waits for more input.
+"""Lets one program answer many questions. It ends each answer with a mark, and waits for more input.
 
 Each answer has the limits of `Program.run`. Runs in: one thread at a time.
 """

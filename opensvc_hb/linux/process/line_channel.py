@@ -1,4 +1,4 @@
-"""How do two of our processes exchange lines without ever blocking each other?
+"""Lets two of our processes exchange lines without ever blocking each other.
 
 `Channel` is one end of the socket between them. The content of the lines is up to its users; most are JSON.
 """

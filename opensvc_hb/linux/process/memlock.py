@@ -1,4 +1,4 @@
-"""How does a process keep its memory, without taking more than it uses?
+"""Locks a process's memory, without taking more than it uses.
 
 `mlockall(MCL_CURRENT)` fills the free ends of heaps with zeros, and copies each page that forked processes
 share. So only what is there is locked, and what comes later as it is touched; but first every file that is

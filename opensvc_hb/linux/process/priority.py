@@ -1,4 +1,4 @@
-"""How does a daemon keep its time on a machine that swaps and is overloaded?
+"""Keeps a daemon on time on a machine that swaps and is overloaded.
 
 Late heartbeats look like a dead node. So threads that send, read or decide run with real-time priority, the
 process's memory is locked, and the OOM killer takes others first. Each of these may be refused (no root, a

@@ -1,4 +1,4 @@
-"""How is another program run? By `Program.run`, or by `start_detached` if it must outlive the caller.
+"""Runs another program: by `Program.run`, or by `start_detached` if it must outlive the caller.
 
 `Program.run` limits the time and the output. If a limit is exceeded or the caller is interrupted, it kills
 the program with its descendants. No shell is involved. Runs in: any thread.

@@ -1,4 +1,4 @@
-"""How is a command repeated until it succeeds, while its action goes on? By a process of its own.
+"""Repeats a command in a process of its own until it succeeds, while its action goes on.
 
 That process inherits the action's tags, so the guardian ends it with the service. It holds a lock while it
 lives. The command's output is dropped, because it may quote a token: only the kind of failure is recorded.

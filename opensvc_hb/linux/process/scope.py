@@ -1,4 +1,4 @@
-"""How does a process leave the daemon's control group? Into a transient scope of systemd's.
+"""Moves a process from the daemon's control group into a transient scope of systemd's.
 
 What a start brings up, and the guardian, outlive the daemon; systemd may end, or limit, a whole control
 group. Runs in: the action runner (`cgroups`), a worker of it; the guardian thread of the daemon.

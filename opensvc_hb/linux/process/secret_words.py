@@ -1,4 +1,4 @@
-"""Which words of another program's output may be passwords? Pure.
+"""Finds the words of another program's output that may be passwords. Pure.
 
 A program quotes what it cannot read. Our findings reach readers who may not read that file: other nodes, the
 web page, `notify`. So such output passes one of these functions first, and before it is shortened.

@@ -1,4 +1,4 @@
-"""Which processes are there, and how is this very one signalled?
+"""Lists the processes, and signals exactly the one that is meant.
 
 A number is used again when its process has ended. So a process is its number *and* its start time, and a
 signal goes through a pidfd, taken before both are compared. Runs in: any thread.

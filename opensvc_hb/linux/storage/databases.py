@@ -1,4 +1,4 @@
-"""Which files belong to a database, and how is a SQLite file copied while a program writes to it?"""
+"""Finds the files of a database, and copies a SQLite file while a program writes to it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What does the device mapper say of a multipath device: which paths have failed, and does it queue?
+"""Asks the device mapper which paths of a multipath device have failed, and whether it queues.
 
 sysfs shows neither. The kernel is asked directly: each status asks, and `dmsetup` need not be installed.
 

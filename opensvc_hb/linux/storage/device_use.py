@@ -1,4 +1,4 @@
-"""Has this node released the device of a file system? The kernel answers, whoever has used the device.
+"""Asks the kernel whether this node has released the device of a file system, whoever has used it.
 
 An open with O_EXCL fails while the file system is alive: in any mount namespace, after a lazy unmount, or
 through a mapped file. That open does not show a program that writes to the bare device; its descriptors do.

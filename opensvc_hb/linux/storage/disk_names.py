@@ -1,4 +1,4 @@
-"""Which disks of this node carry a given name, such as UUID=... or LABEL=...?
+"""Finds the disks of this node that carry a given name, such as UUID=... or LABEL=...
 
 A snapshot or clone has all names of its original. Udev's link leads to only one of them, but udev records
 every device that claimed the link. If udev knows the name, no disk is read: one of them may hang.

@@ -1,4 +1,4 @@
-"""What is a block device: of which kind, with which lasting ID, on which layers, by which paths?
+"""Describes a block device: its kind, its lasting ID, its layers and its paths.
 
 A name such as /dev/sdb or /dev/mapper/mpatha may mean another disk on another node, or after a boot. So every
 place that needs to know a disk asks here. The answers come from sysfs and the device mapper. No request goes

@@ -1,4 +1,4 @@
-"""What does the kernel say of a disk that DRBD replicates?
+"""Asks the kernel about a disk that DRBD replicates.
 
 `drbdsetup events2 --now` has the same words for DRBD 8.4 and 9, and answers while writes wait; neither is
 true of its other commands, or of /proc/drbd.

@@ -1,4 +1,4 @@
-"""What do the kernel's files say of DRBD's devices? They answer while a disk hangs, and need no program.
+"""Reads the kernel's files about DRBD's devices. They answer while a disk hangs, and need no program.
 
 DRBD 8.4 has a line for each device in /proc/drbd. DRBD 9 has such a line for each peer of a device, and only
 in debugfs. If debugfs cannot be read, no device is known to be secondary or suspended.

@@ -1,4 +1,4 @@
-"""Has a file system just had an error? The kernel's fanotify reports that for ext4, from Linux 5.16 on.
+"""Reports an error of a file system as it happens: by the kernel's fanotify, for ext4, from Linux 5.16 on.
 
 A mark holds nothing open, and ends with the unmount. Source: fanotify(7).
 """

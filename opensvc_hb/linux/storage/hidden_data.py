@@ -1,4 +1,4 @@
-"""Which processes use data below a mount point while the service's file system is not mounted?
+"""Finds the processes that use data below a mount point while the service's file system is not mounted.
 
 An old copy of the data may lie there, from before the cluster. A database started on the standby node finds
 that copy, and after a takeover would keep using it, hidden under the mount. Such processes are found by their

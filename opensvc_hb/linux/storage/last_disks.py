@@ -1,4 +1,4 @@
-"""On which disk did a file system of a service last run, and is a device of this node known to be another?
+"""Records the disk on which a service's file system last ran, and detects a device that is another disk.
 
 Each node keeps what the running node has described, so the answer outlasts that node and a boot. A wrong
 refusal is an outage, so a device is refused only by facts: without a record, every device passes.

@@ -1,4 +1,4 @@
-"""What does LVM report of a volume group: does it exist, which tags has it, is it active, on which disks?
+"""Asks LVM whether a volume group exists and is active, and for its tags and disks.
 
 Answers come from LVM's JSON reports, with settings of our own, since lvm.conf changes their format. If LVM
 gives no report, `disks.active_volumes` still shows the active volumes.

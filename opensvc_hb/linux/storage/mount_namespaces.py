@@ -1,4 +1,4 @@
-"""Which other mount namespaces exist on this node, and what have they mounted? Only /proc is read."""
+"""Lists the other mount namespaces of this node, and their mounts. Only /proc is read."""
 
 from __future__ import annotations
 

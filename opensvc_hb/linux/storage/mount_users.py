@@ -1,4 +1,4 @@
-"""Which processes keep a mount busy, and how are they ended before an unmount?
+"""Finds the processes that keep a mount busy, and ends them before an unmount.
 
 A process holds a mount by its working directory, its root, its program, an open or a mapped file. Whether
 that is on *this* mount is told by the kernel's mount id: a bind mount of `/` has the device number of

@@ -1,4 +1,4 @@
-"""How does a stop end while multipath queues the requests of its disk? They are made to fail.
+"""Makes the requests that multipath queues fail, so that the stop of their disk can end.
 
 Queued data are then lost as in a power cut; nothing that the disk has confirmed is. The queue stays off until
 a path is back, because each probe of the disk would hang meanwhile. A file in `run/opensvc` remembers that.

@@ -1,4 +1,4 @@
-"""What does the system mount by itself: at boot, on first access, or because a unit needs it?
+"""Lists what the system mounts by itself: at boot, on first access, or because a unit needs it.
 
 By a line of /etc/fstab, or a unit of type mount or automount. Each node would mount a service's disk so,
 whichever of them has the service. `noauto` is no protection, because `RequiresMountsFor=` overrides it.

@@ -1,4 +1,4 @@
-"""Can a folder's file system be written now? Asked without writing there.
+"""Tells whether a folder's file system can be written now, without writing there.
 
 Runs in: any thread; a file system that hangs holds it up.
 """

@@ -1,4 +1,4 @@
-"""Which process has just written which file? The kernel's fanotify reports that for whole file systems.
+"""Reports which process has just written which file, by the kernel's fanotify for whole file systems.
 
 An event names its directory by a handle. So it holds nothing open, and delays neither the writer nor an
 unmount. This needs Linux 5.9. Source: fanotify(7), open_by_handle_at(2).

@@ -1,4 +1,4 @@
-"""May a process come from a start script that somebody else has run, such as OpenHA before a migration?
+"""Recognises a process from a start script that somebody else has run, such as OpenHA before a migration.
 
 Such a process has no tag. Nothing shows that the script's stop would leave it, so no warning may say that.
 """

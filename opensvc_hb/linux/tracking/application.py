@@ -1,4 +1,4 @@
-"""What does a service declare of one application? The record, and the syntax of its keywords.
+"""Defines what a service declares of one application: the record, and the syntax of its keywords.
 
 It reads no file and asks no manager.
 """

@@ -1,4 +1,4 @@
-"""How are the units and containers of an application permitted, protected and stopped?
+"""Permits, protects and stops the units and containers of an application.
 
 `declared_holdings` finds them. Other work is only reported (`undeclared_work`).
 Runs in: the process of an action or a query. A method that asks a manager raises ActionError without answer.

@@ -1,4 +1,4 @@
-"""What would keep a service's file systems, volume groups and units busy during a stop? Changes nothing.
+"""Finds what would keep a service's file systems, volume groups and units busy in a stop. Changes nothing.
 
 A stop itself releases processes, NFS exports and nested mounts, so they are no obstacles.
 """

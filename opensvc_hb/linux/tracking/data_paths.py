@@ -1,4 +1,4 @@
-"""Where on this node's own disks do an application's processes and containers keep data?
+"""Finds where an application's processes and containers keep data on this node's own disks.
 
 The kernel tells the files that a process has open for writing, and the mounts of a container. Each volume and
 each writable mount is data, wherever the container has it. A process's logs and temporary files are no data,

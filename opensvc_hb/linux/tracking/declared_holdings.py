@@ -1,4 +1,4 @@
-"""What belongs to an application besides its own processes? Only what is declared, looked up at each need.
+"""Looks up what is declared to belong to an application besides its own processes, at each need.
 
 That is: the containers that the keyword `containers` lists; the units that the application's unit pulls in
 (`managers/unit_graph`); the containers that an `ExecStart` of those units names (`containers/commands`); and

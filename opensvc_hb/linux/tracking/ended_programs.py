@@ -1,4 +1,4 @@
-"""An application is down after its start: can it still come up, or has its program ended?
+"""Tells whether an application that is down after its start can still come up, or has ended.
 
 Only a program that runs is worth its `ready_timeout`. If a manager does not answer, the program may run.
 Runs in: the process of an action or a query.

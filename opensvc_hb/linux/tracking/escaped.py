@@ -1,4 +1,4 @@
-"""Which processes descend from a unit, and have left its control group, as after `su` or `sudo`?
+"""Finds the descendants of a unit that have left its control group, as after `su` or `sudo`.
 
 Our drop-in gives each unit a timer slack of its own, which all descendants inherit (see `process_tags`).
 A process of a real login, by ssh or cron, never counts: its user could set any number. Two units may have the

@@ -1,4 +1,4 @@
-"""Which files of a directory can the nodes compare, and which differ between any two hosts?
+"""Lists the files of a directory that the nodes can compare, and those that differ between any two hosts.
 
 Changes nothing.
 """

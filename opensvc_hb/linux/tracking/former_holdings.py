@@ -1,4 +1,4 @@
-"""What has a unit, or an installed agent's service, declared since its start? A deployment may change that.
+"""Records what a unit or an installed agent's service has declared since its start: deployments change it.
 
 An object that was declared earlier may still run, so it stays the service's until the next stop. The record
 only adds to the current declarations: if it is lost, nothing else changes. Runs in: the process of an action.

@@ -1,4 +1,4 @@
-"""Does a script or a command hand work to another manager? Only patterns can tell, so the result only warns.
+"""Guesses by patterns whether a script or a command hands work to another manager. The result only warns.
 
 Nothing is stopped or changed because of a pattern. Logins have none, because the kernel shows their
 processes (`escaped`). Source: sh(1), as far as simple commands go.

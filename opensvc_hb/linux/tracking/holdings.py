@@ -1,4 +1,4 @@
-"""Does this node still hold something of a service, other than processes?
+"""Finds what this node still holds of a service, other than processes.
 
 Answers come from /proc, /sys, udev's names and the kernel's list of addresses, never from a file system or a
 device that could hang, and no program is run. If a source cannot be read, the object counts as held: a

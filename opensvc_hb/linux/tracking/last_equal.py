@@ -1,4 +1,4 @@
-"""Which node has changed a file or an image since both had the same one?
+"""Tells which node has changed a file or an image since both had the same one.
 
 Each node keeps a record for each peer. A record names only versions that both nodes have had. So an outdated
 record causes a question, and never the loss of a version that only one node has written.

@@ -1,4 +1,4 @@
-"""How is a site's program started? In the directory /, inheriting only what it is explicitly given.
+"""Starts a site's program in the directory /, inheriting only what it is explicitly given.
 
 It stays in our session, process group and control group, and has our limits and default signal handling. Runs
 in: any thread.

@@ -1,4 +1,4 @@
-"""Which processes stand for a running service, and has somebody ordered the end of one?
+"""Finds the processes that stand for a running service, and tells whether somebody has ordered one's end.
 
 The answers only choose when the service is checked. Runs in: the daemon's thread `failures`.
 """

@@ -1,4 +1,4 @@
-"""Which of systemd's units could touch a service's disk on a spare node, and which condition blocks each?
+"""Finds the units that could touch a service's disk on a spare node, and the condition that blocks each.
 
 A unit's own drop-in does not help: systemd starts what a unit requires before it tests the unit's conditions.
 For the same reason a blocked mount would still have its disk checked, so that check is blocked too.

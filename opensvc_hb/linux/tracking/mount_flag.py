@@ -1,4 +1,4 @@
-"""Which node has a service's disks for maintenance?
+"""Records which node has a service's disks for maintenance.
 
 `hbmgr mount` writes its name into the flag by which the service is frozen (`agent/support/frozen`).
 """

@@ -1,4 +1,4 @@
-"""Which data have the name of the node in their path? On another node the application looks for other paths.
+"""Finds the data with the node's name in their path. On another node the application looks for other paths.
 
 The name may be there by chance, so the result may only warn, or be asked. Changes nothing.
 """

@@ -1,4 +1,4 @@
-"""Which undeclared work has the last comparison found for a service? Until the next one, it counts as unseen.
+"""Records the undeclared work that the last comparison has found. Until the next one, it counts as unseen.
 
 The record is kept under the name of the service, and under that of each of its units, because the start
 script of an installed agent knows only its unit. Runs in: any process, also the guardian.

@@ -1,4 +1,4 @@
-"""What becomes of a path that docker's containers use outside a service's disk? One rule decides.
+"""Decides by one rule what becomes of a path that docker's containers use outside a service's disk.
 
 A path that is written moves. A path that is read is compared by content, and moves only if it is too large
 for that. If a path cannot move, its place has the reason. The system's own files never move.

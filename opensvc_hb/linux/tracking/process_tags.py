@@ -1,4 +1,4 @@
-"""Which service does a process belong to, given that anybody can start one that looks like a service's?
+"""Finds the service of a process, although anybody can start one that looks like a service's.
 
 An action tags the environment of the programs that it starts (`ownership`), with a random token for each
 start, so that another user cannot forge the tags.

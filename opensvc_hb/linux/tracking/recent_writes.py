@@ -1,4 +1,4 @@
-"""Which files on the node's own disks has a service written?
+"""Records the files that a service has written on the node's own disks.
 
 The daemon notes them (`daemon/watchers/writes`), and `agent/service/local_data` reads them. The record is a
 sample: the last few files of the last directories. It may change often, so it is in /run; a copy of it

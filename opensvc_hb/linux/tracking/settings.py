@@ -1,4 +1,4 @@
-"""Where are the settings of an application, and which paths and accounts do they name?
+"""Finds the settings of an application, and the paths and accounts that they name.
 
 No file format is known here, so each answer is a guess: it may warn, or be proposed. Changes nothing.
 """

@@ -1,4 +1,4 @@
-"""Was a service's disk mounted here while another node had the service?
+"""Detects a service's disk that was mounted here while another node had the service.
 
 Such a mount is stale: this node's cache has blocks that the other node has changed since. A start on it
 damages the data, and so does an unmount, which writes those blocks. Only a reset drops them unwritten.

@@ -1,4 +1,4 @@
-"""Was this service started here, during this boot of the node, and not stopped since?
+"""Records that a service was started here, during this boot of the node, and not stopped since.
 
 Some services cannot tell whether they are up: their launchers have no check. For those, and only for those,
 the last complete start or stop decides. The flag is a file in `run/opensvc` that names the boot in which it

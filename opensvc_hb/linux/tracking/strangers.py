@@ -1,4 +1,4 @@
-"""Which processes work for a service, or on its data, and belong to no service by declaration?
+"""Finds the processes that work for a service, or on its data, and belong to no service by declaration.
 
 Such a stranger descends from one of the service's units, uses one of its file systems, or listens on one of
 its addresses. A process that only reads, as a backup does, is none.

@@ -1,4 +1,4 @@
-"""Which work may an application hand to another manager (systemd, docker ...) without a declaration?
+"""Finds the work that an application may hand to another manager (systemd, docker ...) undeclared.
 
 The answer comes from patterns (`hand_offs`), so nothing is stopped because of it. It causes warnings, and it
 tells the guardian what it cannot see. Runs in: the process of an action or a query.

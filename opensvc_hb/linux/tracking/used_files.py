@@ -1,4 +1,4 @@
-"""Which files does an application use besides its settings? Those that the settings name, and mapped ones.
+"""Finds the files that an application uses besides its settings: those that they name, and mapped ones.
 
 No file format is known, so each answer is a guess that fails no start. Files that each node makes for itself
 are left out, because `hbmgr sync` would otherwise replace them. Changes nothing.

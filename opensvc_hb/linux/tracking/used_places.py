@@ -1,4 +1,4 @@
-"""Which places on the node's own disks did a service use while it ran here?
+"""Records the places on the node's own disks that a service used while it ran here.
 
 Open files and volumes show only while the service runs, so `agent/service/local_data` records them.
 The record survives a boot.

@@ -1,4 +1,4 @@
-"""Which finding is only the consequence of another one? IDs, subjects and facts decide. Pure."""
+"""Finds the findings that are only consequences of others. IDs, subjects and facts decide. Pure."""
 
 from __future__ import annotations
 

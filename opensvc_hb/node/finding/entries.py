@@ -1,4 +1,4 @@
-"""What does a screen show of the findings? One entry for each cause, and the worst first. Pure."""
+"""Folds the findings into a screen's entries: one for each cause, and the worst first. Pure."""
 
 from __future__ import annotations
 

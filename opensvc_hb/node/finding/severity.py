@@ -1,4 +1,4 @@
-"""How much does a finding matter?"""
+"""Defines how much a finding matters."""
 
 import enum
 

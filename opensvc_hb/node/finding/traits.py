@@ -1,4 +1,4 @@
-"""How does the cluster treat a finding? The record of each ID answers these questions."""
+"""Defines how the cluster treats a finding. The record of each ID answers these questions."""
 
 import enum
 from typing import NamedTuple

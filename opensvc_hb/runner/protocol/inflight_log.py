@@ -1,4 +1,4 @@
-"""Which worker has begun which request? A log that outlives its writers.
+"""Records which worker has begun which request, in a log that outlives its writers.
 
 A worker logs a request before it acts on it, and logs a successful start. If the runner dies, the log tells
 the daemon which processes to end before the next action on the service, and which starts the next runner only

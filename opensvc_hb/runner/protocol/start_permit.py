@@ -1,4 +1,4 @@
-"""Until when may waiting actions begin? The daemon writes that to a shared page after each turn.
+"""Tells until when waiting actions may begin. The daemon writes that to a shared page after each turn.
 
 An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
 `core/model/start_permit` defines what the page means.

@@ -1,4 +1,4 @@
-"""How did an action end? Judged from how its worker ended, and what that reported."""
+"""Judges how an action has ended, from how its worker ended and what that reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Is a worker in the same state after an action as before? Only then does it take another.
+"""Checks that a worker is in the same state after an action as before. Only then does it take another.
 
 A driver is any code, and may change whatever a process has. What can be put back is; a worker that cannot be
 made what it was ends: that costs the next action a fork.

@@ -1,4 +1,4 @@
-"""What does a node's clock show? CLOCK_BOOTTIME of one boot, as a function of the world's true time.
+"""Simulates a node's clock: CLOCK_BOOTTIME of one boot, as a function of the world's true time.
 
 Each node's clock has its own origin and rate. A core only ever sees the seconds of its own clock; only the
 world knows what is simultaneous.

@@ -1,4 +1,4 @@
-"""May a node be booted after `confirm-dead`? The operator does what the command's answer says.
+"""Keeps a node off after `confirm-dead`, if the command's answer tells the operator to.
 
 If the answer warns that the node will not learn of the confirmation, the operator keeps the node off. That
 ends when the confirming node has written the confirmation, or has lost its power, or when all faults end.

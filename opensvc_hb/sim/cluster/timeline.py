@@ -1,4 +1,4 @@
-"""What happens next? The one queue of a simulated world, in the order of its true time.
+"""Holds the one queue of a simulated world, in the order of its true time.
 
 Knows nothing of nodes: it calls what it was given, when it is due. Two things due at the same
 moment happen in the order in which they were asked for, timers of daemons last, so that one

@@ -1,4 +1,4 @@
-"""Which rows may keep a service down once all faults are over? Only a few, and each asks for an operator.
+"""Lists the few rows that may keep a service down once all faults are over; each asks for an operator.
 
 A service that no node runs although all is well either waits for an operator, or shows a bug in the core.
 These are the rows that may make it wait, each with the reason why no node decides by itself, and with the

@@ -1,4 +1,4 @@
-"""The second half of a trial: once the faults are over, does every service run that is allowed to?
+"""The second half of a trial: once the faults are over, every service must run that is allowed to.
 
 Faults end, and all machines are powered on; in some trials one node first stays away for long. From then on
 no operator acts. Within a time limit every service that should run is up on exactly one node, or on each node

@@ -1,4 +1,4 @@
-"""Invariants of suspended machines: for how long may two instances run after a resume?
+"""Invariants of suspended machines: they limit how long two instances run after a resume.
 
 While n1 is suspended, n2 takes over, as it must; the frozen services on n1 do no harm. Once n1 has resumed
 and both run a service, n1 has `STOP_WITHIN_S` to read n2's poison pill and to stop. After n1's next beat its

@@ -1,4 +1,4 @@
-"""Invariants of shared disks: which writes of a node arrive after another node has started the service?
+"""Invariants of shared disks: they judge the writes that arrive after another node has started the service.
 
 From that start on, the first node's cache is stale. That node writes whenever it is awake, also if its
 processes are frozen or killed. After a pause it writes before its guardian or its daemon runs.

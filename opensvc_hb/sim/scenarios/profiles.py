@@ -1,4 +1,4 @@
-"""What goes wrong, and when? Cluster specs and schedules of faults, drawn from one seeded generator.
+"""Draws cluster specs and schedules of faults from one seeded generator.
 
 A schedule is complete before the run begins: bursts of faults with calm between them, so that faults meet in
 the middle of each other's consequences. Every profile stays within the lease's assumptions. Clusters without

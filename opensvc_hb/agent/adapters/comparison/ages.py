@@ -1,4 +1,4 @@
-"""Which node has the newer version of a compared file or image, and which versions are equal now?
+"""Tells which node has the newer version of a compared file or image, and which versions are equal.
 
 The answer only chooses a finding's advice. `hbmgr sync` decides again, with the records of both nodes.
 """

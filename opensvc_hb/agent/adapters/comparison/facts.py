@@ -1,4 +1,4 @@
-"""Which facts describe a service that runs here? Most follow from its holdings, whatever its agent is."""
+"""Lists the facts that describe a running service. Most follow from its holdings, whatever its agent is."""
 
 from __future__ import annotations
 

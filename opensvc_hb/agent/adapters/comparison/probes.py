@@ -1,4 +1,4 @@
-"""What value has one fact on this node: a file, an account, a package, an image?"""
+"""Reads the value of one fact on this node: a file, an account, a package, an image."""
 
 from __future__ import annotations
 

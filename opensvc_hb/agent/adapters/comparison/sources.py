@@ -1,4 +1,4 @@
-"""Which facts follow from a unit, from processes, and from the files of a directory?"""
+"""Derives facts from a unit, from processes, and from the files of a directory."""
 
 from __future__ import annotations
 

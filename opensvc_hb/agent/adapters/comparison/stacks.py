@@ -1,4 +1,4 @@
-"""What do the nodes compare of a compose project?
+"""Lists what the nodes compare of a compose project.
 
 Its description (`linux/containers/stack`) travels as one fact. A missing network is no difference, because a
 start makes it.

@@ -1,1 +1,1 @@
-"""hbmgr check and guard: is the configuration right, and would everything work that a takeover needs?"""
+"""hbmgr check and guard: check the configuration, and everything that a takeover needs."""

@@ -1,4 +1,4 @@
-"""Is the configuration valid? All errors are reported at once, each with file and line."""
+"""Checks the configuration. All errors are reported at once, each with file and line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Can a user other than root change the programs that run as root here, or read the passwords?
+"""Finds root's programs that another user can change, and passwords that another user can read.
 
 `hbmgr check` asks this for the files that the heartbeat itself runs and reads; the agent checks a service's
 own programs. Findings are only reported, never refused, because some sites want such permissions.

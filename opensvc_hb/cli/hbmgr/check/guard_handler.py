@@ -1,4 +1,4 @@
-"""If DRBD lost its other replica now, could the kernel ask our daemon? For `hbmgr guard test`.
+"""Tests whether the kernel could ask our daemon if DRBD lost its other replica. For `hbmgr guard test`.
 
 Only a failure uses that path, and under SELinux a program has fewer rights if the kernel starts it.
 So the kernel is asked to promote a scratch resource with the same handler, a disk in memory, and no address.

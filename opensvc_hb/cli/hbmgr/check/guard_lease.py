@@ -1,4 +1,4 @@
-"""Could this node claim the lease of the other one now? Its disk or etcd is asked; nothing is written.
+"""Tests whether this node could claim the other one's lease. Its disk or etcd is asked; nothing is written.
 
 Both slots are read past every cache. The daemon reports its last write. Without a daemon only obstacles are
 found that show before a write: a read-only disk, a full etcd, a user without the right.

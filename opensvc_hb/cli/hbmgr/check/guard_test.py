@@ -1,4 +1,4 @@
-"""`hbmgr guard test`: would everything that must prove a silent node dead answer, if it were asked now?
+"""`hbmgr guard test`: asks everything that must prove a silent node dead.
 
 Tests the guards in the order of a takeover, without touching a service: see `guards`. The daemon is asked
 what it has written and heard. If no daemon runs, the test fails, but the guards are still tested.

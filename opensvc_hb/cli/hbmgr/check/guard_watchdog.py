@@ -1,4 +1,4 @@
-"""Would the watchdog reset this node if it stalled? The device is not opened, because that would arm it."""
+"""Tests whether the watchdog would reset this node. The device is not opened, because that would arm it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which guards does this node have, in the order in which a takeover asks them, and would each answer now?
+"""Lists this node's guards in the order in which a takeover asks them, and tests each.
 
 A guard proves that a silent node is dead or can write nothing: the lease on a disk or in etcd, devices that
 power the node off, reserved disks; and the watchdog, for this node. DRBD learns of that proof through our

@@ -1,4 +1,4 @@
-"""What does a check print? The verdict, and then each cause once, with its label; errors come first. Pure."""
+"""Prints a check: the verdict, and then each cause once, with its label; errors come first. Pure."""
 
 from __future__ import annotations
 

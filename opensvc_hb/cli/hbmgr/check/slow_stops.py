@@ -1,4 +1,4 @@
-"""Which services stop so slowly that this node would be reset? Reported by `hbmgr check`.
+"""Finds the services that stop so slowly that this node would be reset. Reported by `hbmgr check`.
 
 If a launcher starts a program through systemd, docker or another daemon, the guardian can neither see nor
 kill that program. When the lease expires, only a stop that succeeds in time proves that the program has

@@ -1,4 +1,4 @@
-"""Does the timeout suit these machines? Reported by `hbmgr check`, from a month of beats.
+"""Judges the timeout by a month of heartbeats, for `hbmgr check`.
 
 A dead node's services are down for the whole timeout. But a live node that stalls for the whole timeout loses
 its services, so the timeout should be several times the longest silence.

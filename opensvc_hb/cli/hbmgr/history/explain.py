@@ -1,4 +1,4 @@
-"""`hbmgr events SVC --explain`: why is the service there, and how long was it away?
+"""`hbmgr events SVC --explain`: tells why the service is there, and how long it was away.
 
 Reads this node's event journal, its copies of the peers' journals, and the files that the operator names.
 """

@@ -1,4 +1,4 @@
-"""What is written to the event journal from now on? For `hbmgr events --follow`.
+"""Follows the event journal, for `hbmgr events --follow`.
 
 The kernel tells when the journal was written to. A file that is full is read to its end, then the new one.
 """

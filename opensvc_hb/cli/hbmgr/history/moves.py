@@ -1,4 +1,4 @@
-"""When did a service move to another node, and which of its outages were drills? From the event journal."""
+"""Reads a service's moves from the event journal, and which of its outages were drills."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is a service's current state, if it differs from the outcome of its last move? Pure.
+"""Words a service's current state, if it differs from the outcome of its last move. Pure.
 
 Without this, an operator who asks why a service is down would mistake an old move for the answer.
 """

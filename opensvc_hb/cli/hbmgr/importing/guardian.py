@@ -1,4 +1,4 @@
-"""How does the guardian let go of the services that OpenHA takes back?
+"""Makes the guardian let go of the services that OpenHA takes back.
 
 A frozen service stays guarded until the other node has heard of its freeze. If that node never hears our
 daemon, the guardian would stop the service a few seconds after the daemon's end.

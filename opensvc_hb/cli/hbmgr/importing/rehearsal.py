@@ -1,4 +1,4 @@
-"""What would make a migration fail after OpenHA has ended? It is found before, and nothing is changed.
+"""Finds in advance what would make a migration fail after OpenHA has ended. Changes nothing.
 
 `hbmgr migrate` and `hbmgr import --dry-run` both ask here.
 """

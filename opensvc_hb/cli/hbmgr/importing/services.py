@@ -1,4 +1,4 @@
-"""hbmgr import: what becomes of a service, and may it be taken over by this daemon now?
+"""hbmgr import: decides what becomes of a service, and whether this daemon may take it over now.
 
 A service that runs here must go on running: a script-driven service cannot be probed, so its state file
 decides whether it is *flagged* as started here. In doubt it counts as running, since a wrong "stopped" lets

@@ -1,4 +1,4 @@
-"""Where are the files of an OpenHA installation, and in which state does it say that services are?
+"""Finds the files of an OpenHA installation, and reads the states of its services.
 
 Reads a legacy tree (`/usr/local/cluster`: conf/, services/), an FHS tree (a root under which
 etc/openha and var/lib/openha lie), or what the EZ_* variables name. Writes nothing, and runs

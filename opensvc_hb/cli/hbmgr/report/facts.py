@@ -1,4 +1,4 @@
-"""What does a report tell? Where each service ran, why it was away, which path was silent, who acted.
+"""Collects a report's facts: where each service ran, why it was away, which path was silent, who acted.
 
 Pure: journals in, facts out. `core.reporting.history` knows what became of the services.
 """

@@ -1,4 +1,4 @@
-"""How does a report look? One page for any browser: no script, nothing from elsewhere, and names stay text.
+"""Renders a report as one page for any browser: no script, nothing from elsewhere, and names stay text.
 
 Pure: facts in, HTML out.
 """

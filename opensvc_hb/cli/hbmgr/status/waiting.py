@@ -1,4 +1,4 @@
-"""What will an order leave down, and what is it waiting for?
+"""Tells what an order will leave down, and what it is waiting for.
 
 `web: start 12 s: app#1 is not up yet, and has another 48 s`: on a terminal that is one line, rewritten each
 second, and gone when the answer is there; elsewhere a line on stderr each ten seconds.

@@ -1,4 +1,4 @@
-"""Which words of a node's files and logs must not leave the node?
+"""Masks the words of a node's files and logs that must not leave the node.
 
 No list of names finds every password. So each argument of a command and each value of a variable counts as a
 secret, unless it is known to be harmless. Names such as `password` find further secrets, also in logs. A

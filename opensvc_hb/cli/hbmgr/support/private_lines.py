@@ -1,4 +1,4 @@
-"""Which lines of a configuration may contain a password?
+"""Finds the lines of a configuration that may contain a password.
 
 A line is public only if its keyword is known, and is known to hold no command and no variable. So a misspelt
 keyword is private, and so is a line that cannot be read.

@@ -1,4 +1,4 @@
-"""Which buttons does the page offer, and what does each say before it acts? Pure.
+"""Chooses the page's buttons, and what each says before it acts. Pure.
 
 A button is only an offer. The daemon judges the order as it judges a typed one, and may refuse it.
 """

@@ -1,4 +1,4 @@
-"""How does a button reach the daemon? The browser gets a preview, gives the order, and polls its progress.
+"""Carries a button's order to the daemon. The browser gets a preview, orders, and polls the progress.
 
 An order may take minutes, and a connection only seconds. So a thread waits for the daemon's answer.
 

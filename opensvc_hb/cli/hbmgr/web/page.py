@@ -1,4 +1,4 @@
-"""What does the page of `hbmgr web` show? The verdict, services against nodes, alarms, links and past moves.
+"""Renders the page of `hbmgr web`: the verdict, services against nodes, alarms, links and past moves.
 
 Documents in, HTML out. `page.html` is the frame, and `page.js` keeps the page up to date in the browser.
 """

@@ -1,4 +1,4 @@
-"""How does the page of `hbmgr web` show a service? As a row with a cell for each node. Pure."""
+"""Renders a service on the page of `hbmgr web`, as a row with a cell for each node. Pure."""
 
 from __future__ import annotations
 

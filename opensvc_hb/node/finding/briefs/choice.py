@@ -1,4 +1,4 @@
-"""Which short words does an entry get? Those of its cause, with its worst consequence. Pure."""
+"""Chooses an entry's short words: those of its cause, with its worst consequence. Pure."""
 
 from __future__ import annotations
 
