@@ -52,9 +52,11 @@ from opensvc_hb.admin.plan import (
 )
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services.addresses import clients_text, shown_text
+from opensvc_hb.admin.services.dialogue import Dialogue
 from opensvc_hb.admin.services.draft import ServiceDraft
 from opensvc_hb.admin.services.gateway_check import gateway_notes
 from opensvc_hb.admin.services.join import join_stacks
+from opensvc_hb.admin.services.outside_data import resolve_local_data
 from opensvc_hb.admin.services.protect import record_step
 from opensvc_hb.admin.services.protection_choice import (
     Protection,
@@ -371,7 +373,7 @@ class AddCommand:
     def _decide(self) -> tuple[ServiceChange, DiskSurvey]:
         """Complete the options, and settle the service's file and its directories."""
         draft = self._draft
-        draft.complete(self._questions)
+        Dialogue(self._session, self._wanted, draft).complete(self._questions)
         known, definition = draft.existing_settings
         called = (
             known.get("project") or " and ".join([*draft.programs, *draft.companions]) or ServiceChange.called
@@ -395,7 +397,7 @@ class AddCommand:
             self._session.report(
                 f"warning: {change.device} lists {folder}, but {cause}: only --mount uses its files"
             )
-        draft.resolve_local_data(seen.contents)
+        resolve_local_data(self._session, draft, seen.contents, self._wanted.move_data)
         holds_several = len(draft.directories) > 1 or seen.is_mount_listed
         if holds_several and not (self._mounted or seen.has_top_files):
             draft.give_disk_its_directory()

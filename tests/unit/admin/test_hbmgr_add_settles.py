@@ -8,6 +8,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import new_service, programs, units
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services.draft import ServiceDraft
+from opensvc_hb.admin.services.outside_data import resolve_local_data
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.changes.add import wanted_service
@@ -101,15 +102,16 @@ def test_data_under_the_name_of_the_node_are_a_warning_in_a_script_and_stop_at_e
     cluster.seen["n1"]["service places"] = {"places": [], "named_after_node": ["/m/rabbit@n1", "/left/n1"]}
     cluster.seen["n1"]["disk"] = EXT4
     options = make_parser().parse_args(["add", "web", "--unit", "cups", "--disk", "/d", "--mount", "/m"])
-    request = ServiceDraft(cluster.session(options), wanted_service(options))
+    session = cluster.session(options)
+    request = ServiceDraft(session, wanted_service(options))
     terminal = cluster.run
     request.discover()
-    request.resolve_local_data(())
+    resolve_local_data(session, request, (), moves_data=False)
     assert terminal.output[0].startswith("warning: these data are named after n1: /m/rabbit@n1\n")
     terminal.is_interactive = True
     monkeypatch.setattr(terminal, "confirm", lambda _question, default: default)
     with pytest.raises(Refused, match="nothing was written"):
-        request.resolve_local_data(())
+        resolve_local_data(session, request, (), moves_data=False)
 
 
 @pytest.mark.parametrize(
