@@ -101,6 +101,12 @@ def test_clients_keep_their_locks_at_a_switch_a_reboot_and_a_power_cut(make_bed,
         node.run("hbmgr check").check()
     assert n1.run("hbmgr status").out.startswith("all is well")
 
+    tell("nfsdcld dies")
+    n1.run("systemctl kill --signal=KILL nfsdcld").check()
+    n1.wait_for(
+        lambda: n1.run("systemctl show -p NRestarts --value nfsdcld").out.strip() == "1", "it restarts"
+    )
+
     tell("a switch")
     n1.run("hbmgr switch files").check()
     _require_locks_on(bed, n2)

@@ -41,6 +41,8 @@ _STOPPED_UNITS = (
     ("nfsdcld.service",),
 )
 _STARTED_UNITS = ("nfsdcld.service", "rpc-statd.service", "nfs-server.service", "rpc-statd-notify.service")
+_LABEL = b"system_u:object_r:var_lib_nfs_t:s0\0"
+_QUERY_LIMIT_S = 10.0
 _STATD_FOLDERS = ("var/lib/nfs/sm", "var/lib/nfs/statd/sm")  # in Debian, and in Red Hat's systems
 
 
@@ -60,6 +62,11 @@ class ClientRecord:
     def is_attached(self) -> bool:
         """Whether this share has given the server its record."""
         return any(text_of(path).startswith(self._header) for path in map(self._drop_in, _STARTED_UNITS))
+
+    def is_kept(self) -> bool:
+        """Tell whether nfsdcld runs. Without it the server goes on, but records no new client."""
+        argv = ["systemctl", "is-active", "--quiet", "nfsdcld.service"]
+        return self._context.run(argv, _QUERY_LIMIT_S).status == 0
 
     def attach(self, mount_point: str, addresses: Sequence[str]) -> None:
         """Restart the server with the record. If that raises ActionError, `detach` undoes the rest."""
@@ -113,6 +120,11 @@ class ClientRecord:
         owner = next(filter(Path.exists, own_folders), folder).stat()
         for path in (folder / "v3", *(folder / "v3").rglob("*")):
             os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+        # The policy lets the programs use only files of this type.
+        if (self._top / "sys/fs/selinux/enforce").exists():
+            for path in (folder, *folder.rglob("*")):
+                with contextlib.suppress(OSError):  # a mount with `context=` has one label for all files
+                    os.setxattr(path, "security.selinux", _LABEL, follow_symlinks=False)
 
     def _stop_server(self, verb: str) -> None:
         """At a halt, an ordinary stop would wait for our daemon, and the daemon for the stop."""
@@ -140,7 +152,9 @@ def _settings(folder: Path, addresses: Sequence[str], hosts_file: Path) -> Mappi
         for address in addresses
     )
     return {
-        "nfsdcld.service": _running(f"nfsdcld --storagedir={_SEEN_AT}", f"BindPaths={folder}/v4:{_SEEN_AT}"),
+        "nfsdcld.service": _running(
+            f"nfsdcld --storagedir={_SEEN_AT}", f"BindPaths={folder}/v4:{_SEEN_AT}", "Restart=always"
+        ),
         "rpc-statd.service": _running(f"rpc.statd -P {_SEEN_AT}", f"BindPaths={folder}/v3:{_SEEN_AT}"),
         "nfs-server.service": _running(f"unshare --uts sh -c '{naming}'"),
         "rpc-statd-notify.service": _running(

@@ -183,6 +183,8 @@ class ShareNfs(Resource):
             )
             if not obstacle and self._is_serving() and not self._record.is_attached:
                 obstacle = "the server has not got the service's record of them: restart the service"
+            elif not obstacle and self._record.is_attached and not self._record.is_kept():
+                obstacle = "nfsdcld does not run, so new clients are not recorded: systemctl start nfsdcld"
             if obstacle:
                 yield Finding(f"{_LOCKS_LOST}: {obstacle}", "", severity, "keep_locks")
 

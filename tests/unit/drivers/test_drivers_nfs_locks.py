@@ -163,3 +163,20 @@ def test_record_is_held_if_the_server_does_not_stop(node):
     with pytest.raises(ActionError):
         node.share().stop()
     assert node.share().held() == ("record of the NFS clients",)
+
+
+def test_dead_nfsdcld_is_restarted_and_a_stopped_one_is_a_warning(node):
+    node.share().start()
+    assert "Restart=always" in next(node.top.glob("run/systemd/system/nfsdcld.*/*.conf")).read_text()
+    node.failing = "is-active"
+    assert ["nfsdcld does not run" in warning for warning in node.warnings()] == [True]
+
+
+def test_record_gets_the_label_that_selinux_lets_the_server_use(node, monkeypatch):
+    labels = {}
+    monkeypatch.setattr("os.setxattr", lambda path, _name, label, **_: labels.update({path: label}))
+    (node.top / "sys/fs/selinux").mkdir(parents=True)
+    (node.top / "sys/fs/selinux/enforce").write_text("1")
+    node.share().start()
+    assert set(labels) == {node.record, *node.record.rglob("*")}
+    assert all(b":var_lib_nfs_t:" in label for label in labels.values())
