@@ -29,7 +29,7 @@ def assert_up(cluster, node):
     """Every resource of the service is up on a node."""
     tree = node.run(f"svcmgr -s {WEB} print status").out
     for rid in STACK_RESOURCES:
-        assert re.search(rf"(?m)^\|  [|']- {rid} +\.\.\.\. up ", tree), tree
+        assert re.search(rf"(?m)^\|  [|']- {rid} +[M.]\.\.\. up ", tree), tree
 
 
 def assert_kept_out(node):

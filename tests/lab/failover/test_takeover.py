@@ -58,7 +58,7 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
 
     def shows_all_up():
         status = n2.agent("web", "print", "status").out
-        return all(re.search(rf"{rid} +[./O]+ +up ", status) for rid in rids)  # O: optional, in agent 2.1
+        return all(re.search(rf"{rid} +[./OM]+ +up ", status) for rid in rids)  # O: optional, in agent 2.1
 
     lab.wait(shows_all_up, "the agent shows each resource up")
 

@@ -247,6 +247,9 @@ def test_removed_address_is_restored_without_a_periodic_check(lab):
     n1 = lab.node("n1")
     for count in (1, 2, 3):
         n1.run(["ip", "address", "flush", "to", "10.101.0.50/32"]).check()
-        lab.wait(lambda count=count: len(texts(lab, "n1", "M1")) == count, "the address is seen again")
+        lab.wait(
+            lambda count=count: texts(lab, "n1", "M1").count("ip#1 is up") == count,
+            "the address is seen again",
+        )
         assert "10.101.0.50/" in n1.run(["ip", "address"]).out
     assert [span.node for span in lab.spans("web")] == ["n1"]
