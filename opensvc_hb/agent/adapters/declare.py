@@ -21,7 +21,7 @@ from opensvc_hb.agent.adapters.declaration import (
     read_timeout_s,
     with_relations,
 )
-from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
+from opensvc_hb.agent.config.data_copies import copy_limit_s, copy_without_target, may_lag
 from opensvc_hb.agent.config.late_writes import (
     accepts_late_writes,
     has_shared_disk,
@@ -372,6 +372,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         shared_mounts=shared_mounts(service),
         copy_limit_s=copy_limit_s(config),
         copies_may_lag=may_lag(config),
+        copy_without_target=copy_without_target(config),
         has_shared_disk=has_shared_disk(config),
         needs_write_guard=needs_write_guard(config),
         awaits_trial=_awaits_trial(loader, config),

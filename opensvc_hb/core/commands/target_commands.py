@@ -76,7 +76,7 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
             return
     target = TARGET_BY_VERB[event.verb]
     is_first_start = target is TargetState.ON and not instance.highest_epoch and not is_up
-    if is_first_start and (risk := _shared_disk_risk(turn.config, turn.config.services[name])):
+    if is_first_start and (risk := _takeover_risk(turn.config, turn.config.services[name])):
         turn.reply(event.command_id, ExitCode.REFUSED, f"{name}: not started: {risk}")
         return
     must_reissue = (has_failed and target is not TargetState.HELD) or (is_up and target is TargetState.ON)
@@ -102,8 +102,10 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     turn.put(replace(instance, pending=(*instance.pending, waiter)))
 
 
-def _shared_disk_risk(config: Config, service: Service) -> str:
+def _takeover_risk(config: Config, service: Service) -> str:
     """Return why a takeover could not be both automatic and safe, with the remedy; "" if it can."""
+    if service.copy_without_target:
+        return f"[{service.copy_without_target}] has no target, so nothing is copied: write target = nodes"
     peers = set(service.nodes) - {config.node}
     protect = f"hbmgr protect {service.svcname}"
     if config.lacks_proof(service, peers):

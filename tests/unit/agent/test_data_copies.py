@@ -9,22 +9,30 @@ import struct
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.admin.kinds.copies import copy_sections
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.config.data_copies import may_lag
 from opensvc_hb.agent.config.sync_schedule import failure_name, stamp_text
 from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.sync.frequent import frequent_copies, interval_s, send_due
+from opensvc_hb.core.model.effects import Reply
+from opensvc_hb.core.model.events import CommandGiven
+from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.copies import copy_alarms
 from opensvc_hb.drivers.resource.sync import _data_copy, _rsync, _snapshots
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.storage import databases
 from tests.copied_pair import MERGE, POLICY, CopiedPair, findings, other
+from tests.core_builders import NOW, make_config, make_instance, make_node, only
 from tests.unit.agent_site import BASE, Site
 
 pytestmark = [
@@ -364,6 +372,12 @@ def test_copy_without_a_target_is_refused_by_name(tmp_path):
     (finding,) = (each for each in node_findings(site.loader) if each.subject == "sync#1.target")
     assert finding.prevents
     assert "target = nodes" in finding.cause
+    (declared,) = EmbeddedAgent(site.root, site.node, site.loader).declare().services
+    config = replace(make_config(), services={"svc": declared})
+    state = make_node(config, [make_instance(State.FROZEN_STOP, service="svc")])
+    _, effects = step(state, CommandGiven(1, "svc", Verb.ON), NOW)
+    (reply,) = only(effects, Reply)
+    assert (reply.code, "[sync#1] has no target" in reply.text) == (ExitCode.REFUSED, True)
 
 
 @pytest.mark.parametrize("has_missed", [False, True])
