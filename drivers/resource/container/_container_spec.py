@@ -1,4 +1,4 @@
-"""Does a container still match its section, and how is it recreated?
+"""Tells whether a container still matches its section, and recreates it.
 
 A container is created once and started for years, while run_args, run_command and a tag's image change. A
 label holds a digest of its definition; without the label (earlier releases) only the image is compared. Pure.

@@ -1,4 +1,4 @@
-"""Which options of `docker run` may stand in `run_args`, and which of them does `docker create` get?
+"""Checks the options of `docker run` in `run_args`, and chooses those for `docker create`.
 
 The options go to docker's client word by word. They are only taken apart here, so that a mistake is an error
 of the service's file, and not of the first start; what belongs to the agent is kept out: the name, the

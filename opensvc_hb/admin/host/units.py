@@ -15,7 +15,7 @@ from opensvc_hb.linux.managers.unit_groups import template_of
 from opensvc_hb.linux.managers.unit_ties import is_free_and_active, stopped_with
 from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT, Listener, read_listeners
 from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder, link_of, written_files
-from opensvc_hb.linux.tracking.strangers import place_of
+from opensvc_hb.linux.tracking.undeclared_processes import place_of
 
 # Units with these prefixes are part of the operating system, so they are never offered as a service.
 _SYSTEM_UNIT_PREFIXES = (

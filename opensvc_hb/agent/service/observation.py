@@ -1,7 +1,8 @@
 """Finds what works for a running service without a declaration, and the line that settles that.
 
-The findings (`linux/tracking/strangers`) are warnings. They are also recorded, so that only a successful stop
-ends the service until the line is written. Runs in: a worker of the daemon's runner, with each comparison.
+The findings (`linux/tracking/undeclared_processes`) are warnings. They are also recorded, so that only a
+successful stop ends the service until the line is written.
+Runs in: a worker of the daemon's runner, with each comparison.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
 from opensvc_hb.linux.tracking.application import Application, container_spec
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
-from opensvc_hb.linux.tracking.strangers import Place, Stranger, StrangerFinder
+from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredFinder, UndeclaredProcess
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import printable
@@ -42,39 +43,37 @@ class Declared:
     accepted: tuple[str, ...]  # the words of `accept_differences`
     section: str  # the section that takes that keyword
 
-    def settles(self, stranger: Stranger, name: str) -> bool:
-        """Tell whether a line covers a stranger. The kernel does not show which program has started it."""
+    def settles(self, found: UndeclaredProcess, name: str) -> bool:
+        """Tell whether a line covers a process. The kernel does not show which program has started it."""
         untracked: set[str] = set()
         for application in self.applications.values():
-            if stranger.place.unit in application.node_units:
+            if found.place.unit in application.node_units:
                 return True
             untracked.update(application.untracked)
-        if not stranger.is_descendant and any(fnmatch(name, pattern) for pattern in self.accepted):
+        if not found.is_descendant and any(fnmatch(name, pattern) for pattern in self.accepted):
             return True
-        if stranger.place.engine:
-            return stranger.place.engine in untracked
-        return bool(untracked if stranger.is_descendant else untracked.difference(LOGIN_PROGRAMS))
+        if found.place.engine:
+            return found.place.engine in untracked
+        return bool(untracked if found.is_descendant else untracked.difference(LOGIN_PROGRAMS))
 
-    def remedies(self, stranger: Stranger, name: str) -> list[str]:
+    def remedies(self, found: UndeclaredProcess, name: str) -> list[str]:
         """Return the lines to choose from; each is complete, because only a keyword's last line counts."""
-        remedies = [self._application_remedy(stranger, name)] if self.applications else []
-        if not stranger.is_descendant:
+        remedies = [self._application_remedy(found, name)] if self.applications else []
+        if not found.is_descendant:
             line = " ".join(("accept_differences =", *self.accepted, name))
             condition = "if it is the node's own"
-            if stranger.place.engine:
+            if found.place.engine:
                 condition += ", and may lose the service's volume at each stop"
             remedies.append(f"{condition}, write  {line}  into [{self.section}]")
         return remedies
 
-    def _application_remedy(self, stranger: Stranger, name: str) -> str:
-        parents = (
-            rid for rid, application in self.applications.items() if stranger.origin in application.units
-        )
+    def _application_remedy(self, found: UndeclaredProcess, name: str) -> str:
+        parents = (rid for rid, application in self.applications.items() if found.origin in application.units)
         rid = next(parents, next(iter(self.applications)))
         application = self.applications[rid]
         prefix = "" if application.has_section else "# opensvc-hb: "
         place = f"[{rid}]" if application.has_section else (application.units or application.command)[0]
-        if stranger.place.engine:
+        if found.place.engine:
             line = " ".join(("containers =", *map(container_spec, application.containers), name))
             return f"if the service's application starts it, write  {prefix}{line}  into {place}"
         line = " ".join(("untracked =", *application.untracked, name))
@@ -82,7 +81,7 @@ class Declared:
         remedy = f"if {stop} ends it, write  {prefix}{line}  into {place}"
         return (
             f"write  User=  into the unit instead of su or sudo; or, {remedy}"
-            if stranger.is_descendant
+            if found.is_descendant
             else remedy
         )
 
@@ -101,19 +100,19 @@ class Observer:
         It also stays if `is_busy` reports an action: a stop removes the mounts by which work is found.
         """
         holdings = self._holdings.get(svcname, ())
-        findings: dict[str, Stranger] = {}
+        findings: dict[str, UndeclaredProcess] = {}
         adopted_ticks = note_adoption(str(self._root.run), svcname, holdings)
         adopted_names = set()  # no warning, but only a successful stop ends them too
-        for stranger in self._finder.find(holdings):
-            if stranger.place.engine and stranger.place.container_id in self._declared_container_ids:
+        for found in self._finder.find(holdings):
+            if found.place.engine and found.place.container_id in self._declared_container_ids:
                 continue
-            name = self._name_of(stranger)
-            if declared.settles(stranger, name):
+            name = self._name_of(found)
+            if declared.settles(found, name):
                 continue
-            if may_be_adopted(stranger, adopted_ticks):
+            if may_be_adopted(found, adopted_ticks):
                 adopted_names.add(name)
             else:
-                findings.setdefault(name, stranger)
+                findings.setdefault(name, found)
         names = sorted(findings)[:WARNINGS_MAX]
         recorded_names = sorted(adopted_names.union(names))
         if not recorded_names and is_busy():
@@ -123,7 +122,7 @@ class Observer:
         return [_warning(findings[name], name, declared) for name in names]
 
     @functools.cached_property
-    def _finder(self) -> StrangerFinder:
+    def _finder(self) -> UndeclaredFinder:
         """A finder for the processes that the guardian would kill for no service, containers aside."""
         root = self._root
         processes = list_processes()
@@ -135,7 +134,7 @@ class Observer:
         undeclared = set(processes.values())
         for members in search.find(frozenset(self._holdings)).values():
             undeclared.difference_update(member.process for member in members)
-        return StrangerFinder(sorted(undeclared))
+        return UndeclaredFinder(sorted(undeclared))
 
     @functools.cached_property
     def _declared_container_ids(self) -> frozenset[str]:
@@ -144,15 +143,11 @@ class Observer:
             declared += [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
         return frozenset(container.id for container in Containers(declared, run).existing())
 
-    def _name_of(self, stranger: Stranger) -> str:
-        """Return the word for a stranger in a service's file: its container, its unit, or its program."""
-        place = stranger.place
+    def _name_of(self, found: UndeclaredProcess) -> str:
+        """Return the word for a process in a service's file: its container, its unit, or its program."""
+        place = found.place
         if not place.engine:
-            return (
-                "su"
-                if stranger.is_descendant
-                else re.sub(r"[^\w.@-]", "_", place.unit or stranger.process.name)
-            )
+            return "su" if found.is_descendant else re.sub(r"[^\w.@-]", "_", place.unit or found.process.name)
         if place not in self._container_names:
             self._container_names[place] = f"{place.engine}:{_container_name(place)}"
         return self._container_names[place]
@@ -166,11 +161,11 @@ def _container_name(place: Place) -> str:
     return name or place.container_id[:SHORT_ID_DIGITS]
 
 
-def _warning(stranger: Stranger, name: str, declared: Declared) -> str:
-    subject = f"process {stranger.process.pid} ({stranger.process.name})"
-    if stranger.place.engine:
+def _warning(found: UndeclaredProcess, name: str, declared: Declared) -> str:
+    subject = f"process {found.process.pid} ({found.process.name})"
+    if found.place.engine:
         subject = f"container {name}"
-    elif stranger.place.unit:
-        subject += f" of {stranger.place.unit}"
-    problem = f"{subject} {stranger.tie}, but the cluster does not stop it, so it may run on two nodes"
-    return printable(f"{problem}: {'; '.join(declared.remedies(stranger, name))}", _WARNING_CHARS_MAX)
+    elif found.place.unit:
+        subject += f" of {found.place.unit}"
+    problem = f"{subject} {found.tie}, but the cluster does not stop it, so it may run on two nodes"
+    return printable(f"{problem}: {'; '.join(declared.remedies(found, name))}", _WARNING_CHARS_MAX)

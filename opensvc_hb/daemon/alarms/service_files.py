@@ -1,7 +1,7 @@
 """Reports another node that lacks a service's file, or has another version of it.
 
 The nodes exchange a digest and the modification time of each file: the time shows whose changes a copy would
-overwrite. A node of release 0.1.0 sends no digest, and causes no alarm.
+overwrite.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
-from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.printable import first_of, printable
 
 JOURNAL_REQUEST = "journal"  # a reader sends this first; the answer means that all entries are written
 
@@ -608,9 +608,7 @@ _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCred
 
 def abbreviate_names(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the remaining ones."""
-    shown_text = ", ".join(printable(name, NAME_MAX) for name in names[:NAMES_SHOWN_MAX])
-    hidden_count = len(names) - NAMES_SHOWN_MAX
-    return f"{shown_text} and {hidden_count} more" if hidden_count > 0 else shown_text
+    return first_of([printable(name, NAME_MAX) for name in names], NAMES_SHOWN_MAX)
 
 
 def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance:

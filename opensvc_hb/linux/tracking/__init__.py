@@ -10,8 +10,8 @@ Where to look:
 - `jobs.py`, `agent/service/jobs.py`: which scheduled jobs use a service, and whether they have a guard
 - `adopted.py`: which processes may come from a script that somebody else has run
 - `escaped.py`: which descendants of a unit live outside it
-- `strangers.py`, `agent/service/observation.py`: what works for a service without a declaration; only warns,
-  and is recorded until the next comparison
+- `undeclared_processes.py`, `agent/service/observation.py`: what works for a service without a declaration;
+  only warns, and is recorded until the next comparison
 - `hand_offs.py`: the patterns, which only warn. A further manager is one line in `_MANAGER_PATTERNS`
 - `mount_blocks.py`: what keeps systemd from mounting a service's disks
 - `stale_mounts.py`: whether a mount has existed here while another node had the service

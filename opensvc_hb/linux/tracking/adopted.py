@@ -14,7 +14,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid, ticks_now
 from opensvc_hb.linux.tracking.process_tags import has_tag
 from opensvc_hb.linux.tracking.started_flag import started_at
-from opensvc_hb.linux.tracking.strangers import Stranger
+from opensvc_hb.linux.tracking.undeclared_processes import UndeclaredProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 # The units from which OpenHA, an agent or a person runs scripts. Any other unit has started its own program.
@@ -36,11 +36,11 @@ def note_adoption(runtime: str, svcname: str, holdings: Sequence[Holding]) -> Op
     return ticks
 
 
-def may_be_adopted(stranger: Stranger, adopted_ticks: Optional[int]) -> bool:
-    place = stranger.place
+def may_be_adopted(found: UndeclaredProcess, adopted_ticks: Optional[int]) -> bool:
+    place = found.place
     has_manager = bool(place.engine or (place.unit and not _SCRIPT_RUNNER.fullmatch(place.unit)))
-    if adopted_ticks is None or has_manager or stranger.is_descendant:
+    if adopted_ticks is None or has_manager or found.is_descendant:
         return False
-    process = stranger.process
+    process = found.process
     parent = read_pid(process.parent) if process.parent > 1 else None  # a server replaces its workers
     return (parent or process).started_ticks <= adopted_ticks

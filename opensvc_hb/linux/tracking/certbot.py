@@ -1,4 +1,4 @@
-"""Which files does certbot need to renew a certificate? Changes nothing.
+"""Lists the files that certbot needs to renew a certificate. Changes nothing.
 
 A server's settings name only two links in `live/NAME`. A node that got those alone could serve the
 certificate, and never renew it. The node's other certificates and accounts are not the service's.

@@ -1,4 +1,4 @@
-"""Which scheduled jobs does this node have? The lines of crontabs, cron's scripts, and enabled timers.
+"""Lists this node's scheduled jobs: the lines of crontabs, cron's scripts, and enabled timers.
 
 Only files are read. Changes nothing. Source: crontab(5), cron(8), run-parts(8), systemd.timer(5).
 """

@@ -5,7 +5,7 @@ import pytest
 from opensvc_hb.linux.process.table import Process, ticks_now
 from opensvc_hb.linux.tracking import process_tags, started_flag
 from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
-from opensvc_hb.linux.tracking.strangers import Place, Stranger
+from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
@@ -18,8 +18,10 @@ def is_adopted(tmp_path):
     started_flag.set_started(root, "web")
 
     def ask(started_ticks=0, holdings=SCRIPT, **place):
-        stranger = Stranger(Process(7, 7, started_ticks, True, 1, "server"), Place(**place), "uses /srv")
-        return may_be_adopted(stranger, note_adoption(str(root.run), "web", holdings))
+        found = UndeclaredProcess(
+            Process(7, 7, started_ticks, True, 1, "server"), Place(**place), "uses /srv"
+        )
+        return may_be_adopted(found, note_adoption(str(root.run), "web", holdings))
 
     return ask
 

@@ -1,4 +1,4 @@
-"""How does this node differ from the description that the running node gives of a service?"""
+"""Finds how this node differs from the running node's description of a service."""
 
 from __future__ import annotations
 

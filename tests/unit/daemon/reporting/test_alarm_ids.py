@@ -56,6 +56,29 @@ def test_each_alarm_is_raised_with_the_severities_of_its_record():
     assert recorded == alarms_in_code()
 
 
+def compared_ids():
+    """Yield the literals with which code compares the `id` of a finding, alone or first in a pair."""
+    for path in (TOP / "opensvc_hb").rglob("*.py"):
+        source = path.read_text()
+        for node in (
+            ast.walk(ast.parse(source)) if re.search(r'(\.id|\["id"\])(,| ==| !=| in)', source) else ()
+        ):
+            if not isinstance(node, ast.Compare):
+                continue
+            is_pair = isinstance(node.left, ast.Tuple)
+            if ast.unparse(node.left.elts[0] if is_pair else node.left).endswith((".id", "['id']")):
+                literals = getattr(node.comparators[0], "elts", node.comparators)[: 1 if is_pair else None]
+                yield from (each.value for each in literals if isinstance(each, ast.Constant))
+
+
+@pytest.mark.slow
+def test_code_compares_only_ids_that_have_a_record():
+    """After a typo or a rename, such a comparison would silently never hold. A rule's ID has no hyphen."""
+    ids = {literal for literal in compared_ids() if "-" in str(literal)}
+    assert "service-down" in ids
+    assert ids - ALARMS.keys() == set()
+
+
 def test_no_record_or_case_hides_another_one():
     assert len(ALARMS) == sum(map(len, FILES))
     assert len(CASES) == sum(len(alarm.cases) for alarm in ALARMS.values())

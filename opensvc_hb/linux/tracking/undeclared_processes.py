@@ -1,7 +1,7 @@
 """Finds the processes that work for a service, or on its data, and belong to no service by declaration.
 
-Such a stranger descends from one of the service's units, uses one of its file systems, or listens on one of
-its addresses. A process that only reads, as a backup does, is none.
+Such a process descends from one of the service's units, uses one of its file systems, or listens on one of
+its addresses. A process that only reads, as a backup does, is left out.
 Only /proc is read. The result is reported; nothing is stopped because of it.
 Runs in: a worker of the daemon's runner.
 """
@@ -41,7 +41,7 @@ class Place:
 
 
 @dataclass(frozen=True)
-class Stranger:
+class UndeclaredProcess:
     """An undeclared process, and what ties it to a service."""
 
     process: Process
@@ -76,14 +76,14 @@ def place_of(cgroups: str) -> Place:
     return Place(unit, "docker" if container[1] == "docker" else "podman", container[2])
 
 
-class StrangerFinder:
+class UndeclaredFinder:
     """Reads once what the undeclared processes use, and answers for any number of services."""
 
     def __init__(self, undeclared: Collection[Process]) -> None:
         self._undeclared = undeclared
         self._mounts = read_mounts()
 
-    def find(self, holdings: Sequence[Holding]) -> Iterator[Stranger]:
+    def find(self, holdings: Sequence[Holding]) -> Iterator[UndeclaredProcess]:
         unit_by_pid = {found.process.pid: found.unit for found in escaped_from(units_of(holdings))}
         mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
         mounts = [mount for mount in self._mounts if mount.mount_point in mount_points]
@@ -97,7 +97,7 @@ class StrangerFinder:
             ties += [f"uses {mount.mount_point}" for mount in mounts if _uses_mount(usage, mount)]
             ties += [f"listens on {address}" for name, address in sockets.items() if name in usage.files]
             if ties and command_line(usage.process.pid):  # a process that has ended shows no descent
-                yield Stranger(usage.process, usage.place, ties[0], unit)
+                yield UndeclaredProcess(usage.process, usage.place, ties[0], unit)
 
     @functools.cached_property
     def _listeners(self) -> dict[str, str]:

@@ -14,11 +14,11 @@ from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.mounts import Mount
-from opensvc_hb.linux.tracking import observed, strangers
+from opensvc_hb.linux.tracking import observed, undeclared_processes
 from opensvc_hb.linux.tracking.application import Application, container_list
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import escaped_from
-from opensvc_hb.linux.tracking.strangers import Place, Stranger, place_of, volumes_in
+from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredProcess, place_of, volumes_in
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, timer_slack_of
 from opensvc_hb.node.paths import Root
 from tests.unit.fake_systemd import FakeSystemd
@@ -41,7 +41,7 @@ def observe(tmp_path, holding, lines, is_busy=False):
 @pytest.fixture
 def spawn(monkeypatch):
     """Starts processes that wait; they count as those of a login, wherever the tests run."""
-    monkeypatch.setattr(strangers, "place_of", lambda _cgroups: Place())
+    monkeypatch.setattr(undeclared_processes, "place_of", lambda _cgroups: Place())
     with contextlib.ExitStack() as stack:
 
         def start(**options):
@@ -55,7 +55,7 @@ def spawn(monkeypatch):
 
 @pytest.mark.slow
 def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tmp_path, spawn, monkeypatch):
-    monkeypatch.setattr(strangers, "read_mounts", lambda: [mount("8:1", tmp_path)])
+    monkeypatch.setattr(undeclared_processes, "read_mounts", lambda: [mount("8:1", tmp_path)])
     holding = Holding(HoldingKind.MOUNT_POINT, str(tmp_path))
     runtime = str(Root(tmp_path).run)
     spawn(cwd=tmp_path)
@@ -77,12 +77,12 @@ def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tm
 @pytest.mark.parametrize(
     ("unit", "count"), [("nightly.service", 0), ("cron.service", 0), ("supervisor.service", 1)]
 )
-def test_backup_that_only_reads_is_no_stranger_but_a_daemon_that_works_there_is(
+def test_backup_that_only_reads_is_not_reported_but_a_daemon_that_works_there_is(
     tmp_path, spawn, monkeypatch, unit, count
 ):
-    monkeypatch.setattr(strangers, "read_mounts", lambda: [mount("8:1", tmp_path)])
-    monkeypatch.setattr(strangers, "place_of", lambda _cgroups: Place(unit))
-    monkeypatch.setattr(strangers, "UNIT_FOLDER", tmp_path)
+    monkeypatch.setattr(undeclared_processes, "read_mounts", lambda: [mount("8:1", tmp_path)])
+    monkeypatch.setattr(undeclared_processes, "place_of", lambda _cgroups: Place(unit))
+    monkeypatch.setattr(undeclared_processes, "UNIT_FOLDER", tmp_path)
     (tmp_path / "multi-user.target.wants").mkdir()
     for name in (
         "rows",
@@ -92,7 +92,7 @@ def test_backup_that_only_reads_is_no_stranger_but_a_daemon_that_works_there_is(
         (tmp_path / name).touch()
     with (tmp_path / "rows").open() as rows:
         reader = spawn(cwd=tmp_path, pass_fds=[rows.fileno()])
-    found = strangers.StrangerFinder([read_pid(reader.pid)]).find(
+    found = undeclared_processes.UndeclaredFinder([read_pid(reader.pid)]).find(
         [Holding(HoldingKind.MOUNT_POINT, str(tmp_path))]
     )
     assert len(list(found)) == count
@@ -153,8 +153,8 @@ def test_container_that_sees_the_whole_node_does_not_use_each_file_system():
 
 
 def test_line_for_a_container_keeps_the_declared_ones_and_is_a_comment_for_an_installed_agent():
-    stranger = Stranger(read_pid(1), Place("", "docker", ID), "uses /srv")
+    found = UndeclaredProcess(read_pid(1), Place("", "docker", ID), "uses /srv")
     lines = declared(containers=container_list("db"), untracked=("tmux",), has_section=False)
-    assert not lines.settles(stranger, "docker:backup")
-    remedy = lines.remedies(stranger, "docker:backup")[0]
+    assert not lines.settles(found, "docker:backup")
+    remedy = lines.remedies(found, "docker:backup")[0]
     assert remedy.endswith("# opensvc-hb: containers = db docker:backup  into web.service")
