@@ -87,7 +87,12 @@ class HbmgrParser(argparse.ArgumentParser):
 
     def short_help(self) -> str:
         return "\n".join(
-            ["usage: hbmgr COMMAND", *self._grouped(MAIN_GROUPS), "", "All commands: hbmgr help"]
+            [
+                "usage: hbmgr COMMAND",
+                *self._grouped(MAIN_GROUPS),
+                "",
+                "First steps, and all other commands: hbmgr help",
+            ]
         )
 
     def _grouped(self, groups: Groups) -> list[str]:
