@@ -157,7 +157,9 @@ def with_checks(module):
     original_create = module.Node.create_service
 
     def action(self, verb, options=None):
-        is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
+        is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (
+            self.options.server or self.options.node
+        )
         if is_local_shutdown and refuses(verb, "leave_node", verb == "drain"):
             return 1
         if verb == "daemon_status":
@@ -182,7 +184,9 @@ def with_checks(module):
                 if refuses("create", "must_be_off", name + "@" + namespace if namespace else name):
                     return 1
             elif kind == "vol" and os.path.exists(svc_pathcf(path)):
-                if refuses_volume("create", factory(kind)(name=name, namespace=namespace, volatile=True, node=self)):
+                if refuses_volume(
+                    "create", factory(kind)(name=name, namespace=namespace, volatile=True, node=self)
+                ):
                     return 1
         return original_create(self, paths, options)
 
@@ -256,7 +260,9 @@ def owners_of(agent_object):
     services = users_of(agent_object) if is_volume else [agent_object]
     owners = []
     for service in services:
-        heartbeats = service.get_resources("hb", discard_disabled=False) if may_have_heartbeat(service) else []
+        heartbeats = (
+            service.get_resources("hb", discard_disabled=False) if may_have_heartbeat(service) else []
+        )
         if heartbeats:
             hb = min(heartbeats, key=lambda resource: bool(resource.disabled))
             owners.append(Owner(hb.hb_name, hb.in_namespace(service.name), not is_volume, hb.disabled))
@@ -271,7 +277,11 @@ def users_of(volume):
         name, namespace, _kind = split_path(path)
         with open(svc_pathcf(path), "rb") as file:
             text = file.read()
-        if (namespace or "root") != (volume.namespace or "root") or b"[hb" not in text or b"[volume" not in text:
+        if (
+            (namespace or "root") != (volume.namespace or "root")
+            or b"[hb" not in text
+            or b"[volume" not in text
+        ):
             continue
         service = factory("svc")(name=name, namespace=namespace, volatile=True, node=volume.node)
         resources = service.get_resources("volume", discard_disabled=False)
@@ -285,7 +295,9 @@ def on_volume(volume, verb, options, by_agent):
 
     set_options = options_of(volume, (options,), {})
     meaning = actions.meaning_of(verb, set_options)[0]
-    is_orchestrated = meaning == actions.ORDER and verb not in ("freeze", "thaw") and not set_options.get("local")
+    is_orchestrated = (
+        meaning == actions.ORDER and verb not in ("freeze", "thaw") and not set_options.get("local")
+    )
     needs_off = is_orchestrated or meaning in (actions.WHEN_OFF, actions.REFUSED) or verb == "toc"
     if needs_off and not COMMAND.is_running and refuses_volume(verb, volume):
         return 1
@@ -293,7 +305,9 @@ def on_volume(volume, verb, options, by_agent):
 
 
 def refuses_volume(verb, volume):
-    return any(refuses(verb, "must_be_off", owner.name) for owner in owners_of(volume) if not owner.is_disabled)
+    return any(
+        refuses(verb, "must_be_off", owner.name) for owner in owners_of(volume) if not owner.is_disabled
+    )
 
 
 def on_service(service, verb, options, by_agent):
@@ -379,7 +393,11 @@ class Finder(object):
             return spec_from_file_location(name, GROUP + "/__init__.py", submodule_search_locations=[GROUP])
         patch = COMPLETED.get(name)
         spec = PathFinder.find_spec(name, path, target) if patch else None
-        if spec is None or spec.loader is None or "/opensvc/%s/" % name.partition(".")[0] not in (spec.origin or ""):
+        if (
+            spec is None
+            or spec.loader is None
+            or "/opensvc/%s/" % name.partition(".")[0] not in (spec.origin or "")
+        ):
             return None
         spec.loader = Completing(spec.loader, patch)
         return spec

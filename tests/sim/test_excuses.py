@@ -180,10 +180,10 @@ def test_failed_start_that_is_not_stopped_is_no_excuse():
     assert_refuted(violation(script, edit), "S5")
 
 
-@pytest.mark.parametrize(("wait_s", "sentence"), [(60.0, "has not left"), (0.0, "before its link")])
-def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
-    edit = Edit(link_wait._timed_end, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
-    assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
+@pytest.mark.parametrize(("shift_s", "sentence"), [(60.0, "has not left"), (-60.0, "before its link")])
+def test_move_after_a_pulled_cable_is_neither_late_nor_early(shift_s, sentence):
+    edit = Edit(link_wait.ends_at, "min([late_end, *confirmed_ends])", f"late_end + {shift_s}")
+    assert sentence in violation("5 heal", edit, scene="monitor=switch evaluate_every_s=0.5").sentence
 
 
 @pytest.mark.nightly

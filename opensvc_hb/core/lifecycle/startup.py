@@ -17,7 +17,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import DaemonStarted
 from opensvc_hb.core.model.instance import Copies, Freeze, Instance, LastOwner, Purpose
 from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
-from opensvc_hb.core.model.monitored_resources import FirstMinute, MonitoredResources
+from opensvc_hb.core.model.monitored_resources import FirstMinute, MonitoredResources, MoveTimes
 from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, RUNNING, UP, ActionVerb, Avail, State
@@ -187,6 +187,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
             moves=move_times,
             owed_to=frozenset(record.owed_to),
             failbacks=record.failbacks,
+            move_times=MoveTimes(record.stop_s, record.start_s),
             seen_up=frozenset(record.seen_up),
             first_minute=FirstMinute(record.early_death),
         ),

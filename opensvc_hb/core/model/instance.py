@@ -284,9 +284,9 @@ class CheckRound:
 
 @dataclass(frozen=True)
 class DiskQuestion:
-    """The question whether a spare node can read a service's disks; 0 stands for no question."""
+    """The question whether a spare node has a service's disks and links; 0 stands for no question."""
 
-    sent: int = 0  # this node's question, while a disk waits here
+    sent: int = 0  # this node's question, while a disk or a link is awaited here
     sent_at: float = -math.inf  # the time of that question
     heard: int = 0  # the question of a peer; the next status answers it
     answered: int = 0  # the question that the last status has answered

@@ -2,16 +2,17 @@
 
 Decides nothing: `services/resource_monitor` does, by the rows of `rules/monitor_table`. Answers are kept
 while the service runs here, restarts and moves for as long as they count; the moves, `seen_up`,
-and a death in the first minute are stored.
+`move_times` and a death in the first minute are stored.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Optional
+import math
+from dataclasses import dataclass, field
+from typing import Mapping, Optional
 
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import AWAITED_FAULTS, NODE_FAULTS, Cause, ProbeStatus
+from opensvc_hb.core.model.states import AWAITED_FAULTS, NODE_FAULTS, Cause, ProbeStatus, State
 
 RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up
 
@@ -79,6 +80,25 @@ class FirstMinute:
 
 
 @dataclass(frozen=True)
+class MoveTimes:
+    """How long the service's last stop and start took, on any node; None if this node has seen none."""
+
+    stop_s: Optional[float] = None
+    start_s: Optional[float] = None
+
+
+@dataclass(frozen=True)
+class NodeSight:
+    """What this node has seen of a service on one node, without a break. Only `link_wait` changes it."""
+
+    state: Optional[State] = None
+    entered_at: Optional[float] = None  # when that state began; None if its duration would say nothing
+    fit_since: Optional[float] = None  # since when the peer reports nothing against running the service
+    failed_at: Optional[float] = None  # when a resource failed there, until the peer is fit again
+    flapped_at: float = -math.inf  # when the peer was last fit again within a timeout of such a failure
+
+
+@dataclass(frozen=True)
 class MonitoredResources:
     """All of an instance's monitored resources, and its automatic moves, past and owed."""
 
@@ -88,10 +108,10 @@ class MonitoredResources:
     failbacks: tuple[float, ...] = ()  # the times of the failbacks that this node began, oldest first
     paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
     is_prepared: bool = False  # `pre_monitor_action` has run
-    # since when another node could take the service; set only while a resource has `link_lost_at`
-    spare_since: Optional[float] = None
     first_minute: FirstMinute = FirstMinute()
     seen_up: frozenset[str] = frozenset()  # the resources with `must_be_seen_up` that have been up here
+    move_times: MoveTimes = MoveTimes()  # what a move costs; stored
+    sights: Mapping[str, NodeSight] = field(default_factory=dict)  # by node, for this one and the heard ones
 
     @property
     def is_all_up(self) -> bool:
@@ -100,6 +120,11 @@ class MonitoredResources:
             resource.status in (None, ProbeStatus.UP) and resource.rule_id in ("", RESOURCE_UP_RULE)
             for resource in self.resources
         )
+
+    @property
+    def is_waiting(self) -> bool:
+        """Tell whether a resource waits for its link or its disk."""
+        return any(resource.link_lost_at is not None for resource in self.resources)
 
     @property
     def has_loop(self) -> bool:
@@ -241,7 +266,7 @@ def clear_probes(monitored: MonitoredResources) -> MonitoredResources:
         for resource in monitored.resources
         if resource.restarts
     )
-    return replace(monitored, resources=retained, paused_until=None, is_prepared=False, spare_since=None)
+    return replace(monitored, resources=retained, paused_until=None, is_prepared=False)
 
 
 def within_window(event_times: tuple[float, ...], window_s: float, now: float) -> tuple[float, ...]:

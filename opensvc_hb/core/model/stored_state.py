@@ -44,6 +44,8 @@ class StoredInstance:
     copy_gaps: tuple[tuple[str, int], ...] = ()  # `Copies.gaps`
     seen_up: tuple[str, ...] = ()  # the monitored resources that have been up on this node
     early_death: Optional[str] = None  # how a program has died here within a minute of the service's start
+    stop_s: Optional[float] = None  # `MoveTimes`
+    start_s: Optional[float] = None
 
 
 @dataclass(frozen=True)

@@ -192,7 +192,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,
         "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
-        "pausing": instance.monitored.pause_ends or instance.monitored.spare_since is not None,
+        "pausing": instance.monitored.pause_ends or instance.monitored.is_waiting,
         "restarted": service is not None and any(each.restarts for each in instance.monitored.resources),
         "moving": instance.move,
         "moved": instance.monitored.moves,
@@ -365,4 +365,6 @@ def _stored_record(instance: Instance) -> StoredInstance:
         stops_children=instance.pending_stop.stops_children,
         runs_on_good_replica=instance.state is State.STARTED and has_good_replica,
         copy_gaps=instance.health.copies.gaps,
+        stop_s=instance.monitored.move_times.stop_s,
+        start_s=instance.monitored.move_times.start_s,
     )

@@ -1,8 +1,9 @@
-"""A disk of a service does not answer here: can another node read it now?
+"""A disk of a service does not answer here, or a link is lost: is another node better off now?
 
 No event tells a spare node that the array has stalled, and its last status may be a minute old. So the
 running node announces a numbered question. Each spare node takes a new status, which reads the disk, and
 announces the number together with what a start would lack. An older release never answers.
+For a link, the answer also proves that the heartbeats have not gone with it.
 """
 
 from __future__ import annotations
@@ -14,8 +15,7 @@ from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import Cause, ProbeStatus
-from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
+from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.core.writers.instance_health import with_disk_question
 
@@ -26,23 +26,19 @@ def send(turn: Turn, instance: Instance) -> Instance:
     return turn.announce(with_disk_question(instance, question))
 
 
-def has_spare_read(state: NodeState, instance: Instance, since: float) -> bool:
-    """Tell whether a node is still ready after a question that was asked at `since` or later."""
+def has_answered(state: NodeState, instance: Instance, node: str, since: float) -> bool:
+    """Tell whether a node has answered a question that was asked at `since` or later."""
     question = instance.health.disk_question
-    if question.sent_at < since:
-        return False
-    for peer in candidates(state, instance.service):
-        is_ready = peer.readiness is TakeoverReadiness.READY
-        if is_ready and state.peers[peer.node].table[instance.service].disk_answer == question.sent:
-            return True
-    return False
+    return (
+        question.sent_at >= since and state.peers[node].table[instance.service].disk_answer == question.sent
+    )
 
 
 def follow_questions(turn: Turn, name: str) -> None:
     """Take a status for a peer's new question; withdraw a question or an answer that is over."""
     instance = turn.instances[name]
     question = instance.health.disk_question
-    if question.sent and all(each.cause is not Cause.DISK_WAITS for each in instance.monitored.resources):
+    if question.sent and not instance.monitored.is_waiting:
         question = replace(question, sent=0, sent_at=-math.inf)
         instance = turn.announce(with_disk_question(instance, question))
     heard = 0

@@ -488,7 +488,8 @@ def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: Moni
 
 
 def _switch_service(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
-    _log_alarm(turn, instance, resource, rule, "switch")
+    haste = link_wait.reason_for_haste(turn.current(), instance, resource, turn.now)
+    _log_alarm(turn, instance, resource, rule, f"switch, because {haste}" if haste else "switch")
     instance = _begin_recovery(turn, instance, resource)
     switchover.begin_move(turn, instance, "", rule.sentence, rule.id, "alarm", force=True)
 

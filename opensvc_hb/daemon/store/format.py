@@ -98,6 +98,10 @@ def _instance_as_json(instance: StoredInstance, max_chars: Optional[int]) -> dic
         json_fields["start_error"] = instance.start_error[:max_chars]
     if instance.seen_up:
         json_fields["seen_up"] = list(instance.seen_up)
+    if instance.stop_s is not None:
+        json_fields["stop_s"] = instance.stop_s
+    if instance.start_s is not None:
+        json_fields["start_s"] = instance.start_s
     if instance.early_death is not None:
         json_fields["died"] = instance.early_death[:max_chars]
     if instance.target is not None:
@@ -222,6 +226,8 @@ def _decode_payload(payload: bytes) -> Stored:
                 start_error=json_fields.get("start_error"),
                 seen_up=tuple(json_fields.get("seen_up", ())),
                 early_death=json_fields.get("died"),
+                stop_s=float(json_fields["stop_s"]) if "stop_s" in json_fields else None,
+                start_s=float(json_fields["start_s"]) if "start_s" in json_fields else None,
                 failbacks=tuple(map(float, json_fields.get("failbacks", ()))),
                 moving_to=json_fields.get("moving_to", ""),
                 stops_children=bool(json_fields.get("stops_children", False)),

@@ -82,9 +82,8 @@ def make_report(host: Host, service: str) -> ResourcesReported:
     rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
     failed_reports = (ResourceReport(rid, states[avail]),) if avail in states else ()
     missing = "" if host.runner.has_cable else "no link"
-    return ResourcesReported(
-        service, avail, parts, failed=failed_reports, all_up=avail is Avail.UP, missing=missing
-    )
+    report = ResourcesReported(service, avail, parts, failed=failed_reports, missing=missing)
+    return replace(report, all_up=avail is Avail.UP, is_idle=avail is Avail.DOWN)
 
 
 def copy_data(sim: SimState, host: Host, name: str, nodes: Iterable[str]) -> None:

@@ -15,7 +15,8 @@ from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 CABLE_INVARIANT = "pulled cable"
 
-LINK_WAIT_MIN_S = 2.0  # the wait for a link if the timeout is shorter
+SHORTEST_WAIT_S = 1.0  # for the cheapest move
+TIMEOUT_MIN_S = 2.0  # the longest wait for a link if the timeout is shorter
 MARGIN_S = 2.0  # the time for the last probes and the hand-over
 
 
@@ -31,13 +32,13 @@ def check_pulled_cable(checker: Checker, spec: Spec, do: Callable[[str], None]) 
         return False
     owner = world.hosts[owners[0]]
     timeout_s = owner.config.longest_timeout_s
-    wait_s = RATE_RATIO_MAX * (max(timeout_s, LINK_WAIT_MIN_S) + spec.evaluate_every_s)
+    wait_s = RATE_RATIO_MAX * (max(timeout_s, TIMEOUT_MIN_S) + spec.evaluate_every_s)
     actions_s = 2 * spec.start_s  # `pre_monitor_action` and the stop
     deadline = world.now + wait_s + actions_s + MARGIN_S
     do(f"cable out on {owner.name}")
-    world.run(timeout_s / RATE_RATIO_MAX)
+    world.run(SHORTEST_WAIT_S / RATE_RATIO_MAX)
     has_stayed = name in owner.running and not owner.runner.is_acting(name)
-    checker.must(has_stayed, f"{name} leaves {owner.name} before its link was away for T", CABLE_INVARIANT)
+    checker.must(has_stayed, f"{name} leaves {owner.name} before its link was away for 1 s", CABLE_INVARIANT)
     while not set(world.nodes_running(name)) - {owner.name}:
         checker.must(world.now < deadline, f"{name} has not left {owner.name} in time", CABLE_INVARIANT)
         world.run(timeout_s / 4)

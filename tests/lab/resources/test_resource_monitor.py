@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from opensvc_hb.errors import ExitCode
@@ -155,6 +157,24 @@ def start_with_rare_checks(lab):
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
     lab.start_daemons()
     lab.hand_over("web")
+
+
+@pytest.mark.nightly
+def test_lost_link_waits_only_as_long_as_a_move_takes(lab):
+    """The kernel's event and the spare's answer are enough: no periodic check comes in time."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
+    pace = "status_interval = 3600\nmonitor_interval = 3600\n"
+    lab.configure(2 * TIMEOUT_S, [ProbeService("web", more=address)], more=pace)
+    lab.start_daemons()
+    lab.hand_over("web")
+    n2 = lab.node("n2")
+    n2.hbmgr("switch", "web", "--to", "n2").check()
+    settled_at = time.monotonic() + 2 * TIMEOUT_S
+    lab.wait(lambda: time.monotonic() > settled_at, "n1 has had its link for a timeout", 4 * TIMEOUT_S)
+    lab.cut("n2", "eth1")
+    lab.wait_state("n1", "web", "STARTED")
+    assert "switch, because its last stop and start took only" in texts(lab, "n2", "M15")[0]
+    assert not lab.overlaps()
 
 
 @pytest.mark.nightly
