@@ -18,12 +18,12 @@ _FLAGS = (
 class Browser:
     """One window."""
 
-    def __init__(self, port, network):
+    def __init__(self, port, network, trusts_all):
         self._port, self._session = port, "/session"
         # No other name than those of the nodes is looked up.
         names = f"MAP n1 {network}.1, MAP n2 {network}.2, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
         flags = (*_FLAGS, f"--host-resolver-rules={names}")
-        options = {"goog:chromeOptions": {"args": flags}, "acceptInsecureCerts": True}
+        options = {"goog:chromeOptions": {"args": flags}, "acceptInsecureCerts": trusts_all}
         self._session += "/" + self.send("", capabilities={"alwaysMatch": options})["sessionId"]
 
     def send(self, path, method="POST", **fields):
@@ -75,12 +75,12 @@ class Browser:
 
 
 @contextlib.contextmanager
-def running_browser(network="127.0.0"):
+def running_browser(network="127.0.0", trusts_all=True):
     """Yield a browser, which ends with the block. n1 and n2 are the first addresses of the network."""
     with subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True) as driver:
         try:
             ports = (re.search(r"successfully on port (\d+)", line) for line in driver.stdout)
-            browser = Browser(int(next(filter(None, ports))[1]), network)
+            browser = Browser(int(next(filter(None, ports))[1]), network, trusts_all)
             try:
                 yield browser
             finally:

@@ -80,6 +80,7 @@ class PageState:
     password: Optional[str] = None
     is_enabled: bool = False
     is_active: bool = False
+    password_number: int = 0  # rises with each new password of the cluster, so no clock decides
 
     @property
     def has_foreign_options(self) -> bool:
@@ -95,7 +96,6 @@ class PageFacts:
     has_unit: bool
     folder: str  # of the password and the certificate
     addresses: tuple[str, ...]
-    password_age_s: float
     needs_certificate: bool  # True if ours is missing, damaged, or near its end
     has_read_files: bool  # True if the server has started after the last change of its files
 
@@ -112,14 +112,14 @@ def enable_page(session: Session, wanted: WantedPage) -> ExitCode:
     _check_options(wanted)
     own_files = tuple(filter(None, (wanted.certificate, wanted.certificate_key)))
     facts, failures = _survey(session, DescribePage(own_files))
-    password = _choose_password(wanted, facts)
+    password, number = _choose_password(wanted, facts)
     probes = {}
     steps = []
     for node, found in facts.items():
         _check_node(session, node, found)
         host = wanted.host or ("::" if any(":" in address for address in found.addresses) else _ALL_IPV4)
         probes[node] = ProbePage(_LOOPBACK_BY_HOST[host], wanted.port)
-        state = PageState(_options_text(wanted, host, found.folder), password, True, True)
+        state = PageState(_options_text(wanted, host, found.folder), password, True, True, number)
         needs_certificate = found.needs_certificate and not wanted.certificate
         if needs_certificate:
             steps.append(Step(f"make a certificate on {node}", On(node, MakeCertificate())))
@@ -192,12 +192,19 @@ def _survey(session: Session, request: DescribePage) -> tuple[dict[str, PageFact
     return facts, failures
 
 
-def _choose_password(wanted: WantedPage, facts: Mapping[str, PageFacts]) -> str:
+def _choose_password(wanted: WantedPage, facts: Mapping[str, PageFacts]) -> tuple[str, int]:
     """Keep the newest password, so that a node that was away does not bring a replaced one back."""
-    holders = [found for found in facts.values() if found.state.password and not wanted.renews_password]
-    newest = min(holders, key=lambda found: found.password_age_s).state.password if holders else None
-    groups = ("".join(secrets.choice(_LETTERS) for _ in range(5)) for _ in range(4))
-    return wanted.password or newest or "-".join(groups)
+    states = [found.state for found in facts.values()]
+    number = max(state.password_number for state in states)
+    newest = {state.password for state in states if state.password and state.password_number == number}
+    if wanted.password:
+        return wanted.password, number if newest == {wanted.password} else number + 1
+    if wanted.renews_password or not newest:
+        return "-".join("".join(secrets.choice(_LETTERS) for _ in range(5)) for _ in range(4)), number + 1
+    if len(newest) > 1:
+        remedy = "add --new-password, or --password-file FILE"
+        raise Refused(f"the nodes have different passwords, and none is known to be the newest: {remedy}")
+    return newest.pop(), number
 
 
 def _options_text(wanted: WantedPage, host: str, folder: str) -> str:
@@ -281,7 +288,9 @@ def _age_s(path: Path) -> float:
 
 def _read_state(root: Root) -> PageState:
     password = (_text_of(_folder(root) / "password") or "").partition("\n")[0].rstrip()
+    number = (_text_of(_folder(root) / "password.number") or "").strip()
     return PageState(
+        password_number=int(number) if number.isdecimal() else 0,
         options=_text_of(root.top / _OPTIONS_FILE),
         password=password or None,
         is_enabled=_unit_property(root, "UnitFileState") == "enabled",
@@ -329,7 +338,6 @@ class DescribePage(Request[PageFacts]):
             has_unit=_unit_property(root, "LoadState") == "loaded",
             folder=str(_folder(root)),
             addresses=tuple(entry.address for entry in addresses_here()),
-            password_age_s=_age_s(password),
             needs_certificate=_needs_certificate(certificate),
             has_read_files=all(_age_s(path) >= running_s for path in files),
         )
@@ -384,6 +392,8 @@ class SetPage(Request[None]):
             remove_file(_folder(root) / "password")
         elif state.password != old_state.password:
             _write_secret(root, "password", f"{state.password}\n".encode())
+        if state.password_number != old_state.password_number:  # last, or a replaced password could get it
+            _write_secret(root, "password.number", f"{state.password_number}\n".encode())
         if state.options is None:
             remove_file(root.top / _OPTIONS_FILE)
         elif state.options != old_state.options:

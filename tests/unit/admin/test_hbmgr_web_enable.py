@@ -32,7 +32,7 @@ def test_nodes_get_one_password_and_each_its_own_certificate_and_no_buttons(pair
     assert pair.n1.certificate != pair.n2.certificate
     for node, place in ((pair.n1, "0.0.0.0:8480"), (pair.n2, "[::]:8480")):
         assert (node.is_enabled, place in node.options, "--buttons" in node.options) == (True, True, False)
-        assert [path.stat().st_mode & 0o777 for path in (node.root.hb / "web").iterdir()] == [0o600] * 2
+        assert [path.stat().st_mode & 0o777 for path in (node.root.hb / "web").iterdir()] == [0o600] * 3
 
 
 def test_second_command_restarts_only_a_server_whose_files_have_changed(pair):
@@ -58,13 +58,24 @@ def test_certificate_near_its_end_is_renewed(pair, monkeypatch):
 def test_node_that_was_away_does_not_bring_the_old_password_back(pair, capsys):
     pair.type("web", "enable")
     old_password = pair.n2.password
-    os.utime(pair.n2.root.hb / "web/password", (0, 0))
     pair.n2.is_up = False
     assert pair.type("web", "enable", "--buttons", "--new-password") is ExitCode.PARTLY
     assert capsys.readouterr().err.endswith("repeat: hbmgr web enable --buttons\n")
     pair.n2.is_up = True
+    os.utime(pair.n1.root.hb / "web/password", (0, 0))  # the clock of n1 was wrong at that time
     assert pair.type("web", "enable", "--buttons", on="n2") is ExitCode.DONE
     assert pair.n1.password == pair.n2.password != old_password
+
+
+def test_no_password_is_guessed_if_each_node_has_got_a_new_one_while_the_other_was_away(pair):
+    for node, away in (("n1", pair.n2), ("n2", pair.n1)):
+        away.is_up = False
+        pair.type("web", "enable", on=node)
+        away.is_up = True
+    with pytest.raises(HbError, match="different passwords"):
+        pair.type("web", "enable")
+    pair.type("web", "enable", "--new-password")
+    assert pair.n1.password == pair.n2.password
 
 
 def test_server_that_does_not_start_brings_the_earlier_pages_back(pair):

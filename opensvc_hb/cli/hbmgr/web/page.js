@@ -95,7 +95,9 @@ async function refresh() {
     else if (hasState(page) || !hasState(document)) show(page);
     else showLost(find("#verdict p", page).textContent);
   } catch {
-    showLost("");
+    // A script cannot tell a refused connection from a certificate that the browser has stopped accepting.
+    const isRefused = location.protocol === "https:" && !request.signal.aborted;
+    showLost(isRefused ? "The browser may have forgotten its exception for the certificate: reload to see." : "");
   } finally {
     clearTimeout(timer);
     setTimeout(refresh, REFRESH_MS);
