@@ -170,14 +170,20 @@ def _with_repeated_stops(turn: Turn, instance: Instance, waiter: Waiter, reply: 
     name = instance.service
     peers = rivals(turn.current(), instance)
     states = {instance.state, *(peer.state_of(name) for peer in peers if peer.liveness is Liveness.ALIVE)}
-    if State.STOPPING in states or (State.UNKNOWN in states and turn.now < waiter.patient_until):
+    is_unsettled = states & {State.UNKNOWN, State.START_FAILED} and turn.now < waiter.patient_until
+    if State.STOPPING in states or is_unsettled:
         return None
     if State.STOP_FAILED in states:
         return ExitCode.FAILED, reply_text
     for peer in peers:
         if peer.liveness is not Liveness.ALIVE and peer.state_of(name) in FAILED and not peer.confirmed_dead:
             return ExitCode.UNKNOWN, f"{reply_text}; {peer.node}, where it has failed, does not answer"
-    return reply
+    untried = [turn.config.node] if instance.next_start.last_error is not None else []
+    untried += [peer.node for peer in peers if name in peer.table and peer.table[name].start_failed]
+    for node in untried:
+        trial = f"hbmgr switch {name} --to {node}"
+        reply_text += f"; no start was tried on {node}, and only a start ends its alarm: {trial}"
+    return exit_code, reply_text
 
 
 def _is_early_refusal(turn: Turn, name: str, waiter: Waiter, reply: _Reply) -> bool:

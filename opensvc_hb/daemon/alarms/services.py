@@ -212,11 +212,11 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Finding:
     retry_obstacle = retry_blocker(state, instance, now)
     fix = command("hbmgr", "retry", name)
     active = " and ".join(nodes_in(state, name))
-    if active:  # the command then starts nothing
+    if active:  # a retry then starts nothing, and only a start proves the repair
         return Finding.of(
             "start-retried/runs-elsewhere",
             ERROR,
-            fix,
+            fix.then(_trial(state.config.services[name], state.config.node)),
             service=name,
             detail=cause_text,
             times=times,

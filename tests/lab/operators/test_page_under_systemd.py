@@ -6,6 +6,7 @@ WEB_PICTURES=FOLDER keeps the pictures.
 import contextlib
 import json
 import os
+import re
 import shlex
 import shutil
 import tempfile
@@ -30,6 +31,7 @@ SERVICE = """\
 [DEFAULT]
 nodes = n1 n2
 service_type = PRD
+monitor_action = freezestop
 [hb#0]
 type = OpenHA
 [ip#1]
@@ -209,32 +211,78 @@ def test_browser_sets_standby_and_online_and_shows_a_refusal(nodes, browser, pic
     assert agree(browser) == ("good", "n1 is online")
 
 
-def test_browser_shows_a_failed_switch_retries_and_dismisses(nodes, browser, picture):
+def test_retry_is_red_without_the_repair_and_ends_the_alarm_after_it(nodes, browser, picture):
     n1, n2 = nodes
     n1.run("hbmgr web enable --buttons")
     n2.run("touch /broken")
-    browser.open(url_of(n1))
-    press(browser, "#service-shop [data-button=switch]")
-    level, text = agree(browser)
-    picture("failed-switch")
-    assert (level, "its start failed on n2" in text) == ("bad", True)
-    n1.wait_state("shop", "STARTED")
+    browser.open(url_of(n1), 360, 740)
+    for button in ("#service-shop [data-button=switch]", "#alarms [data-button=retry]"):
+        press(browser, button)
+        level, text = agree(browser)
+        picture("failed-switch")
+        assert (level, "its start failed on n2" in text, browser.value(FITS_WIDTH)) == ("bad", True, True)
+        assert not re.search(r"\bt?here\b", text)
+        browser.click("#order-close")
+        n1.wait_state("shop", "STARTED")
     n2.run("rm /broken")
+    assert "Only a start on n2 can prove the repair" in press(browser, "#alarms [data-button=retry]")
+    picture("retry")
+    assert agree(browser) == ("good", "shop: STARTED on n2")
+    wait_for(lambda: "failed" not in browser.text("#alarms"), "the alarm has ended")
+    assert browser.text("#moves").count("failed move") == 2
+
+
+def test_alarm_of_the_resource_monitor_has_the_button_unfreeze(nodes, browser, picture):
+    n1, n2 = nodes
+    n1.run("hbmgr web enable --buttons")
+    browser.open(url_of(n2))
+
+    def crash_until_frozen():
+        n1.shell("systemctl kill --signal KILL shop")
+        return n1.known_states("shop")["n1"] == "FROZEN_STOP"
+
+    n1.wait_for(crash_until_frozen, "the monitor has frozen the service")
+    n2.wait_state("shop", "STARTED")
+    wait_for(lambda: browser.text("#alarms a") == "Unfreeze shop on the page of n1", "the alarm has a link")
+    browser.open(url_of(n1))
+    assert "n1 may run shop again" in press(browser, "[data-button=unfreeze]")
+    picture("unfreeze")
+    assert agree(browser)[0] == "good"
+    n1.wait_state("shop", "STOPPED")
+
+
+def test_alarm_is_on_both_pages_and_is_dismissed_by_the_link_to_its_node(nodes, browser):
+    n1, n2 = nodes
+    n1.run("hbmgr web enable --buttons --listen 0.0.0.0:8480")
+    n1.run("sed -i s/:8480/:8443/ /etc/default/opensvc-hb-web; systemctl restart opensvc-hb-web")
     n1.run("kill -KILL $(systemctl show --value --property MainPID opensvc-hb)")
-    n1.wait("hbmgr status", "hbmgr dismiss")
-    for name, width in (("alarms", 1400), ("phone-alarms", 360)):
-        browser.open(url_of(n1), width)
-        wait_for(lambda: browser.text("[data-button=dismiss]"), "the page has the alarm")
-        picture(name)
-        assert browser.value(FITS_WIDTH)
-    press(browser, "#service-shop [data-button=retry]")
-    assert agree(browser)[0] == "good"
-    n2.wait_state("shop", "STOPPED")
-    browser.click("#order-close")
-    press(browser, "[data-button=dismiss]")
-    assert agree(browser)[0] == "good"
-    n1.wait_for(lambda: "hbmgr dismiss" not in n1.status("hbmgr status"), "the alarm has ended")
+    n2.wait("hbmgr status --format json", "https://n1:8443/")
+    browser.open(url_of(n1).replace("8480", "8443"))  # logs in
+    browser.open(url_of(n2))
+    wait_for(lambda: "daemon on n1 crashed" in browser.text("#alarms"), "the page of n2 has the alarm")
+    browser.click("#alarms a")
+    assert "daemon on n1 crashed" in press(browser, "[data-button=dismiss]")
+    assert (browser.value("location.host"), agree(browser)[0]) == ("n1:8443", "good")
+    wait_for(lambda: "crashed" not in browser.text("#alarms"), "the alarm has left the page of n1")
+    browser.open(url_of(n2))
+    wait_for(lambda: "crashed" not in browser.text("#alarms"), "the alarm has left the page of n2")
     assert f"dismiss {ORIGIN}" in history_of(n1)
+
+
+def test_page_says_when_the_browser_no_longer_accepts_its_certificate(site, nodes):
+    """Chrome forgets an exception after a week. A new certificate has the same effect at once."""
+    n1, _ = nodes
+    n1.run("hbmgr web enable")
+    with in_network_of(site.client), running_browser("192.0.2", trusts_all=False) as browser:
+        browser.open(url_of(n1))
+        assert "ERR_CERT_AUTHORITY_INVALID" in browser.text("body")
+        browser.click("#details-button")
+        browser.click("#proceed-link")
+        wait_for(lambda: browser.text("#service-shop"), "the page is shown")
+        n1.run(f"rm {SECRETS}/certificate.pem; hbmgr web enable")
+        shown = browser.text("#lost h1")
+        wait_for(lambda: browser.text("#lost h1") != shown, "the page has tried the new server")
+        assert "exception for the certificate: reload" in browser.text("#lost p")
 
 
 class OtherSite(BaseHTTPRequestHandler):

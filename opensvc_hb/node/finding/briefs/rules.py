@@ -24,7 +24,7 @@ RULE_BRIEFS = {
         ("peer-has-power", "peer-writes"),
         Brief(
             "{node} has lost the network to {peer}, which is still on.",
-            "{service} may run there, so {node} does not take over.",
+            "{service} may run on {peer}, so {node} does not take over.",
         ),
     ),
     "D3": Brief("{service} should be off, but [is|are] frozen on {node}.", "A frozen service keeps running."),
@@ -95,7 +95,7 @@ RULE_BRIEFS = {
     ),
     "S5": Brief(
         "A start or stop of {service} has failed on another node.",
-        "{node} does not take over while a part may be active there.",
+        "{node} does not take over while a part may be active on that node.",
     ),
     "S7": Brief(
         "{node} hears {peer}, but {peer} gets no heartbeats of {node}.",
@@ -105,7 +105,7 @@ RULE_BRIEFS = {
         ("U5", "U6"),
         Brief(
             "{service} [is|are] stopped on {node}: {peer} is away, but did not stop [it|them] first.",
-            "[It|They] may still run there.",
+            "[It|They] may still run on {peer}.",
         ),
     ),
     "U7": Brief(
@@ -132,7 +132,7 @@ RULE_BRIEFS = {
     ),
     "U20": Brief(
         "{service} [is|are] stopped on {node}: {peer} is silent, and may have other cluster files.",
-        "[It|They] may still run there.",
+        "[It|They] may still run on {peer}.",
     ),
     "U23": Brief(
         "{service} [is|are] stopped on {node}: {peer} is silent, and may still use the shared disk.",
@@ -159,7 +159,7 @@ RULE_STEPS = {
     "at-once": "To try again now:",
     "confirm-dead": "If you know that {peer} is off:",
     "disk-waits": "Repair the network. To see the links:",
-    "follow": "To move the service there:",
+    "follow": "To move the service to that node:",
     "force": "To start it anyway:",
     "let-stop": "To let it stop:",
     "look": "To see what fails:",

@@ -66,10 +66,10 @@ ALARMS = {
         Case(
             "runs-elsewhere",
             "its start failed here< ({detail})>, tried {times}; it runs on {active}; after the repair, "
-            "make the failed node a spare again:",
+            "test a start on the failed node:",
             "{service} failed to start on {node}<: {detail}>.",
             "It runs on {active}.",
-            "Repair the cause, then make {node} a spare again:",
+            "Repair the cause, then test a move to {node}:",
         ),
         Case(
             "standby",

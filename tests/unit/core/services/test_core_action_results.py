@@ -180,7 +180,7 @@ def test_no_further_try_is_promised_while_the_peer_runs_the_service():
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.DOWN, "no port")
     peer = settled(make_peer(state.config, [make_entry(State.STARTED, epoch=own(state).epoch + 1)]))
     state = replace(state, peers={peer.node: peer})
-    assert alarms(state)[0].endswith("make the failed node a spare again: hbmgr retry svc1")
+    assert alarms(state)[0].endswith("test a start on the failed node: hbmgr retry svc1 && hbmgr drill svc1")
 
 
 def test_service_with_interrupted_start_counts_as_needing_lease_until_its_status_is_probed():

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from opensvc_hb.core.model.effects import Reply
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import Verb
 from opensvc_hb.core.services.failed_start import _failing_peers
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -126,3 +128,23 @@ def test_failure_of_an_earlier_outage_on_the_peer_excuses_no_new_one():
     instance = core.instances["svc1"]
     assert _failing_peers(core, instance) == {"deb2"}
     assert _failing_peers(core, replace(instance, epoch=instance.epoch + 1)) == set()
+
+
+@pytest.mark.parametrize("node", ["deb1", "deb2"])
+def test_retry_says_that_it_has_tried_no_start_and_a_switch_can_follow_it_at_once(node):
+    cluster = Cluster()
+    world = cluster.world
+    cluster.do("action svc1 start on deb2 fails", "switch svc1 on deb1", "action svc1 start on deb2 works")
+    core = world.hosts["deb2"].core
+    [alarm] = [alarm for alarm in alarms(AlarmInput(core, core.step_at)) if alarm.id == "start-retried"]
+    assert alarm.command == "hbmgr retry svc1 && hbmgr drill svc1"
+    replies = []
+    world.on_step = lambda _node, effects, _done: replies.extend(
+        each for each in effects if isinstance(each, Reply)
+    )
+    world.command(node, "svc1", Verb.RETRY)
+    while not replies:
+        world.run(0.001)
+    assert replies[0].text.endswith("only a start ends its alarm: hbmgr switch svc1 --to deb2")
+    cluster.do(f"switch svc1 on {node}")
+    assert (world.nodes_running("svc1"), cluster.ids()) == (["deb2"], NONE)
