@@ -176,7 +176,10 @@ class Login:
     def needed_remedy(self) -> Optional[str]:
         """Try to log in; return what to do if ssh fails. Raises Refused if ssh hangs or is missing."""
         result = self._attempt(self.program(["true"], ""), remote.ANSWER_LIMIT_S)
-        return self.remedy(result.stderr) if result.status == remote.SSH_FAILED else None
+        if result.status in (0, remote.SSH_FAILED):
+            return self.remedy(result.stderr) if result.status else None
+        reason = remote.reason_of(result.stderr, result.stdout, result.status)
+        return f"ssh logs in, but runs no command ({reason}): see that user's shell, sudo and authorized_keys"
 
     def run(self, words: Sequence[str], input_text: str, limit_s: float) -> CommandResult:
         """Run a program there as root; raises Refused if ssh fails."""

@@ -5,13 +5,16 @@ from __future__ import annotations
 import itertools
 import re
 import textwrap
+from dataclasses import replace
 from functools import partial
 from typing import Callable, Mapping, Optional, Sequence, TypeVar
 
+from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.application import ProbeAddresses
 from opensvc_hb.admin.data.choice import likely_places, places_text
 from opensvc_hb.admin.data.contents import FindDiskUse
 from opensvc_hb.admin.data.directories import measure
+from opensvc_hb.admin.data.judging import judge_applications, measure_on_nodes
 from opensvc_hb.admin.data.survey import DataReport
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.services import service_configs, values_in
@@ -44,6 +47,7 @@ class Dialogue:
         self._operator = session.operator
         self._wanted = wanted
         self._draft = draft
+        self._shown_errors: Sequence[str] = ()
 
     def complete(self, questions: AddQuestions) -> None:
         """Find what the options omit; on a terminal the operator chooses."""
@@ -91,6 +95,41 @@ class Dialogue:
         if draft.programs:
             draft.discover()
             self._require_programs()
+        if draft.programs and not (draft.kind.is_stack or draft.kind.brings_directories):
+            self._refuse_once(
+                self._own_errors(), "Choose again; if its disk has a missing file, repeat your answer."
+            )
+
+    def _take_mount(self, mount: str) -> None:
+        draft = self._draft
+        draft.directories = [mount]
+        if draft.stacks:  # they are judged when it is known which of their files the disk brings along
+            return
+        errors = self._own_errors()
+        if errors:
+            draft.directories = []
+            is_the_cause = not self._own_errors()
+            draft.directories = [mount]
+            self._refuse_once(errors if is_the_cause else [], "Name another directory.")
+        else:
+            measure_on_nodes(self._session, self._change())
+
+    def _change(self) -> ServiceChange:
+        draft = self._draft
+        change = ServiceChange(draft.name, text=draft.render(), definition=draft.existing_settings[1])
+        if not draft.directories:
+            return change
+        return replace(change, device=draft.disk, directories=tuple(draft.directories), replica=draft.replica)
+
+    def _own_errors(self) -> Sequence[str]:
+        """Judge the answers so far on this node only: `add` may still send the others what they lack."""
+        return judge_applications(self._session.on_nodes([self._session.node]), self._change()).errors
+
+    def _refuse_once(self, errors: Sequence[str], advice: str) -> None:
+        """A later answer may end an error. So if the operator insists, the whole file's check decides."""
+        if errors and errors != self._shown_errors:
+            self._shown_errors = errors
+            raise Refused("\n".join([*errors, advice]))
 
     def _complete_programs(self, questions: AddQuestions, is_dialogue: bool) -> None:
         draft = self._draft
@@ -121,7 +160,9 @@ class Dialogue:
             if not is_dialogue:
                 self._show_places(likely_places(draft.data_report()))
             proposal = self._proposed_mount()
-            draft.directories = [questions.choose_mount(proposal) if is_interactive else proposal]
+            draft.directories = [proposal]
+            if is_interactive:
+                self._ask_until_usable(partial(questions.choose_mount, proposal), self._take_mount)
 
     def _choose_addresses(self, questions: AddQuestions) -> None:
         draft = self._draft

@@ -322,6 +322,27 @@ def test_node_names_the_other_service_that_has_a_disk_mounted(cluster, monkeypat
     assert contents.FindDiskUse("db", "/d").answer(root, "n1").services == ()
 
 
+def test_dialogue_asks_again_for_a_missing_script_and_a_bad_mount_point(cluster, monkeypatch, capsys):
+    def survey(request):
+        facts = reply_of(cluster.roots["n1"], "n1", {**request, "disk": ""})
+        return {**facts, "programs": {"script": [str(cluster.script)]}, "disks": {"/d": EXT4}, "disk": EXT4}
+
+    for name in NODES:
+        cluster.seen[name]["service look"] = survey
+    (cluster.roots["n1"].etc / "db.env").write_text(
+        "[DEFAULT]\nnodes = n1 n2\nservice_type = PRD\n[hb#0]\ntype = OpenHA\n"
+        f"[fs#1]\ntype = ext4\ndev = /e\nmnt = {cluster.data}-of-db\n"
+    )
+    mounts = [str(cluster.script), f"{cluster.data}-of-db", str(cluster.data)]
+    answers = ["3", f"{cluster.script}-typo", "1", "/d", *mounts, "none"]
+    monkeypatch.setattr("sys.stdin", Keyboard("\n".join(answers) + "\n" * 5))
+    cluster.add(form="text")
+    asked = capsys.readouterr().out
+    questions = ("What is to run", "Disk for its data", "Directory on which")
+    assert [asked.count(question) for question in questions] == [2, 1, 3]
+    assert f"dev = /d\nmnt = {cluster.data}\n" in (cluster.roots["n2"].etc / "web.env").read_text()
+
+
 def test_dialogue_ends_if_a_repeated_question_gets_no_answer(cluster, monkeypatch):
     cluster.seen["n1"]["programs"] = {"script": [str(cluster.script)]}
     monkeypatch.setattr("sys.stdin", Keyboard("2\nssh\n"))

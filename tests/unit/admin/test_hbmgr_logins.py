@@ -255,3 +255,9 @@ def test_login_of_a_dead_node_is_revoked_on_the_members(tmp_path):
 def test_logins_stay_while_any_member_still_lists_the_node(tmp_path):
     with pytest.raises(Refused, match="still a member in the files of n2"):
         planned_revocation(tmp_path, {**REMAINING, "n2": ("n1 n3", "n1 n2 n3")})
+
+
+def test_login_whose_command_fails_has_a_remedy(monkeypatch):
+    refusal = CommandResult((), 1, "This account is currently not available.", "")
+    monkeypatch.setattr(Login, "_attempt", lambda *_: refusal)
+    assert "runs no command (This account is currently not available.)" in Login("n2").needed_remedy()
