@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.vm.cluster import ETC, Cluster
-from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
+from tests.vm.services import APP_ONLY, MAKE_STACK_DISK, MOUNT_POINT, STACK, STACK_DISK, WEB
 from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 SERVICE = f"""\
@@ -86,3 +86,33 @@ def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
     deb2.go_on()
     must_end(cluster, deb2, deb1)
     tell("deb2 stood still, deb1 took the disks, and deb2 has ended it")
+
+
+@pytest.mark.parametrize("verb", ["on", "unfreeze"])
+def test_disk_is_reserved_although_its_file_does_not_say_so(bed, tell, verb):
+    """The first `on` makes the trial. After `unfreeze`, as after an upgrade, the daemon makes it."""
+    cluster = Cluster(bed, TIMEOUT_S)
+    deb1, deb2 = bed.nodes
+    text = STACK.replace("scsireserv = true\n", "")
+    cluster.configure(WEB, text, File.of(f"{ETC}/hb/monitor", MONITOR))
+    deb1.shell(MAKE_STACK_DISK).check()
+    for node in bed.nodes:
+        node.run("systemctl start --no-block opensvc-hb").check()
+    for node in bed.nodes:
+        node.wait_state(WEB, "FROZEN_STOP")
+    if verb == "on":
+        print(deb2.run(f"hbmgr on {WEB}", STATE_LIMIT_S).check().out)
+    else:
+        cluster.hand_over(WEB)
+    owner, spare = bed.nodes if deb1.state(WEB) == "STARTED" else (deb2, deb1)
+    owner.run(WRITE_ON).check()
+    owner.wait_for(lambda: "vg#1pr" in owner.run(f"svcmgr -s {WEB} print status").out, "the outcome")
+    spare.wait_for(lambda: "Key=" in spare.run(f"sg_persist -r {STACK_DISK}").out, "the reservation")
+    owner.wait_for(lambda: owner.run("hbmgr health").status == 0, "the service is protected")
+    assert owner.run(f"hbmgr events {WEB} --all").out.count("-> STARTING") == 1
+    assert {node.read(f"{ETC}/{WEB}.env") for node in bed.nodes} == {text}
+    tell("the disk is reserved")
+
+    for link in LINKS:
+        bed.cut(owner, link)
+    must_end(cluster, owner, spare)

@@ -68,7 +68,7 @@ def test_node_that_wakes_after_the_takeover_changes_no_block_of_an_nvme_disk(mak
     for node in bed.nodes:
         node.wait_state(WEB, "FROZEN_STOP")
     print(deb1.run(f"hbmgr protect {WEB}", PROTECT_LIMIT_S).check().out)
-    assert "scsireserv = true" in deb2.read(f"{ETC}/{WEB}.env")
+    assert "fs#1pr" in deb2.run(f"svcmgr -s {WEB} print status").out
     tell("the trial has passed")
 
     cluster.hand_over(WEB)
