@@ -7,7 +7,6 @@ from typing import Iterator
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.linux.hangs.judgement import Reason
-from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.parsing.printable import printable
 
@@ -31,7 +30,7 @@ def waiting_client_alarms(inputs: AlarmInput) -> Iterator[Finding]:
         facts = {
             "pid": pid,
             "program": printable(stall.server.name, _NAME_CHARS_MAX),
-            "limit_s": f"{STALL_POLLS * POLL_INTERVAL_S:g}",
+            "limit_s": f"{stall.stalled_s:g}",
         }
         yield alarm._replace(variant=stall.reason.name.lower(), facts=facts, fix=_fix(stall.reason, pid))
 

@@ -25,7 +25,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.hangs.finder import RunningService, Stall, StallFinder
 from opensvc_hb.linux.hangs.namespaces import OtherNamespaces
-from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS
+from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S
 from opensvc_hb.linux.hangs.record import Hang, write_hangs
 from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
@@ -38,8 +38,8 @@ from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
 
-# The longest wait before a stall is reported: its first client may have come just after a poll.
-_UNREPORTED_S = (STALL_POLLS + 1) * POLL_INTERVAL_S
+# A stall counts from the second poll that finds a client, who may have come just after the poll before both.
+_UNCOUNTED_S = 2 * POLL_INTERVAL_S
 
 
 @dataclass(eq=False)
@@ -58,7 +58,7 @@ class HangWatch(Worker):
         self.stalls: Sequence[Stall] = []  # any thread may read it
         self._namespaces = OtherNamespaces()
         self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
-        self._stalled_at: dict[str, float] = {}  # when each service's present stall was reported, by svcname
+        self._stalled_at: dict[str, float] = {}  # when each service's present stall began, by svcname
         self._last_warning = ""
         super().__init__("hangs", age_max_s=QUERIES_AGE_MAX_S)
 
@@ -89,7 +89,10 @@ class HangWatch(Worker):
         self.stalls = stalls
         if stalls != former:
             self.on_change()
-        self._stalled_at = {each.svcname: self._stalled_at.get(each.svcname, boottime()) for each in stalls}
+        self._stalled_at = {
+            stall.svcname: self._stalled_at.get(stall.svcname, boottime() - stall.stalled_s - _UNCOUNTED_S)
+            for stall in stalls
+        }
         hangs: dict[str, list[Hang]] = {}
         for stall in stalls:
             if stall.is_hung:
@@ -105,7 +108,7 @@ class HangWatch(Worker):
     def _journal_hang(self, svcname: str, hang: Hang) -> None:
         service = self._services_here().get(svcname)
         if service is not None:
-            waited_s = round(hang.seen_at - self._stalled_at[svcname] + _UNREPORTED_S)
+            waited_s = round(hang.seen_at - self._stalled_at[svcname])
             text = f"port {hang.port} has accepted no client for up to {waited_s} s"
             self.write_journal(Journal(service.name, HANG, "", text, "", facts=Facts(seconds=waited_s)))
 

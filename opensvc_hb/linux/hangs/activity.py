@@ -1,6 +1,6 @@
 """Tells what a service's processes are doing. Only /proc is read.
 
-Source: proc_pid_stat(5).
+Sources: proc_pid_stat(5), proc_pid_syscall(5), futex(2).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from opensvc_hb.linux.process.table import Process
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _TIME_FIELDS = slice(11, 15)  # user and system time, of the process and of its ended children
 _SOCKET_PREFIX = "socket:["
+_FUTEX_PRIVATE = 128  # only a thread of the same process can end such a wait
 
 
 def socket_inodes(process: Process) -> set[int]:
@@ -53,7 +54,23 @@ def read_activity(
         runnable_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "R"),
         blocked_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "D"),
         traffic=traffic,
+        is_deadlocked=all(map(_is_deadlocked, holders)),
     )
+
+
+def _is_deadlocked(process: Process) -> bool:
+    tasks = f"/proc/{process.pid}/task"
+    threads = names_in(tasks)
+    return bool(threads) and all(_waits_for_own_process(f"{tasks}/{thread}") for thread in threads)
+
+
+def _waits_for_own_process(task: str) -> bool:
+    """Tell whether a thread waits for a lock without a time limit."""
+    call = text_of(f"{task}/syscall").split()
+    if "futex" not in text_of(f"{task}/wchan") or len(call) < 5:  # the call's number differs by machine
+        return False
+    _number, _address, operation, _value, time_limit = call[:5]
+    return bool(int(operation, 16) & _FUTEX_PRIVATE) and not int(time_limit, 16)
 
 
 def _stat_fields(folder: str) -> list[str]:

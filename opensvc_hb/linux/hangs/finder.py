@@ -37,6 +37,7 @@ class Stall(NamedTuple):
     server: Process
     reason: Reason
     is_hung: bool  # nothing has explained the stall for long enough to justify a restart
+    stalled_s: float
 
 
 class _Endpoint(NamedTuple):
@@ -127,7 +128,8 @@ class StallFinder:
         if history.reason is Reason.PROBED:
             port.resting_polls = REST_POLLS
         elif history.is_stalled:
-            return Stall(service.svcname, endpoint.port, activity.server, history.reason, history.is_hung)
+            verdict = (history.reason, history.is_hung, history.stalled_s)
+            return Stall(service.svcname, endpoint.port, activity.server, *verdict)
         return None
 
     def _service_at(self, endpoint: _Endpoint, port: _Port) -> Optional[RunningService]:

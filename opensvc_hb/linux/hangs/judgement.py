@@ -38,6 +38,14 @@ class Activity(NamedTuple):
     runnable_threads: frozenset[int]
     blocked_threads: frozenset[int]  # those in uninterruptible sleep
     traffic: Mapping[int, int]  # the handled bytes of each connection, on all ports of the server
+    is_deadlocked: bool = False  # in each process that has the listener, all threads wait for each other
+
+
+def cannot_run(former: Activity, activity: Activity) -> bool:
+    """Tell whether the kernel proves that a server is not merely slow. A throttled one uses the processor."""
+    pid = activity.server.pid
+    has_run = activity.processor_s.get(pid) != former.processor_s.get(pid)
+    return not has_run and all(each.is_stopped or each.is_deadlocked for each in (former, activity))
 
 
 def judge(former: Activity, activity: Activity, interval_s: float) -> Reason:

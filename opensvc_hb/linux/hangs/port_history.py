@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from typing import NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.hangs.judgement import Activity, Reason, judge
+from opensvc_hb.linux.hangs.judgement import Activity, Reason, cannot_run, judge
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState
 from opensvc_hb.linux.process.table import Process
 
 POLL_INTERVAL_S = 5.0
 STALL_POLLS = 6  # a port that accepts no waiting client for so long is reported
 HANG_POLLS = 8  # a server hangs if nothing has explained its stall for so long
+PROVEN_POLLS = 2  # a server hangs if it could not run for so long
 CONNECTION_STATES = frozenset(TcpState) - {
     TcpState.LISTEN,
     TcpState.SYN_SENT,
@@ -66,15 +67,21 @@ class PortHistory:
         self.reason = Reason.IDLE
         self.stalled_polls = 0  # since a client was accepted
         self._unexplained_polls = 0
+        self._proven_polls = 0
         self._deserted_polls = 0  # since a client arrived or was connected
 
     @property
     def is_stalled(self) -> bool:
-        return self.stalled_polls >= STALL_POLLS
+        return self.stalled_polls >= STALL_POLLS or self.is_hung
 
     @property
     def is_hung(self) -> bool:
-        return self._unexplained_polls >= HANG_POLLS
+        return self._unexplained_polls >= HANG_POLLS or self._proven_polls >= PROVEN_POLLS
+
+    @property
+    def stalled_s(self) -> float:
+        """The least time for which clients have waited when the stall is reported."""
+        return min(self.stalled_polls, STALL_POLLS) * POLL_INTERVAL_S
 
     def note_accept(self) -> None:
         self._has_accepted = True
@@ -104,6 +111,8 @@ class PortHistory:
             self.reason = self._explain(queue, self._activity, activity)
             is_unexplained = self.reason in (Reason.STOPPED, Reason.IDLE)
             self._unexplained_polls = self._unexplained_polls + 1 if is_unexplained else 0
+            is_proven = is_unexplained and cannot_run(self._activity, activity)
+            self._proven_polls = self._proven_polls + 1 if is_proven else 0
         self._server = activity.server
         self._activity = activity
 

@@ -6,19 +6,21 @@ import signal
 import socket
 import struct
 import subprocess
+import sys
 
 import pytest
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.finder import RunningService, StallFinder
 from opensvc_hb.linux.hangs.judgement import Activity, Reason
-from opensvc_hb.linux.hangs.port_history import HANG_POLLS, STALL_POLLS, PortHistory, Queue
+from opensvc_hb.linux.hangs.port_history import HANG_POLLS, PROVEN_POLLS, STALL_POLLS, PortHistory, Queue
 from opensvc_hb.linux.hangs.record import VALID_S, Hang, read_hangs, write_hangs
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 from tests.waiting import wait_for
 
 POLLS_TO_HANG = HANG_POLLS + 3
+POLLS_TO_PROOF = PROVEN_POLLS + 3
 
 
 class Server:
@@ -86,6 +88,48 @@ def test_a_stopped_server_hangs_even_if_it_is_new_and_its_clients_reset_their_co
         clients.append(server.connect())
 
     assert server.verdict(before_each=replace_client) == [(Reason.STOPPED, True)]
+
+
+def test_a_stopped_server_hangs_sooner_than_an_idle_one(server):
+    server.process.send_signal(signal.SIGSTOP)
+    server.wait_for_state("T")
+    server.connect()
+    assert server.verdict(POLLS_TO_PROOF - 1) == []
+    [stall] = server.finder.poll()
+    assert (stall.reason, stall.is_hung, stall.stalled_s) == (Reason.STOPPED, True, 15)
+
+
+@pytest.mark.parametrize(
+    ("wait", "verdict"),
+    [
+        ("lock.acquire()", [(Reason.IDLE, True)]),
+        ("lock.acquire(timeout=600)", []),
+        ("threading.Thread(target=time.sleep, args=[600]).start(); lock.acquire()", []),
+    ],
+    ids=["deadlock", "wait with a time limit", "wait for a slow thread"],
+)
+def test_a_server_whose_threads_all_wait_for_each_other_hangs_sooner(server, wait, verdict):
+    code = f"import threading, time; lock = threading.Lock(); lock.acquire(); {wait}"
+    process = server.keep(subprocess.Popen([sys.executable, "-c", code], pass_fds=[server.listener.fileno()]))
+    try:
+        wait_for(lambda: "futex" in text_of(f"/proc/{process.pid}/wchan"), "it waits")
+        server.service = server.service._replace(processes=[read_pid(process.pid)], start_limit_s=0.0)
+        server.connect()
+        server.verdict(POLLS_TO_PROOF - 1)
+        assert server.verdict(1) == verdict
+    finally:
+        process.kill()
+
+
+def test_a_server_that_is_throttled_by_signals_does_not_hang_sooner():
+    history = PortHistory([])
+    for poll in range(POLLS_TO_PROOF):
+        history.note_queue(Queue(1, [], 1, 0))
+        used_s = {os.getpid(): poll * 0.5}
+        history.note_activity(
+            Activity(read_pid(os.getpid()), True, False, used_s, frozenset(), frozenset(), {})
+        )
+    assert (history.reason, history.is_hung) == (Reason.STOPPED, False)
 
 
 def test_a_slow_server_with_a_growing_queue_is_not_reported(server):
