@@ -156,7 +156,7 @@ def _evacuate(turn: Turn, order: StandbyOrder) -> None:
     stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
         why = with_writer_named(_refusal_text(stuck) + _departures_text(turn, stuck), order.node)
-        why += f"; to stop it all the same: hbmgr standby {order.node} --force"
+        why += f"; to stop it anyway: hbmgr standby {order.node} --force"
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=why), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]

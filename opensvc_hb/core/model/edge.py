@@ -6,7 +6,6 @@ Writer and reader may be of different releases, so these phrases never change. T
 
 from __future__ import annotations
 
-import re
 from typing import NamedTuple, Optional
 
 NO_RESULT = "has no result yet"  # ends an `Entry.unproven_check` whose check has not run
@@ -78,8 +77,9 @@ def warns_of_hung_guardian(line: str) -> bool:
 
 def with_writer_named(reason: str, node: str) -> str:
     """Return a node's words for a reader on any node."""
-    reason = re.sub(r"\bfrom here\b", "from this node", reason)
-    return re.sub(r"(?<![\w/.-])here(?![\w/-])", "on this node", reason).replace("this node", node)
+    words = reason.replace("from here", "from this node").split(" ")
+    named = (f"on this node{word[4:]}" if word.rstrip(".,:;)") == "here" else word for word in words)
+    return " ".join(named).replace("this node", node)
 
 
 def in_past_tense(text: str, rid: str) -> str:

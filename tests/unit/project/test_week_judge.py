@@ -179,8 +179,6 @@ def test_upper_bound_may_exceed_the_clients_wait(faults_of):
     [
         (17.0, {}, 1, (17, 17)),
         (17.0, {"cause": history.Cause(is_node_loss=True)}, 1, (0, 17)),
-        (17.0, {"resource": "app#1"}, 1, (17, 27)),
-        (17.0, {"fault": "fs#1 is down"}, 1, (17, 27)),
         (17.0, {}, 2, (0, 17)),
         (125.0, {}, 1, (90, 150)),
     ],

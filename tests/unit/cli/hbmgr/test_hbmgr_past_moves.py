@@ -89,7 +89,7 @@ def test_takeover_is_failed_until_a_start_succeeds():
     assert re.search(r"at least \d+ % available", page_text(report_of(cluster)))
 
 
-def test_crash_counts_from_the_last_good_probe_and_is_told_in_the_past_tense():
+def test_crash_counts_from_the_last_good_probe_and_is_shown_in_the_past_tense():
     cluster = WebCluster(["svc0"], monitoring=Monitoring((Monitored("app#1", restart_count_max=1),)))
     world = cluster.world
     world.run(10)
