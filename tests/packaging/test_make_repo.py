@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from tests.signing_keys import make_repo, signing_keys
@@ -44,3 +46,13 @@ def test_bad_input_is_refused_and_changes_nothing(keys, tmp_path, key, url, file
     [line] = (line for line in done.stderr.splitlines() if line.startswith("build-repo: "))
     assert complaint in line
     assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_rpm_has_the_same_content_however_often_it_is_signed(keys, tmp_path):
+    spec = "Name: opensvc-hb\nVersion: 1\nRelease: 1.el9\nSummary: -\nLicense: -\nBuildArch: noarch\n"
+    (tmp_path / "spec").write_text(f"{spec}%description\n%files\n")
+    subprocess.run(["rpmbuild", "-bb", "--quiet", "-D", f"_topdir {tmp_path}", tmp_path / "spec"], check=True)
+    for result, source in (("a", "RPMS/noarch"), ("b", "a/el9"), ("c", "RPMS/noarch")):
+        assert make_repo(keys, "maintainer", URL, tmp_path / result, tmp_path / source).returncode == 0
+    first, second, third = (package.read_bytes() for package in tmp_path.glob("?/el9/*.rpm"))
+    assert first == second == third
