@@ -205,6 +205,12 @@ def _port_steps(
     for node in dict.fromkeys(facts.node for facts in nodes):
         sources = session.nodes.send(node, FindRoutes((address,))).sources
         wanted += [Opening(Purpose.WITNESS, port, source.address) for source in sources.values()]
+    # Behind a router that translates addresses (NAT), the nodes come from that router's address.
+    seen = parse_ip(login.client_address())
+    own_addresses = {entry.address for facts in nodes for entry in facts.addresses}
+    is_private = any(not ipaddress.ip_address(opening.source).is_global for opening in wanted)
+    if seen is not None and is_private and str(seen) not in own_addresses:
+        wanted.append(Opening(Purpose.WITNESS, port, str(seen)))
     run_program = partial(login.run, input_text="", limit_s=firewall.LIMIT_S)
     return opening_steps(login.host, firewall.find_firewall(run_program), wanted, run_program)
 

@@ -204,6 +204,11 @@ class Login:
         except (OSError, UnicodeError):
             raise Refused(f"{name} has no address on this node: name that machine by its address") from None
 
+    def client_address(self) -> str:
+        """Return the address from which that machine sees this node come; raises Refused."""
+        shown = self._result_of(self._unprivileged(["printenv", "SSH_CLIENT"]), remote.ANSWER_LIMIT_S)
+        return shown.stdout.strip().rpartition("\n")[2].partition(" ")[0]
+
     def _result_of(self, ssh: Program, limit_s: float) -> CommandResult:
         return self._require_reached(self._attempt(ssh, limit_s))
 

@@ -416,3 +416,23 @@ def test_finding_of_a_late_copy_keeps_its_released_fact_beside_a_note(variant):
     }
     [finding] = copy_alarms("svc", "svc", read_status(document))
     assert (finding.variant, finding.facts["reason"]) == (variant, "no last copy")
+
+
+@pytest.mark.parametrize("linked_nodes", [(), ("deb1", "deb2")])
+def test_link_of_root_in_place_of_the_directory_changes_nothing(pair, linked_nodes):
+    for node in linked_nodes:
+        pair.data(node).rename(pair.top / node / "real")
+        pair.data(node).symlink_to("real")
+    pair.write("deb1", {"a": "1", "gone": "1"})
+    with contextlib.closing(sqlite3.connect(pair.data("deb1") / "rows.db")) as database:
+        database.execute("create table t (name)")
+    pair.copy("deb1")
+    pair.write("deb1", {"late": "1"})
+    pair.run_on("deb2")
+    pair.write("deb2", {"a": "22"})
+    (pair.data("deb2") / "gone").unlink()
+    pair.copy("deb2")
+    assert pair.files("deb1").keys() == pair.files("deb2").keys() == {"a", "rows.db"}
+    assert pair.files("deb1")["a"] == "22"
+    assert ("late", "1") in pair.aside("deb1")
+    assert pair.data("deb1").is_symlink() == bool(linked_nodes)
