@@ -125,7 +125,7 @@ def test_saved_simulator_failure_scenario_includes_the_recovery_steps():
 
 
 def test_documentation_lists_every_rule_that_may_keep_a_service_down():
-    text = (Path(__file__).parents[2] / "docs/5-reference/development.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parent / "README.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]
     rows = {*HOLDS, *OUTAGES_WITHOUT_PEER}
     assert rows <= {rule.id for rule in (*RELATION_RULES, *RULES)}
