@@ -183,7 +183,7 @@ class Vm(ClusterNode):
 
     def wait_booted(self, limit_s: float = BOOT_LIMIT_S) -> None:
         """Return when every unit of the boot has started, the shared disks included."""
-        wait(self._answers, limit_s, f"{self.name} answers", self.console_tail)
+        wait(self.answers, limit_s, f"{self.name} answers", self.console_tail)
         self.run(
             "systemctl is-system-running --wait", limit_s
         )  # its word does not matter: some unit may fail
@@ -282,7 +282,7 @@ class Vm(ClusterNode):
     def command_for(self, argv: Sequence[str]) -> Sequence[str]:
         """Return the command that runs a program here, and ends with this boot; nothing before the boot."""
         with contextlib.suppress(LabError):
-            if self.is_on and self._answers():
+            if self.is_on and self.answers():
                 only_shared = (
                     "-o",
                     "ProxyCommand=false",
@@ -311,7 +311,7 @@ class Vm(ClusterNode):
         return self.run(["cat", path]).check().out
 
     def daemon_status(self) -> Optional[dict]:
-        if not (self.is_on and self._answers()):  # after a reset the connection is made again
+        if not (self.is_on and self.answers()):  # after a reset the connection is made again
             return None
         try:
             return client.request(str(self.folder / "control"), {"request": "status"}).get("status")
@@ -336,7 +336,7 @@ class Vm(ClusterNode):
         words = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
         return ["-F", "none", "-i", str(self.image.key), *words]
 
-    def _answers(self) -> bool:
+    def answers(self) -> bool:
         """Make the connection that all commands share; False while the machine does not answer."""
         if not self.is_on:
             raise LabError(f"{self.name} went off while it booted:\n{self.console_tail()}")
