@@ -265,6 +265,11 @@ class _Takeover:
         for peer in rivals(self._state, instance):
             if peer.liveness not in OVERDUE or peer.confirmed_dead:
                 continue
+            service = config.services[instance.service]
+            entry = peer.table.get(instance.service)
+            if entry is not None and entry.locks_out and not service.reserves:
+                cause = f"{self._node} could not write to the disk that {peer.node} reserves"
+                return not_ready(cause, f"hbmgr protect {service.svcname}")
             lease_problem = _lease_problem(self._real, self._real.peers[peer.node], self._now)
             if lease_problem is not None:
                 return lease_problem

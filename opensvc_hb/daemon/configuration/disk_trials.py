@@ -76,14 +76,19 @@ class DiskTrials(Worker):
 
 
 def _delay_s(state: NodeState, service: Service) -> Optional[float]:
-    """Return how long this node waits for the trial; None unless the service runs and all nodes are heard."""
+    """Return how long this node waits for the trial; None unless the service runs, and all nodes agree."""
     instance = state.instances.get(service.name)
     if instance is None or not instance.verified:
         return None
     peers = rivals(state, instance)
     if any(peer.liveness is not Liveness.ALIVE for peer in peers):
         return None
-    if instance.state is State.STARTED:
+    # With other files, the command would copy lines from one to the other.
+    entries = [peer.table.get(service.name) for peer in peers]
+    if any(entry is None or entry.file_digest != service.file for entry in entries):
+        return None
+    # If a peer reserves the disk, this node only fetches the outcome.
+    if instance.state is State.STARTED or any(entry is not None and entry.locks_out for entry in entries):
         return CALM_S
     if not any(peer.state_of(service.name) is State.STARTED for peer in peers):
         return None

@@ -20,12 +20,14 @@ class Trials:
         monkeypatch.setattr(disk_trials, "PROTECT_ARGV", ("/bin/sh", "-c", f'echo "$0" >> {self.notes}'))
         self.worker = disk_trials.DiskTrials({}, lambda: self.now)
 
-    def see(self, own=State.STARTED, other=State.STOPPED, liveness=Liveness.ALIVE, awaits_trial=True):
+    def see(
+        self, own=State.STARTED, other=State.STOPPED, liveness=Liveness.ALIVE, awaits_trial=True, **entry
+    ):
         config = make_config()
         config = replace(
             config, services={"svc1": replace(config.services["svc1"], awaits_trial=awaits_trial)}
         )
-        peer = make_peer(config, [make_entry(other)], liveness)
+        peer = make_peer(config, [make_entry(other, **entry)], liveness)
         self.worker.follow(make_node(config, [make_instance(own)], peer))
         self.worker.step()
 
@@ -54,16 +56,22 @@ def test_spare_node_waits_until_a_trial_of_the_running_node_has_ended(trials):
     assert trials.tried_after(disk_trials.TRIAL_LIMIT_S) == ["svc1"]
 
 
+def test_reinstalled_spare_soon_fetches_the_outcome(trials):
+    trials.see(State.STOPPED, State.STARTED, locks_out=True)
+    assert trials.tried_after(disk_trials.CALM_S) == ["svc1"]
+
+
 @pytest.mark.parametrize(
     "change",
     [
         {"awaits_trial": False},
+        {"file_digest": "abc"},
         {"liveness": Liveness.UNKNOWN},
         {"own": State.STOPPING},
         {"own": State.FROZEN_START},
     ],
 )
-def test_no_trial_follows_an_outcome_a_silence_a_stop_or_a_hold(trials, change):
+def test_no_trial_follows_an_outcome_another_file_a_silence_a_stop_or_a_hold(trials, change):
     trials.see()
     trials.see(**change)
     assert trials.tried_after(disk_trials.RETRY_S) == []

@@ -11,6 +11,7 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
+from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers
 from opensvc_hb.errors import ExitCode
 from tests.core_builders import (
     NOW,
@@ -60,6 +61,17 @@ def test_only_a_confirmed_death_ends_the_wait(verb):
     assert state.instances["svc1"].state is State.STOPPED
     state, _ = step(state, PeerConfirmedDead(2, "deb2", "root", "powered off"), NOW)
     assert state.instances["svc1"].state is State.STARTING
+
+
+@pytest.mark.parametrize(
+    ("config", "cause"), [(cluster(), "waits for a person"), (cluster(LEASE), "could not write to the disk")]
+)
+def test_spare_that_does_not_know_of_the_reservation_is_not_ready(config, cause):
+    peer = make_peer(config, [make_entry(State.STARTED, epoch=1, locks_out=bool(config.lease_links))])
+    state = make_node(config, [make_instance(State.STOPPED, highest_epoch=1)], peer)
+    answer = forecast_takeovers(state, NOW, {})["svc1"]
+    assert answer.readiness is Readiness.NOT_READY
+    assert cause in answer.cause
 
 
 def refusal_of_on(config, highest_epoch=0):
