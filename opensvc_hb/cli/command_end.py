@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import gc
 import io
 import os
 import signal
@@ -12,6 +14,14 @@ from typing import Callable, NoReturn, Optional
 
 from opensvc_hb.client import DaemonForbidden, sudo_user
 from opensvc_hb.errors import ExitCode, HbError
+
+_OBJECTS_PER_COLLECTION = 100_000
+
+
+def collect_rarely() -> None:
+    """Collections during a command's imports and at its exit take a quarter of its time, and find little."""
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
+    atexit.register(gc.freeze)
 
 
 def print_error(message: str) -> None:
@@ -91,6 +101,7 @@ def run_and_exit_fast(main: Callable[[], int]) -> NoReturn:
     # A normal exit would first tear down all imported modules: a tenth of a short command's time, for memory
     # that the kernel frees anyway.
     _reset_process()
+    collect_rarely()
     exit_code = main()
     try:
         for stream in (sys.stdout, sys.stderr):

@@ -20,6 +20,8 @@ _HARMFUL_CHARS = re.compile(
 
 def sanitize(text: str) -> str:
     """Return a text with its control characters replaced by escape sequences."""
+    if text.isprintable():  # a large status has thousands of strings
+        return text
     return _HARMFUL_CHARS.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), text)
 
 

@@ -31,18 +31,21 @@ def await_links(session: Session, own: SetupFacts, peer: SetupFacts) -> bool:
     limit_s = _SILENT_TIMEOUTS * timeout_s + LINKS_UP_SLACK_S
     deadline = boottime() + limit_s
     is_wait_reported = False
-    while down_texts and boottime() < deadline:
-        with contextlib.suppress(HbError):
-            status = query_status(session.root)
-            down_texts = _down_texts(status, links)
-            restart_s = _restart_left_s(status, peer.node)
-            if down_texts and restart_s:
-                # A new installation cannot know that its former daemon will not come back, and stays silent.
-                deadline = boottime() + restart_s + limit_s
-                if not is_wait_reported:
-                    session.report(f"waiting up to {restart_s:.0f} s: {peer.node} has announced a restart")
-                    is_wait_reported = True
-        time.sleep(LINK_POLL_S if down_texts else 0.0)
+    with session.operator.progress(f"waiting until {peer.node} is heard on each link"):
+        while down_texts and boottime() < deadline:
+            with contextlib.suppress(HbError):
+                status = query_status(session.root)
+                down_texts = _down_texts(status, links)
+                restart_s = _restart_left_s(status, peer.node)
+                if down_texts and restart_s:
+                    # A new installation stays silent: it cannot know that its former daemon is gone.
+                    deadline = boottime() + restart_s + limit_s
+                    if not is_wait_reported:
+                        session.report(
+                            f"waiting up to {restart_s:.0f} s: {peer.node} has announced a restart"
+                        )
+                        is_wait_reported = True
+            time.sleep(LINK_POLL_S if down_texts else 0.0)
     for line in down_texts:
         session.report(line)
     return not down_texts

@@ -359,7 +359,8 @@ def _find_server(
     is_limited = server.firewall is not None and bool(set(server.firewall.limited_ports) & set(facts.ports))
     if found.address is None and is_limited:  # an earlier command may have used the connections up
         session.report(f"waiting {_LIMIT_PERIOD_S:g} s: ufw on {server.node} limits the connections to ssh")
-        time.sleep(_LIMIT_PERIOD_S)
+        with session.operator.progress("waiting for ufw"):  # each earlier try would prolong the limit
+            time.sleep(_LIMIT_PERIOD_S)
         found = session.nodes.send(client.node, request)
     if found.address is None:
         place = f"{' or '.join(request.addresses) or 'any address'}, TCP port {facts.ports[0]}"

@@ -266,6 +266,7 @@ def _warn_of_bad_compose_files(session: Session, names: Sequence[str]) -> None:
 def _check_target(session: Session, target: str, svcname: str) -> Ports:
     """Refuse a drill whose stop or start would fail; return the ports that answer."""
     session.operator.require_shell_outside(session.root, svcname)
+    session.operator.show_activity("comparing the nodes")
     comparison = compare_nodes(session.root)
     errors = [text for name, node, text in comparison.get("errors", ()) if (name, node) == (svcname, target)]
     try:

@@ -124,6 +124,17 @@ def is_terminal(stream: TextIO, environment: Mapping[str, str]) -> bool:
     return stream.isatty() and environment.get("TERM", "dumb") not in ("", "dumb")
 
 
+@contextlib.contextmanager
+def activity(text: str) -> Iterator[None]:
+    """Show at once what a command is doing, but only on a terminal. Any output overwrites that line."""
+    write = raw_writer(2) if is_terminal(sys.stderr, os.environ) else lambda _text: None
+    write(f"{ERASE}{text}\r")
+    try:
+        yield
+    finally:
+        write(ERASE)
+
+
 def on_stderr() -> TerminalProgress:
     if is_terminal(sys.stderr, os.environ):
         return TerminalProgress(raw_writer(2), width_getter(2))

@@ -10,7 +10,7 @@ import os
 import sys
 from typing import NoReturn
 
-from opensvc_hb.cli.command_end import run_and_exit
+from opensvc_hb.cli.command_end import collect_rarely, run_and_exit
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES
 
@@ -26,6 +26,7 @@ def main() -> NoReturn:
         from opensvc_hb.cli.hbmgr.daemon import run_local_daemon
 
         run_and_exit("hbmgr", run_local_daemon, int(ExitCode.FAILED), lambda error: int(error.exit_code))
+    collect_rarely()
     from opensvc_hb.cli.hbmgr.command import main as run_command
 
     run_command()

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import re
 import sys
-from typing import Callable, Mapping, Optional, Sequence, TextIO
+from typing import Callable, ContextManager, Mapping, Optional, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
@@ -37,19 +38,24 @@ def send_order(
     options: argparse.Namespace,
     root: Root,
     message: Mapping[str, object],
+    progress: Optional[ContextManager[None]] = None,
     watch: Optional[Watch] = None,
 ) -> ExitCode:
-    """Send an order, wait for its end, and print the result; `watch` may still fail a done order."""
-    daemon_reply = query_daemon(root, message, COMMAND_LIMIT_S)
+    """Send an order, show `progress` until its end, and print the result; `watch` may still fail it."""
+    with progress or contextlib.nullcontext():
+        daemon_reply = query_daemon(root, message, COMMAND_LIMIT_S)
     exit_code = ExitCode(int(daemon_reply.get("code", 0 if daemon_reply.get("ok") else 1)))
     reply_text = str(daemon_reply.get("text") or daemon_reply.get("error") or "")
-    if watch is not None and exit_code is ExitCode.DONE:
-        exit_code, lines = watch()
-        reply_text = "\n".join([reply_text, *lines])
-    if options.format == "json":
-        print_json({"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "text": reply_text})
-    elif reply_text:
+    if options.format != "json" and reply_text:
         print_text(reply_text, sys.stdout if exit_code is ExitCode.DONE else sys.stderr)
+    failures: Sequence[str] = ()
+    if watch is not None and exit_code is ExitCode.DONE:
+        exit_code, failures = watch()
+    if options.format == "json":
+        text = "\n".join([reply_text, *failures])
+        print_json({"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "text": text})
+    elif failures:
+        print_text("\n".join(failures), sys.stderr)
     return exit_code
 
 

@@ -12,8 +12,11 @@ if TYPE_CHECKING:
     from opensvc_hb.core.model.journal_entry import JournalRecord
     from opensvc_hb.node.status_types import PeerStatus
 
-# The wording for each liveness state of a peer; a state that is not listed is shown as it is.
+# The wording for each liveness state of a peer. `Liveness` is not imported: it loads much of the core.
 LIVENESS_TEXTS: Mapping[str, str] = {
+    "nobody": "nobody",
+    "alive": "alive",
+    "restarting": "restarting",
     "one-way": "heard, but does not hear this node",
     "unproven": "not heard yet",
     "waiting": "not heard since this daemon started",
@@ -35,10 +38,8 @@ def _liveness_text(liveness: str) -> str:
 
 def readable_record(record: JournalRecord) -> JournalRecord:
     """Return a journal entry in which a peer's state is replaced by its readable wording."""
-    from opensvc_hb.core.model.node_state import Liveness  # imported late: `status` does not need it
-
     facts = record.facts
-    is_change = {facts.before, facts.after} <= {liveness.value for liveness in Liveness}
+    is_change = {facts.before, facts.after} <= LIVENESS_TEXTS.keys()
     if record.kind != "peer" or not is_change:
         return record
     text = f"{facts.node} is {_liveness_text(facts.after)}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -35,6 +36,7 @@ def test_wait_outlasts_the_restart_that_a_former_installation_has_announced(
     monkeypatch.setattr(link_wait, "query_status", query_status)
     monkeypatch.setattr(link_wait, "cluster_nodes", lambda _root: ("n1", "n2"))
     monkeypatch.setattr(link_wait, "read_monitor", lambda _path, _nodes: [LINK])
-    session = SimpleNamespace(root=SimpleNamespace(hb=tmp_path), report=print)
+    operator = SimpleNamespace(progress=nullcontext)
+    session = SimpleNamespace(root=SimpleNamespace(hb=tmp_path), report=print, operator=operator)
     own, peer = (SimpleNamespace(node=node, addresses=()) for node in ("n1", "n2"))
     assert link_wait.await_links(session, own, peer) == is_heard

@@ -1,4 +1,7 @@
-"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount`, `protect` and `sync`."""
+"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount`, `protect` and `sync`.
+
+Each command imports only its own task, so that it begins sooner.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,7 @@ from functools import partial
 from typing import Callable
 
 from opensvc_hb.admin.requests import cluster_members
-from opensvc_hb.admin.services.leave import remove_stacks
-from opensvc_hb.admin.services.mount import mount_disks, unmount_disks
-from opensvc_hb.admin.services.move_data import move_data
-from opensvc_hb.admin.services.protect import protect_service
-from opensvc_hb.admin.services.remove import remove_service
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.command import WantedSync, sync_services
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value
 from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
 from opensvc_hb.errors import ExitCode
@@ -28,6 +25,9 @@ def _run(
 
 
 def _remove(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.services.leave import remove_stacks
+    from opensvc_hb.admin.services.remove import remove_service
+
     if options.compose:
         remove_stacks(session, options.service, options.compose)
     else:
@@ -35,22 +35,32 @@ def _remove(session: Session, options: argparse.Namespace) -> None:
 
 
 def _move_data(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.services.move_data import move_data
+
     move_data(session, options.service, options.directories, options.data_from or None)
 
 
 def _mount(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.services.mount import mount_disks
+
     mount_disks(session, options.service)
 
 
 def _unmount(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.services.mount import unmount_disks
+
     unmount_disks(session, options.service)
 
 
 def _protect(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.services.protect import protect_service
+
     protect_service(session, options.service, options.accept_risk)
 
 
 def _sync(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.sync.command import WantedSync, sync_services
+
     sources = (options.source, options.fetch_from, options.data_from)
     sync_services(
         session, WantedSync(options.services, options.all, *sources, options.bring_back, options.dismiss)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Collection, Optional, Sequence
+from typing import TYPE_CHECKING, Collection, Optional, Sequence
 
-from opensvc_hb.daemon.advice.failure_forecast import Forecast
 from opensvc_hb.node.finding.causes import TIES, degraded_node
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS, HINT, SYNC_VARIANT
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.record import ADVICE, ERROR, WARNING, Finding
 from opensvc_hb.node.status_types import VerdictStatus
 
+if TYPE_CHECKING:
+    from opensvc_hb.daemon.advice.failure_forecast import Forecast
 NO_DAEMON = VerdictStatus(level="unknown", text="no daemon answers, so no service is known to be protected")
 
 

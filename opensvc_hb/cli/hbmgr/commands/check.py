@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 import sys
 
+from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
-from opensvc_hb.cli.hbmgr.check.command import check_files
 from opensvc_hb.cli.hbmgr.check.report import CheckReport
 from opensvc_hb.cli.hbmgr.check.screen import entries_by_label, first_line, forecast_lines, omission_lines
 from opensvc_hb.cli.hbmgr.text import remedy_and_effect_lines
@@ -18,7 +18,10 @@ from opensvc_hb.parsing.printable import sanitize
 
 def _run_check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     """Run `check`, or `config check`, which leaves this machine out."""
-    result = check_files(node_root, node_name(), check_machine=options.command == "check")
+    with activity("checking"):
+        from opensvc_hb.cli.hbmgr.check.command import check_files  # it loads the whole agent
+
+        result = check_files(node_root, node_name(), check_machine=options.command == "check")
     return _show_check(options, result, "hbmgr check" if options.command == "check" else "hbmgr config check")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 
+from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import send_order
 from opensvc_hb.cli.hbmgr.commands.orders import (
@@ -34,14 +35,14 @@ def _add_confirm_dead_options(parser: argparse.ArgumentParser) -> None:
 
 def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
     message: dict[str, object] = {"request": "leave", "may_stay": not options.force}
-    require_safe_stop(options, node_root, None)
+    with activity("checking"):
+        require_safe_stop(options, node_root, None)
     warn_of_downtime(options, node_root, None)
     return _send_node_order(options, node_root, message)
 
 
 def _send_node_order(options: argparse.Namespace, node_root: Root, message: dict[str, object]) -> ExitCode:
-    with order_progress(options, node_root, None):
-        exit_code = send_order(options, node_root, message)
+    exit_code = send_order(options, node_root, message, order_progress(options, node_root, None))
     if exit_code in (ExitCode.FAILED, ExitCode.REFUSED):
         explain_failed_move(options, node_root, None)
     return exit_code
@@ -55,7 +56,8 @@ def _run_standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.node is not None and not options.node.strip():
         raise WrongInvocation(f"{options.command}: the name of the node is empty")
     if options.command == "standby" and options.node in (None, node_name()):
-        require_safe_stop(options, node_root, None)
+        with activity("checking"):
+            require_safe_stop(options, node_root, None)
     message = {key: getattr(options, key, False) for key in ("node", "reason", "force")}
     return _send_node_order(options, node_root, {"request": options.command, **message})
 

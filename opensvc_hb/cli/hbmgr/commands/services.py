@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import argparse
 import sys
-from functools import partial
 from typing import Optional, Sequence
 
+from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import Watch, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.first_start import try_new_disks
@@ -45,7 +45,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         message["to"] = options.to.strip()
     is_move = options.command in ("switch", "giveback")
     if is_move or (options.command in _STOP_VERBS and sys.stdin.isatty()):
-        require_safe_stop(options, node_root, services)
+        with activity("checking"):
+            require_safe_stop(options, node_root, services)
     if options.command == "on":
         _require_no_removal(node_root, services or ())
         _require_unmounted(node_root, services or ())
@@ -53,8 +54,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.command in ("stop", "freeze-stop"):
         warn_of_downtime(options, node_root, services)
     watch = _move_trial(node_root, services) if is_move else None
-    with order_progress(options, node_root, services):
-        exit_code = send_order(options, node_root, message, watch)
+    exit_code = send_order(options, node_root, message, order_progress(options, node_root, services), watch)
     if is_move and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
     if options.command == "on" and exit_code != ExitCode.DONE:
@@ -73,7 +73,13 @@ def _move_trial(node_root: Root, services: Optional[Sequence[str]]) -> Watch:
     from opensvc_hb.admin.services.move_trial import MoveTrial
 
     before = query_daemon(node_root, {"request": "status"}).get("status", {})
-    return partial(MoveTrial(node_root, before).watch, services)
+    trial = MoveTrial(node_root, before)
+
+    def watch() -> tuple[ExitCode, Sequence[str]]:
+        with activity("watching whether it stays up"):
+            return trial.watch(services)
+
+    return watch
 
 
 def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:

@@ -29,7 +29,7 @@ SHOWN_COUNT = 50  # the number of entries shown by default
 
 def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show a service's moves on all nodes, or entries of this node's journal."""
-    from opensvc_hb.daemon.journal.reader import read_entries
+    from opensvc_hb.daemon.journal.reader import TAIL_BYTES, read_entries
 
     if options.service is not None and not options.service.strip():
         raise WrongInvocation(f"events: '{options.service}': is empty; without a name all are shown")
@@ -45,7 +45,11 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     if names is not None and _wants_moves(options) and _print_moves(path, names):
         return ExitCode.DONE
     follower = JournalFollower(path) if options.follow else None  # open first, so that no entry is lost
-    entries = read_entries(path)
+    # A full journal takes a second to decode, and its end usually has all that is shown.
+    is_plain = names is None and since_time is None and options.last is None and follower is None
+    entries = read_entries(path, tail_bytes=TAIL_BYTES) if is_plain else []
+    if len(_selected(entries, options, None)) < SHOWN_COUNT:
+        entries = read_entries(path)
     if follower is not None:
         follower.mark_as_shown(entries)
     if names is not None:

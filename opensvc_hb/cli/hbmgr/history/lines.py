@@ -12,10 +12,8 @@ from typing import Callable, Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.hbmgr.text import MAX_COLS
 from opensvc_hb.core.reporting.history import History, Moment, Outage
-from opensvc_hb.core.rules.monitor_table import MONITOR_RULES
 from opensvc_hb.parsing.printable import duration_text, sanitize
 
-_MONITOR_RULE_IDS = frozenset(rule.id for rule in MONITOR_RULES)
 _UNITS = (("s", 1, 100), ("min", 60, 6000), ("h", 3600, 48 * 3600), ("d", 86400, math.inf))
 
 
@@ -41,9 +39,15 @@ def clock_text(when: Moment, time_zone: Optional[tzinfo] = None) -> str:
     return f"between {earliest:{time_format}} and {latest:{time_format}}"
 
 
+def _is_monitor_rule(rule_id: str) -> bool:
+    from opensvc_hb.core.rules.monitor_table import MONITOR_RULES  # it loads much of the core
+
+    return any(rule.id == rule_id for rule in MONITOR_RULES)
+
+
 def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     """Return why a service stopped, "" if no journal has the reason."""
-    is_monitors_move = outage.fault and outage.cause.rule in _MONITOR_RULE_IDS
+    is_monitors_move = outage.fault and _is_monitor_rule(outage.cause.rule)
     text = outage.fault if is_monitors_move else outage.cause.why
     if outage.is_takeover:
         result = (

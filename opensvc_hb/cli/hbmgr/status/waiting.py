@@ -18,6 +18,7 @@ from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, wi
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.status_types import ActionStatus, NodeStatus, ServiceStatus
 
+ORDERED_TEXT = "ordered; waiting for the cluster"
 REDRAW_S = 1.0
 LINE_EVERY_S = 10.0  # seconds between progress lines when stderr is not a terminal
 # The status of hundreds of services delays the daemon's answers to their starts. So the pause after a query
@@ -120,6 +121,8 @@ def show_progress(
                     write(f"{ERASE}{text[: max(columns() - 1, 0)]}" if on_terminal else f"waiting: {text}\n")
             pause_s = max(interval_s, PAUSE_FACTOR * (time.monotonic() - began_at))
 
+    if on_terminal:
+        write(ORDERED_TEXT)
     thread = threading.Thread(target=print_progress, name="waiting", daemon=True)
     thread.start()
     try:

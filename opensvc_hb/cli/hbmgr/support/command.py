@@ -15,10 +15,12 @@ import subprocess
 import sys
 import tarfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Collection, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.agent.support.remote import reason_of, ssh_argv
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
@@ -71,9 +73,11 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
         nodes = {node_name()}
         missing = [f"the other nodes are missing: {error}"]
     by_node = {}
-    for node in sorted(nodes):
+    with activity(f"collecting from {', '.join(sorted(nodes))}"), ThreadPoolExecutor() as pool:
+        jobs = {node: pool.submit(_collect_node, root, node) for node in sorted(nodes)}
+    for node, job in jobs.items():
         try:
-            by_node[node] = _collect_local(root) if node == node_name() else _collect_remote(node)
+            by_node[node] = job.result()
         except (OSError, ValueError, KeyError, subprocess.TimeoutExpired) as error:
             missing.append(f"{node} is missing ({error}): run hbmgr support there as root")
             by_node[node] = _NodeTexts({"missing.txt": missing[-1]}, None)
@@ -124,8 +128,10 @@ def _messages_of_other_nodes(texts: Mapping[str, str], known_nodes: Collection[s
                 yield finding["text"]
 
 
-def _collect_remote(peer: str) -> _NodeTexts:
-    argv = ssh_argv(peer, ("hbmgr", "support", "--told", "--unmasked"))
+def _collect_node(root: Root, node: str) -> _NodeTexts:
+    if node == node_name():
+        return _collect_local(root)
+    argv = ssh_argv(node, ("hbmgr", "support", "--told", "--unmasked"))
     ssh_result = Program(argv, output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
     if ssh_result.status:
         raise OSError(reason_of(ssh_result.stderr, status=ssh_result.status))

@@ -10,8 +10,10 @@ import threading
 
 import pytest
 
+from opensvc_hb.cli.hbmgr import asking
 from opensvc_hb.cli.hbmgr.commands.orders import order_progress
 from opensvc_hb.cli.hbmgr.status import waiting
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
 from tests.waiting import LIMIT_S
 
@@ -125,9 +127,11 @@ def test_progress_line_is_redrawn_and_erased_at_end(monkeypatch):
         monkeypatch.setattr(sys, "stderr", stderr)
         with waiting.show_progress(ask, ["web"], {"TERM": "xterm"}):
             assert drawn.wait(LIMIT_S)
+            first = os.read(terminal, len(waiting.ORDERED_TEXT)).decode()
             shown = os.read(terminal, 4096).decode()
         rest = os.read(terminal, 65536).decode()
     os.close(terminal)
+    assert first == waiting.ORDERED_TEXT
     assert shown.startswith(f"{waiting.ERASE}web: {WORDS}")
     assert rest.endswith(waiting.ERASE)
 
@@ -136,6 +140,17 @@ def test_short_wait_prints_no_progress_without_terminal(capfd):
     with waiting.show_progress(lambda: 1 / 0, None, {"TERM": "xterm"}):
         pass
     assert capfd.readouterr() == ("", "")
+
+
+def test_move_is_reported_before_it_is_watched(monkeypatch, tmp_path, capsys):
+    monkeypatch.setattr(asking, "query_daemon", lambda *_: {"ok": True, "text": "web: STARTED on n2"})
+
+    def watch():
+        assert capsys.readouterr() == ("web: STARTED on n2\n", "")
+        return ExitCode.FAILED, ["web did not stay up"]
+
+    exit_code = asking.send_order(argparse.Namespace(format="text"), Root(tmp_path), {}, watch=watch)
+    assert (exit_code, capsys.readouterr()) == (ExitCode.FAILED, ("", "web did not stay up\n"))
 
 
 @pytest.mark.parametrize("output_format", ["text", "json"])
