@@ -129,9 +129,21 @@ def _add_idle_processor(plan: Plan, clusters: list[Cluster]) -> None:
         plan.add("idle", case, goals.PROCESSOR, column, percents, unit="%")
 
 
+_KEPT = Target(150.0)  # the answer comes from what the daemon or the journal has
+READING_COMMANDS = {
+    **{f"hbmgr {words}": _KEPT for words in ("status", "status SVC", "events", "events SVC", "logs SVC")},
+    **{f"hbmgr {words}": _KEPT for words in ("links", "health", "metrics")},
+    "svcmon": _KEPT,
+    "svcmon --refresh": Target(300.0),
+    "svcmgr -s SVC print status": _KEPT,
+    "hbmgr config check": None,
+    "hbmgr check": None,
+}
+
+
 def bench_commands(plan: Plan) -> None:
     """An operator types a command."""
-    for count in plan.counts(200):
+    for count in plan.counts(10, 200):
         for kind in plan.among(OpensvcWithDisk):
             case = services_text(count)
             with plan.attempt(f"commands, {case}"), kind(count, 10.0) as cluster:
@@ -142,12 +154,7 @@ def bench_commands(plan: Plan) -> None:
 def _time_commands(plan: Plan, cluster: Cluster, case: str) -> None:
     node = cluster.lab.node("n1")
     cluster.lab.wait(lambda: kept_results(node) == cluster.count, "all services have a status", READY_LIMIT_S)
-    for command, target in (
-        ("hbmgr status", None),
-        ("svcmon", Target(300.0)),
-        ("svcmon --refresh", Target(300.0)),
-        ("svcmgr -s SVC print status", Target(150.0)),
-    ):
+    for command, target in READING_COMMANDS.items():
         argv = command.replace("SVC", cluster.services[0]).split()
         plan.add(
             "commands", case, f"`{command}`", OURS, time_command(node, argv, plan.times(SAMPLES)), target

@@ -41,14 +41,14 @@ def fault_target(what: str, timeout_s: float, has_agent: bool = False) -> Option
     """Return the seconds that a client may wait after a fault; None if another figure gives the limit."""
     limits_s = {
         POWER_CUT: timeout_s + 2,
-        CABLE: timeout_s + 2,
-        IFDOWN: timeout_s + 2,
+        CABLE: 1.6,
+        IFDOWN: 1.6,
         DISK: 3.0,
-        HANG: 90.0,
+        HANG: 30.0,
         FAILED_MOVE: 10.0,
     }
     if has_agent:
-        limits_s.update({CRASH: 1.0, CABLE: timeout_s + 6})
+        limits_s.update({CRASH: 1.0, CABLE: 3.0})
     return Target(limits_s[what]) if what in limits_s else None
 
 
