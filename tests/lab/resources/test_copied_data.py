@@ -52,16 +52,17 @@ def test_switch_standby_and_shutdown_take_the_newest_files_along(lab):
     assert files(n2) == ["b", "c", "d"]
 
 
-def test_move_after_a_takeover_is_refused_while_the_old_node_has_files_of_its_own(lab):
+def test_old_nodes_own_file_is_set_aside_after_a_takeover_and_a_sync_brings_it_back(lab):
     n1, n2 = with_copied_folder(lab)
     n1.run(["touch", "/srv/up/only-on-n1"]).check()
     n1.stop_daemon(signal.SIGKILL)
     wait_for_takeover(lab, TIMEOUT_S)
     n2.run(["touch", "/srv/up/later"]).check()
     n1.start_daemon()
-    lab.wait(lambda: "n1 keeps '" in n2.hbmgr("switch", "web").err, "the switch is refused for the file")
-    assert (places(lab), files(n1)) == (["n2"], ["later", "only-on-n1"])
-    assert "not compared" not in n1.hbmgr("sync", "web").check().out
+    lab.wait(lambda: files(n1) == ["later"], "n1 has got a copy")
+    shown = n1.hbmgr("sync", "web", "--yes").check().out
+    assert "changes brought back: 1" in shown
+    assert "not compared" not in shown
     n2.hbmgr("switch", "web").check()
     assert (places(lab), files(n1)) == (["n1"], ["later", "only-on-n1"])
 

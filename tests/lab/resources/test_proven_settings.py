@@ -16,7 +16,7 @@ ADDRESS = "10.101.0.80"
 SETTINGS = "/srv/conf/shop.conf"
 SERVER = f"""
 import signal, socket
-lines = [line.split() for line in open("{SETTINGS}")]
+lines = [line.partition(" #")[0].split() for line in open("{SETTINGS}")]
 servers = [socket.create_server((host, 80)) for key, *hosts in lines if key == "bind" for host in hosts]
 signal.pause()
 """

@@ -22,11 +22,10 @@ from opensvc_hb.agent.adapters.comparison.facts import (
 from opensvc_hb.agent.adapters.comparison.node_addresses import AddressLine, address_lines
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
-from opensvc_hb.agent.adapters.comparison.untried import Reader, process_readers, unit_reader, untried_note
+from opensvc_hb.agent.adapters.comparison.untried import Reader, script_readers, unit_reader, untried_note
 from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.local_data import service_pids
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.kernel_files import names_in
@@ -175,7 +174,8 @@ class NodeComparison(ServiceFacts):
         for unit in units:
             places = find_settings(self._graph, self._packages, [unit], ()).by_root if units[1:] else ()
             readers.append(unit_reader(run, unit, places))
-        readers += process_readers(service_pids(self._loader.root, self.config.svcname, ()), units)
+        script_rids = names_of(self._held, HoldingKind.LAUNCHER)
+        readers += script_readers(str(self._loader.root.run), self.config.svcname, script_rids)
         readers += [Reader(container.started_at) for container in self._ports.containers]
         return untried_note(self.config.svcname, self._loader.node, files, readers)
 

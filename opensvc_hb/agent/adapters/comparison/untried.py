@@ -12,12 +12,10 @@ from typing import Iterable, NamedTuple, Sequence
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.activity import started_at
-from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties
-from opensvc_hb.linux.managers.unit_groups import unit_of_group
 from opensvc_hb.linux.process.table import read_pid
-from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.process_tags import tags_of_starts
 
 _TICK_S = 0.05  # the kernel stamps files and processes only this exactly
 _STARTED = "ActiveEnterTimestampMonotonic"
@@ -41,14 +39,14 @@ def unit_reader(run: Run, unit: str, places: Sequence[str]) -> Reader:
     return Reader(time.time() - time.monotonic() + since_boot_us / 1e6, places, reload)
 
 
-def process_readers(pids: Iterable[int], units: Sequence[str]) -> list[Reader]:
-    """Outside these units, the oldest process of each control group stands for a program."""
-    starts_by_group: dict[str, list[float]] = {}
-    for process in filter(None, map(read_pid, pids)):
-        group = text_of(f"/proc/{process.pid}/cgroup").strip()
-        if unit_of_group(group) not in units and not is_our_cmd(command_line(process.pid)):
-            starts_by_group.setdefault(group, []).append(started_at(process))
-    return [Reader(time.time() - boottime() + min(starts)) for starts in starts_by_group.values()]
+def script_readers(runtime_dir: str, svcname: str, rids: Sequence[str]) -> list[Reader]:
+    """The oldest process of each of these resources stands for its program."""
+    starts_by_rid: dict[str, list[float]] = {}
+    for pid, tag in tags_of_starts(runtime_dir) if rids else ():
+        process = read_pid(pid) if tag.svcname == svcname and tag.rid in rids else None
+        if process is not None:
+            starts_by_rid.setdefault(tag.rid, []).append(started_at(process))
+    return [Reader(time.time() - boottime() + min(starts)) for starts in starts_by_rid.values()]
 
 
 def untried_note(svcname: str, node: str, files: Iterable[str], readers: Sequence[Reader]) -> str:
