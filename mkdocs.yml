@@ -60,6 +60,7 @@ nav:
       - 5-reference/alarms.md
       - 5-reference/rules.md
       - 5-reference/lease.md
+      - 5-reference/embedded-agent.md
       - 5-reference/security.md
       - 5-reference/performance.md
       - 5-reference/limits.md

@@ -34,6 +34,8 @@ Source0: %{name}-%{version}.tar
 BuildArch: noarch
 AutoReqProv: no
 Requires: (opensvc-hb-agent = %{version}-%{release} or opensvc)
+Requires: ((iproute and iputils and net-tools and psmisc) if opensvc)
+Recommends: (sg3_utils if opensvc)
 Requires: python(abi) = %{python_abi}
 Requires: python3-cryptography >= 36
 Requires: python3-psutil >= 5.8

@@ -34,12 +34,8 @@ CASES = {
     "disk#5": ("type = zpool; poolname = loser; name = pond", both("pool", "pond")),
     "disk#6": ("type = loop; file = /srv/image", both("loop", "/srv/image")),
     "disk#7": ("type = md; uuid = 0000000a:0000000b:0000000c:0000000d", both("md", "0000000a")),
-    "fs#1": (mount("a", "scsi_reserve = true"), both("fs", "/srv/a")),
+    "fs#1": (mount("a", "scsireserv = false"), both("fs", "/srv/a")),
     "fs#2": (mount("b", "scsireserv = true"), both("fs", "/srv/b", reserves=True)),
-    "fs#3": (
-        mount("c", "scsireserv@nodes = true"),
-        {"1.8": Reading("fs", "/srv/c", reserves=True), "2.1": Reading("fs", "/srv/c")},
-    ),
     "fs#4": (
         mount("d", "optional_on = nodes"),
         {"1.8": Reading("fs", "/srv/d", ("optional",)), "2.1": Reading("fs", "/srv/d")},

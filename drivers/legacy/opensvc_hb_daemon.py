@@ -155,8 +155,12 @@ def seen(name, ask=DAEMON.instance):
     except DaemonError as error:
         return "warn", [("warn", str(error))]
     messages = [("warn", str(warning)) for warning in instance.get("warnings") or []]
+    if instance.get("is_edited"):
+        messages.append(("warn", "a change of its file is pending: hbmgr restart %s --all" % name))
     messages += [("info", str(note)) for note in instance.get("notes") or []]
     state = str(instance.get("state") or "unknown").lower()
+    if state == "started" and instance.get("failed"):
+        return "warn", [("warn", "not up: %s" % ", ".join(map(str, instance["failed"])))] + messages
     if state in ("started", "stopped"):
         return ("up" if state == "started" else "down"), messages
     state_text = UNDETERMINED if state == "unknown" else "cluster service status is %s" % state

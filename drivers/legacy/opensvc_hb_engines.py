@@ -1,27 +1,32 @@
-"""Lets OpenSVC agent 2.1 wait for a service's own docker engine, which it asks only five times."""
+"""Fits the containers of OpenSVC agent 1.8 to the docker of today. Runs with Python 2.6, 2.7 or 3."""
 
-import time
-
-READY_S = 60.0
-"""How long a start waits for an engine that runs, after the agent's own five questions."""
-PAUSE_S = 0.2
+import re
 
 
-def patch(engine_class):
-    """Patch the agent's class for a service's docker; raises AttributeError if it is not the known one."""
-    start = engine_class.docker_start
-    is_running = engine_class.docker_running
-    answers = engine_class._docker_working
-    forget_answers = engine_class.clear_daemon_caches
+def patch(container_class):
+    """Raises AttributeError if the agent's class is not the known one."""
+    if hasattr(container_class, "agents_run_args"):
+        return
+    report_image = container_class._status_container_image
 
-    def docker_start(engine, *args, **kwargs):
-        if not engine.docker_daemon_private or is_running(engine):
-            return start(engine, *args, **kwargs)
-        result = start(engine, *args, **kwargs)
-        deadline = time.monotonic() + READY_S
-        while is_running(engine) and not answers(engine) and time.monotonic() < deadline:
-            time.sleep(PAUSE_S)
-        forget_answers(engine)
-        return result
+    def add_run_args(container):
+        """With the cgroup driver systemd, docker refuses the agent's name of a parent group."""
+        args = container.agents_run_args()
+        if args[-2:-1] == ["--cgroup-parent"] and "Cgroup Driver: systemd" in container.svc.dockerlib.docker_info:
+            return args[:-2]
+        return args
 
-    engine_class.docker_start = docker_start
+    def status_container_image(container):
+        """The agent compares a short ID with the full one, and would warn for ever."""
+        if re.match("[0-9a-f]{12}$", container.run_image or ""):
+            try:
+                image = container.svc.dockerlib.docker_inspect(container.container_id)["Image"]
+            except Exception:  # there is no container
+                return
+            if image.startswith("sha256:" + container.run_image):
+                return
+        report_image(container)
+
+    container_class.agents_run_args = container_class._add_run_args
+    container_class._add_run_args = add_run_args
+    container_class._status_container_image = status_container_image

@@ -1,6 +1,6 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
-The agent has no heartbeat resource, so eight of its modules are patched in memory as it loads them; none of
+The agent has no heartbeat resource, so seven of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
 imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
 not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
@@ -53,11 +53,9 @@ def with_resources(module):
                 module.add_resource(service, "hb", section)
         resources = list(service.resources_by_id.values())
         if any(resource.rid.startswith("hb#") and not resource.disabled for resource in resources):
-            from opensvc_hb_addresses import spare_pings
             from opensvc_hb_orders import let_programs_wait
 
             let_programs_wait(service)
-            spare_pings(service)
             for resource in resources:  # only our daemon may restart resources, not OpenSVC's
                 if not resource.is_standby:
                     resource.nb_restart = 0
@@ -192,15 +190,6 @@ def with_checks(module):
 
     module.Node.action = action
     module.Node.create_service = create_service
-
-
-def with_patience(module):
-    """Patch `utilities.subsystems.docker`: our daemon's starts wait for a slow docker engine."""
-    if os.environ.get(CALLER) == "1":
-        import opensvc_hb_engines
-
-        with contextlib.suppress(AttributeError):  # [hb#N] works without this patch
-            opensvc_hb_engines.patch(module.DockerLib)
 
 
 def with_table(module):
@@ -355,7 +344,6 @@ COMPLETED = {
     "core.objects.builder": with_resources,
     "core.objects.svc": with_orders,
     "core.resource": with_permission,
-    "utilities.subsystems.docker": with_patience,
 }
 
 

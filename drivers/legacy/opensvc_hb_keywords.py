@@ -1,4 +1,4 @@
-"""Makes an agent's `validate config` and `edit config` accept the keywords that only our daemon reads.
+"""Makes an agent's `validate config` and `edit config` accept the keywords that only we read.
 
 The daemon checks their values. Runs in the agent's processes, with Python 2.6, 2.7 or 3.
 """
@@ -6,7 +6,10 @@ The daemon checks their values. Runs in the agent's processes, with Python 2.6, 
 KEYWORDS = {
     "DEFAULT": """parents children hard_affinity hard_anti_affinity soft_affinity soft_anti_affinity priority
         start_timeout stop_timeout recovery_stop_timeout pre_monitor_action restart_window max_moves
-        move_window disk_timeout""",
+        move_window disk_timeout scsi_reserve""",
+    "fs": "scsi_reserve",
+    "disk": "scsi_reserve",
+    "stonith": "type cmd",
     "hb": "failback",
     "check": "check timeout optional disable disable_on comment",
 }

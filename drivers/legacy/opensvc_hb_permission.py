@@ -297,6 +297,8 @@ def check(owner, effect):
 
 def check_send(owner):
     """Only the node that runs a service has its current data. While it is off, the agent decides."""
+    if os.path.exists("%s/%s.uncopied" % (RUNTIME, owner.svcname)):  # the agent would replace newer files
+        raise DaemonError("the heartbeat's last copy has failed: run hbmgr sync %s" % owner.svcname)
     try:
         instance = probed_instance(owner.name)
     except DaemonError:

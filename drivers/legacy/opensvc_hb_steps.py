@@ -1,8 +1,8 @@
 """Lets our drivers take part in a start or a stop that our daemon has ordered.
 
-The worker that waits for the agent is asked before and after the start of each resource, and in place of a
-script that stands for a unit: see `agent/adapters/installed_steps.py`. Without its answer nothing starts.
-Runs in the agent's processes, with Python 2.6, 2.7 or 3.
+The agent keeps its order, its triggers and its log. The worker that waits for it starts and stops the resources
+that its plan names, and is told before and after each other one: see `agent/adapters/installed_steps.py`.
+Without its answer nothing starts. Runs in the agent's processes, with Python 2.6, 2.7 or 3.
 """
 
 import json
@@ -11,13 +11,19 @@ import socket
 import struct
 
 ADDRESS = os.environ.pop("OPENSVC_HB_STEPS", "")
-"""The abstract name of the worker's socket. No program of the service inherits it."""
+"""The abstract name of the worker's socket. No program of the service inherits it, nor the plan."""
+PLAN = json.loads(os.environ.pop("OPENSVC_HB_PLAN", "{}"))
 SVCNAME = os.environ.get("OPENSVC_HB_SERVICE")
 IS_STOP = os.environ.get("OPENSVC_HB_ACTION") == "stop"
 SO_PEERCRED = getattr(socket, "SO_PEERCRED", 17)
 NO_ANSWER = [1, "the heartbeat's worker, which has ordered this action, does not answer"]
-STARTING = []
-"""The resources that are being started. In agent 2.1, a volume's own resources follow that volume."""
+UNCHANGED = 3
+"""The answer to a start that had nothing to do."""
+AGENTS_CONTAINER_S = 5
+CONTAINER_S = 60
+"""By default agent 2.1 kills a container whose start takes 5 s, as it may when several services start at once."""
+WITHIN = []
+"""The resources on which the agent is acting. In agent 2.1, a volume's own resources follow that volume."""
 
 
 def request_step(step, rid):
@@ -41,34 +47,69 @@ def patch(service, svcname, error_class):
     if not ADDRESS or not (is_volume or svcname == SVCNAME):
         return
     for rid, resource in service.resources_by_id.items():
-        if hasattr(resource, "start"):
-            resource.start = checked_start(resource, is_volume, error_class)
-        if str(rid).startswith("app#") and hasattr(resource, "run") and not is_volume:
+        for method in ("start", "stop", "stopstandby", "rollback"):
+            if hasattr(resource, method):
+                setattr(resource, method, stepped(resource, method, is_volume, error_class))
+        if is_volume:
+            continue
+        if str(rid).startswith("app#") and hasattr(resource, "run"):
             resource.run = delegated_run(resource)
-        if str(rid).startswith("ip#") and IS_STOP:
-            # The agent would ping the removed address for a second. The kernel proves that it is gone.
-            resource.check_ping = lambda *args, **kwargs: False
+        if str(rid).startswith("container#") and getattr(resource, "start_timeout", None) == AGENTS_CONTAINER_S:
+            resource.start_timeout = CONTAINER_S
+        if rid in PLAN.get("ours", ()) and hasattr(resource, "abort_start"):
+            resource.abort_start = do_nothing
+        if rid in PLAN.get("free", ()) or (IS_STOP and str(rid).startswith("ip#")):
+            # The agent would ping for seconds. Our probe, or the kernel, has given the answer.
+            resource.check_ping = resource.arp_announce = do_nothing
+    if not is_volume and PLAN.get("exports_first") and hasattr(service, "sub_set_action"):
+        service.sub_set_action = with_exports_first(service)
+    if not is_volume and PLAN.get("reason"):
+        service.log.info("ordered by the heartbeat: %s", PLAN.pop("reason"))
 
 
-def checked_start(resource, is_in_volume, error_class):
-    def start(*args, **kwargs):
-        rid = "/".join(STARTING[-1:] + [resource.rid]) if is_in_volume else resource.rid
-        if is_in_volume and not STARTING:
-            return type(resource).start(resource, *args, **kwargs)
-        refusal = request_step("prepare", rid)
+def do_nothing(*args, **kwargs):
+    return False
+
+
+def stepped(resource, method, is_in_volume, error_class):
+    def act(*args, **kwargs):
+        if is_in_volume and not WITHIN:
+            return getattr(type(resource), method)(resource, *args, **kwargs)
+        rid = "%s/%s" % (WITHIN[0], resource.rid) if is_in_volume else resource.rid
+        if rid in PLAN.get("ours", ()) and act_by_worker(resource, method, rid, error_class):
+            return None
+        refusal = request_step("prepare", rid) if method == "start" else None
         if refusal:
             raise error_class("%s: %s" % (rid, refusal[1]))
-        STARTING.append(rid)
+        WITHIN.append(rid)
         try:
-            return type(resource).start(resource, *args, **kwargs)
+            return getattr(type(resource), method)(resource, *args, **kwargs)
         finally:
-            STARTING.pop()
-            request_step("started", rid)
+            WITHIN.pop()
+            request_step("started" if method == "start" else "stopped", rid)
 
-    return start
+    return act
+
+
+def act_by_worker(resource, method, rid, error_class):
+    """Have our driver start or stop a resource; return False if the agent must stop it after all."""
+    if method == "rollback" and not resource.can_rollback:
+        return True
+    answer = request_step("up" if method == "start" else "down", rid)
+    if answer is NO_ANSWER and method != "start":
+        return False
+    status, text = answer
+    if status not in (0, UNCHANGED):
+        raise error_class("%s: %s" % (rid, text))
+    resource.can_rollback = method == "start" and status == 0
+    if text and hasattr(resource, "log"):
+        resource.log.info("%s", text)
+    return True
 
 
 def delegated_run(resource):
+    """An [app#N] whose script stands for a unit needs no process of that script."""
+
     def run(action, *args, **kwargs):
         answer = request_step(action, resource.rid) if action in ("start", "stop", "status") else None
         if answer is None or (answer is NO_ANSWER and action != "start"):
@@ -79,3 +120,27 @@ def delegated_run(resource):
         return status
 
     return run
+
+
+def with_exports_first(service):
+    """Keep the addresses up only while the shares are exported; NFS would otherwise deny its clients.
+
+    Agent 2.1 names all groups of an action in one call, and agent 1.8 one in each call.
+    """
+
+    def sub_set_action(groups=None, action=None, **options):
+        act = type(service).sub_set_action
+        if action not in ("start", "stop") or options.get("tags"):
+            return act(service, groups, action, **options)
+        is_list = isinstance(groups, (list, tuple, set))
+        order = []
+        for group in groups if is_list else [groups]:
+            if str(group).startswith("share"):
+                order += [group, "ip"] if action == "start" else ["ip", group]
+            elif group != "ip":
+                order.append(group)
+        for part in [order] if is_list else order:
+            act(service, part, action, **options)
+        return None
+
+    return sub_set_action

@@ -48,7 +48,6 @@ daemon = load_ours("opensvc_hb_daemon")
 load_ours("opensvc_hb_detached")
 permission = load_ours("opensvc_hb_permission")
 orders = load_ours("opensvc_hb_orders")
-addresses = load_ours("opensvc_hb_addresses")
 steps = load_ours("opensvc_hb_steps")
 DAEMON = daemon.DAEMON
 
@@ -155,6 +154,8 @@ class Hb(resHb.Hb):
             if not self.disabled:
                 self.listen_to_people()
                 self.take_over_restarts()
+            if IS_1_8 and not self.disabled and os.path.exists(os.path.dirname(LINK) + "/resContainerDocker.py"):
+                load_ours("opensvc_hb_engines").patch(__import__("resContainerDocker").Docker)
             if IS_1_8:  # it caches the status of the whole service
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 daemon.forget_old_status(cache_path, self.rid, self.status_and_messages)
@@ -172,8 +173,6 @@ class Hb(resHb.Hb):
 
         def decide(verb, args, kwargs):
             orders.let_programs_wait(service)
-            addresses.spare_pings(service)
-            addresses.spare_arping(service)
             steps.patch(service, service.svcname, ex.excError)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]

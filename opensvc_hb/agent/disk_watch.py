@@ -30,7 +30,7 @@ import threading
 import time
 from typing import Any, Callable, Mapping, Optional
 
-from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
+from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.replica_care import ReplicaOrders
 from opensvc_hb.agent.replica_watch import ReplicaCheck
@@ -202,7 +202,7 @@ def follow_kernel_log(on_conflict: Callable[[], None], path: str = KERNEL_LOG) -
 def main() -> None:
     """Watch the services that standard input names, until it ends."""
     drop_priority()
-    loader = ProvenLoader(paths.root(), paths.node_name())
+    loader = agents_loader(paths.root(), paths.node_name())
     write_lock = threading.Lock()
     output_fd = os.dup(sys.stdout.fileno())
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # a site's driver may print something

@@ -231,6 +231,11 @@ class Turn:
             copy = action_fields["copy"] = copy_of_stop(self.current(), instance, purpose)
         if copy is not None:
             limit_s += 2 * copy.limit_s
+        if verb in (ActionVerb.START, ActionVerb.STOP, ActionVerb.RESTART):
+            entries = (
+                it for it in reversed(self.effects) if isinstance(it, fx.Journal) and it.service == name
+            )
+            action_fields["reason"] = next((entry.reason or entry.text for entry in entries), "")
         order = fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields)
         self.effects.append(order)
         is_late = verb is ActionVerb.STOP and purpose is Purpose.TARGET and not order.is_guarded

@@ -87,5 +87,4 @@ class NewCluster:
             return cluster
         nodes = sorted((cluster.here, cluster.there))
         virtual_nodes = [node for node in nodes if self._facts[node].is_virtual]
-        agent_nodes = [node for node in nodes if self._facts[node].has_agent]
-        return propose_timeout(cluster, virtual_nodes, agent_nodes, self._report, self._confirm)
+        return propose_timeout(cluster, virtual_nodes, self._report, self._confirm)

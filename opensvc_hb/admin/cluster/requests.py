@@ -41,7 +41,6 @@ from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
-from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.requirements import require_hash
 from opensvc_hb.parsing.printable import printable
@@ -73,7 +72,6 @@ class SetupFacts:
     knows: Optional[tuple[str, ...]] = None  # the other nodes that its files and its daemon have
     watchdog: Optional[FoundWatchdog] = None
     is_virtual: bool = False
-    has_agent: bool = False
     takes_watchdog: bool = True  # only `hbmgr setup` of release 0.8.0 reads this
     excludes_watchdog: bool = False  # True if its `reset` has the guardian open no device
     watchdog_use: Optional[str] = None  # names the other program that has the device
@@ -128,7 +126,6 @@ class DescribeNode(SetupRequest[SetupFacts]):
             knows=tuple(_known_nodes(root, node)),
             watchdog=free_watchdog(root, settings),
             is_virtual=is_virtual_machine(root),
-            has_agent=choose_agent(root).active is not None,
             watchdog_use=watchdog_use(root, settings),
             excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
             firewall=firewall,

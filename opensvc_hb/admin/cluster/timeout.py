@@ -16,29 +16,21 @@ from opensvc_hb.linux.storage.disks import disk_at
 
 VIRTUAL_TIMEOUT_S = 10.0
 NETWORK_TIMEOUT_S = 15.0  # if the lease depends on the network
-INSTALLED_AGENT_TIMEOUT_S = 20.0
 
 # When the network fails, the last confirmed heartbeat may be two intervals old. When the network is back, the
 # next heartbeat and its confirmation may take two more.
 _BEATS_AROUND_A_LOSS = 4
 
 DISKS_BY_PATH = Path("/dev/disk/by-path")
-_MANUAL = "docs/4-operate/cluster.md"
 
 
 def propose_timeout(
     cluster: WantedCluster,
     virtual_nodes: Sequence[str],
-    agent_nodes: Sequence[str],  # the nodes whose services an installed OpenSVC agent starts and stops
     report: Callable[[str], None],
     confirm: Optional[Callable[[str], bool]],  # None without a terminal
 ) -> WantedCluster:
     """Name each reason for a longer timeout; return the cluster with the one that the operator confirms."""
-    if agent_nodes and cluster.timeout_s < INSTALLED_AGENT_TIMEOUT_S:
-        report(
-            f"An OpenSVC agent is installed on {' and '.join(agent_nodes)}. A service that only its own stop "
-            f"can end needs --timeout {INSTALLED_AGENT_TIMEOUT_S:g}, or an isolated node is reset: {_MANUAL}"
-        )
     if cluster.etcd is not None and not cluster.disk:
         proposed_s = NETWORK_TIMEOUT_S
         finding = f"Without a shared disk, {_network_loss_text(cluster.timeout_s)}"

@@ -117,7 +117,8 @@ def _ran_last(root: Root, node: str, name: str) -> bool:
 
 
 def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
-    if choose_agent(root).active is not None:  # its keys are not ours
+    agent = choose_agent(root).active
+    if agent is not None and not agent.keeps_status:  # its keys are not ours
         return None
     with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)

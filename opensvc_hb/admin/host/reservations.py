@@ -11,6 +11,7 @@ from opensvc_hb.admin.host.disks import device_of
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import service_configs, values_in
 from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.write_guards import write_guard
@@ -105,14 +106,18 @@ class DoTrialStep(Request[TrialAnswer]):
 
 def _reservable(service: NewService) -> tuple[Any, list[str]]:
     """Return the driver of a service's reservations, and the devices of all of them; raises ActionError."""
-    if service.agent is not None:
+    model = service.service
+    if service.agent is not None and not service.agent.keeps_status:
         raise ActionError(f"{service.agent.name} reserves it itself, if you write  scsireserv = true")
-    if service.service is None:
+    if service.agent is not None:
+        loader = agents_loader(service.loader.root, service.loader.node)
+        model = loader.check_file(service.name, service.config.file).service
+    if model is None:
         raise ActionError("the service's file is not valid")
-    drivers: list[Any] = [member.resource for member in service.service.reservations]
+    drivers: list[Any] = [member.resource for member in model.reservations]
     if not drivers:
         raise ActionError("the service's file says scsireserv = false")
-    for member in service.service.enabled:
+    for member in model.enabled:
         if member.standby and member.resource.type_name == SCSIRESERV_TYPE:
             raise ActionError(f"each node uses {member.rid.removesuffix('pr')}: give it scsireserv = false")
     devices: list[str] = []

@@ -234,7 +234,7 @@ class AddCommand:
         reserves = reserves_disks(config) or change.trial_outcome in RESERVING
         if has_shared_disk(config) and accepts_late_writes(config) and not reserves:
             return steps + risk_steps(self._cluster, name)
-        if not self._mounted or not reserves or self._draft.own_facts.dialect:
+        if not self._mounted or not reserves or self._draft.own_facts.dialect not in ("", "1.8", "2.1"):
             return steps
         # A start refuses a disk that is mounted without its reservation.
         node = self._session.node

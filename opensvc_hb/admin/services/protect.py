@@ -31,6 +31,7 @@ from opensvc_hb.admin.services.reservation_trial import (
     with_reservations,
 )
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.agent.config.late_writes import (
     ACCEPT_KEYWORD,
     RESERVE_KEYWORDS,
@@ -85,7 +86,8 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     running_nodes = tuple(nodes_running(session.root, name))
     source = next(iter(running_nodes), session.node)
     config = config_of(cluster, name, texts[source])
-    is_embedded = choose_agent(session.root).active is None
+    agent = choose_agent(session.root).active
+    is_ours = agent is None or agent.keeps_status  # earlier agents reserve by themselves
     outcomes = {node: reply.outcome for node, reply in session.nodes.send_to_all(ReadOutcome(name)).items()}
     is_undecided = bool(undecided_sections(config))
     reserving_outcome = next((outcome for outcome in outcomes.values() if outcome in RESERVING), None)
@@ -93,7 +95,7 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     protection = Protection()
     if reserves_disks(config) or (is_undecided and reserving_outcome):
         protection = Protection(outcome=reserving_outcome or TrialOutcome.RESERVED)
-        if is_embedded:
+        if is_ours:
             survey = Trial.survey(
                 session, name, with_reservations(cluster, name, texts[source]), running_nodes
             )
@@ -115,10 +117,12 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     outcome = protection.outcome if is_undecided else None
     steps = []
     for node in sorted(texts, key=lambda node: node == source):
-        must_reserve = node in running_nodes and is_embedded and reserves
+        must_reserve = node in running_nodes and is_ours and reserves
         has_lines = set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
         if not has_lines or outcome not in (None, outcomes[node]) or (must_reserve and not is_reserved):
-            steps.append(_write_step(node, WriteProtection(name, lines, must_reserve, outcome)))
+            steps.append(
+                _write_step(node, WriteProtection(name, () if has_lines else lines, must_reserve, outcome))
+            )
     if reserves:
         return steps, "its disk is reserved for the node that runs it"
     if accepts_late_writes(config):
@@ -215,7 +219,7 @@ class WriteProtection(Request[None]):
             elif self.keyword_lines:
                 change_file(loader, name, self._edited)
             if self.must_reserve:
-                self._reserve(loader)
+                self._reserve(loader if choose_agent(root).active is None else agents_loader(root, node))
         reload_daemon(root)
 
     def _edited(self, text: str) -> str:

@@ -29,6 +29,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.atomic_file import remove_file
+from opensvc_hb.node.installed_agent import object_path
 from opensvc_hb.node.paths import Root
 
 _UNCHANGED_TEXT = "nothing was stopped or removed"
@@ -96,6 +97,9 @@ class ForgetPlans(Request[None]):
 
 def remove_service(session: Session, name: str, leaves_data: bool = False) -> None:
     """Survey all nodes, then stop the service, and remove its file there."""
+    if "@" in name and all(map(is_service_name, name.split("@", 1))):
+        remedy = f"hbmgr off {name} && om {object_path(name)} delete"
+        raise Refused(f"{name} is in a namespace of agent 2.1, which only that agent changes: {remedy}")
     if not is_service_name(name):
         raise BadNameError(name)
     try:

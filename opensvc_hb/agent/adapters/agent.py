@@ -55,7 +55,6 @@ class Agent(abc.ABC):
     """Starts and stops the services that have a file, on one node."""
 
     drives_services = True
-    leaves_fencing_to_daemon = False  # True if the daemon runs a [stonith#N], in place of the check script
     # True if `Resource.held` sees all that the agent starts, so that a stop is proven without a status.
     proves_all_resources = False
 
@@ -125,6 +124,13 @@ class Agent(abc.ABC):
 
     def move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
         return MoveCopy(self.loader(), svcname, copy)
+
+    def leaves_fencing_to_daemon(self, svcname: str) -> bool:
+        """Tell whether the daemon runs a service's [stonith#N], in place of the check script."""
+        return True
+
+    def note_reason(self, reason: str) -> None:  # noqa: B027  # optional
+        """Learn why the daemon has ordered the next action."""
 
     def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
         """Do in advance what a start only reads."""

@@ -48,7 +48,6 @@ _STOP_OPTIONS = Options(cluster=True, ignore_frozen=True)
 class EmbeddedAgent(Agent):
     """The agent, for the daemon of one node."""
 
-    leaves_fencing_to_daemon = True
     proves_all_resources = True
 
     def __init__(self, root: Root, node: str, loader: Optional[Loader] = None) -> None:

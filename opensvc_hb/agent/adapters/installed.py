@@ -1,8 +1,8 @@
 """The installed OpenSVC agent, for the heartbeat daemon's runner: starts, stops, tells the status.
 
-The agent is called once for a start or a stop. Our drivers judge the resources (`installed_status`), take
-part in the action (`installed_steps`), and stop what the agent has left (`installed_recovery`). The daemon
-restarts the monitored resources; our driver keeps the agent from doing the same.
+The agent is called once for a start or a stop. Our drivers judge the resources (`installed_status`), do
+the sections that they know (`installed_steps`), and stop what the agent has left (`installed_recovery`). The
+daemon restarts the monitored resources; our driver keeps the agent from doing the same.
 
 Runs in: the runner process and the workers it forks; commands.
 """
@@ -15,27 +15,28 @@ import os
 from functools import partial
 from typing import Any, Callable, Iterable, Optional, Sequence
 
-from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery, installed_steps
+from opensvc_hb.agent.adapters import installed_commands, installed_recovery, installed_steps
 from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
-from opensvc_hb.agent.adapters.declaration import Declarations, file_digest
+from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_declaration
 from opensvc_hb.agent.adapters.declare import valid_monitoring
-from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram
-from opensvc_hb.agent.adapters.installed_engine import engine_turn, forget_dead_engine
+from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram, failed_copy_flag
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
-from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
-from opensvc_hb.agent.adapters.installed_needs import pings_addresses
-from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit, AgentVolume
+from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram
 from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, is_held, moving
 from opensvc_hb.agent.adapters.installed_sections import has_trigger
 from opensvc_hb.agent.adapters.installed_status import Document, Judgement, added_rids, is_known, judge
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
+from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
+from opensvc_hb.agent.monitoring.hung_resources import mark_stopped_programs
+from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
-from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
+from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, file_holdings
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
@@ -48,11 +49,11 @@ from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.storage.last_disks import has_last_disks
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.installed_agent import InstalledAgent
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import Holding, HoldingKind, identity_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT
@@ -97,6 +98,8 @@ class InstalledAdapter(Agent):
         It also keeps a service whose [hb#N] is disabled, because our driver asks where that service is up.
         """
         self._calls.require_agent()
+        if self._agent.family is Family.V1:
+            self._link_services()
         declarations = super().declare(lookup_limit_s)
         errors = list(declarations.findings)
         if self._agent.etc.resolve() != self._root.etc.resolve():
@@ -105,6 +108,24 @@ class InstalledAdapter(Agent):
             advice = f"make {self._root.etc} a link to it"
             errors.append(Finding.of("configuration-error/service", ERROR, subject=subject, reason=advice))
         return Declarations(declarations.services, tuple(errors))
+
+    def _link_services(self) -> None:
+        """Agents 1.x know a service only by a link next to its file."""
+        loader = self.loader()
+        for svcname in loader.svcnames():
+            path = loader.path_of(svcname)
+            link = path.with_name(svcname)
+            with contextlib.suppress(HbError, OSError):  # the declaration reports the file, or the link
+                is_read = path.suffix == installed_commands.config_suffix(self._agent)
+                if is_read and not os.path.lexists(link) and read_declaration(loader.read_config(svcname)):
+                    link.symlink_to(self._agent.command)
+
+    def note_reason(self, reason: str) -> None:
+        self._calls.reason = reason
+
+    def leaves_fencing_to_daemon(self, svcname: str) -> bool:
+        service = self._readable_service(svcname)
+        return service is not None and bool(service.fences)
 
     def guard(self, declarations: Declarations) -> None:
         """List the disks and addresses for our driver. A refused copy of a service owns nothing."""
@@ -124,39 +145,17 @@ class InstalledAdapter(Agent):
         if self._agent.is_frozen(svcname):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
             return 1
-        refusal = self._disk_refusal(svcname)
-        if refusal:
-            ServiceLog(svcname).error(refusal)
-            return 1
         with service_lock(self._root, svcname, action="start"):
             self._calls.wait_until_idle(svcname)
-            with (
-                engine_turn(self._readable_service(svcname), str(self._root.run)),
-                self._address_proof(svcname),
-            ):
-                return self._start_now(svcname) if may_begin() else 1
-
-    def _disk_refusal(self, svcname: str) -> str:
-        """Return which device is known to be another disk; a volume that the agent activates is not seen."""
-        if not has_last_disks(str(self._root.var), svcname):
-            return ""
-        with contextlib.suppress(HbError):  # the agent reports an invalid file
-            for member in self.loader().service(svcname).of_group("fs"):
-                refusal = None if member.disable or member.optional else member.resource.may_start()
-                if refusal:
-                    return f"{member.rid}: {refusal}"
-        return ""
+            return self._start_now(svcname, may_begin) if may_begin() else 1
 
     def prefetch(self, svcname: str) -> None:
-        if pings_addresses(self._agent):
-            address_proof.probe_ahead(partial(self.loader().service, svcname))
+        with contextlib.suppress(*DRIVER_ERRORS), contextlib.ExitStack() as afterwards:  # a start asks again
+            for member in self.loader().service(svcname).enabled:
+                afterwards.callback(member.resource.clear_up)
+                member.resource.ask_ahead()
 
-    def _address_proof(self, svcname: str, rid: str = "") -> contextlib.AbstractContextManager[None]:
-        if not pings_addresses(self._agent):
-            return contextlib.nullcontext()
-        return address_proof.proof_in_environment(partial(self.loader().service, svcname), rid)
-
-    def _start_now(self, svcname: str) -> int:
+    def _start_now(self, svcname: str, may_begin: Callable[[], bool]) -> int:
         if started_flag.was_killed_by_guardian(self._root, svcname):
             # A script may take its stale lock file for a running program.
             self._calls.stop(svcname, self._readable_service(svcname), self._calls.stop_times(svcname))
@@ -167,11 +166,20 @@ class InstalledAdapter(Agent):
                 saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
         run_file.remove(self._urgent_stop_flag(svcname))
         service = self._readable_service(svcname)
-        forget_dead_engine(service)
-        exit_code = self._calls.act(svcname, "start", service)
+        if service is not None:
+            self._pin_reservation_key(service)
+        exit_code = self._calls.act(svcname, "start", service, may_begin=may_begin)
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
         return exit_code
+
+    def _pin_reservation_key(self, service: Service) -> None:
+        """Without `prkey` in node.conf the agent would write one of its own, while we use ours."""
+        reservations: list[Any] = [member.resource for member in service.reservations]
+        for reservation in [each for each in reservations if each.context.reservation_key is None][:1]:
+            argv = installed_commands.set_key_argv(self._agent, reservation.key)
+            with contextlib.suppress(HbError):  # the next status tries again
+                installed_commands.run_query(self._agent, self._run_query, service.name, argv)
 
     def stop(
         self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
@@ -217,6 +225,8 @@ class InstalledAdapter(Agent):
         installed_recovery.stop_removed_programs(removed, times)
         service = self._readable_service(svcname)
         if service is not None:
+            if times.stop_by is None and _stop_at_once(service, times):
+                return 0
             installed_recovery.end_silent_engine(service, times)
         exit_code = self._calls.stop(svcname, service, times)
         service = service or loader.service(svcname)
@@ -242,6 +252,7 @@ class InstalledAdapter(Agent):
     def _forget_start(self, svcname: str) -> None:
         former_holdings.forget(str(self._root.run), [svcname])
         saved_config.discard_config(self._root, svcname)
+        run_file.remove(failed_copy_flag(self._root, svcname))
 
     def _urgent_stop_flag(self, svcname: str) -> str:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
@@ -308,18 +319,20 @@ class InstalledAdapter(Agent):
                 times.give_to(resource)
                 resource.stop_unit()
             return 0
+        if is_plain and _is_dead_container(service, member):
+            return 0
         has_ended = is_plain and isinstance(resource, AgentProgram) and resource.has_ended()
         exit_code = 0 if has_ended else self._calls.stop(service.name, service, times, [member.rid])
         return 0 if finish([member], times) and (exit_code == 0 or not resource.held()) else exit_code or 1
 
     def _start_again(self, service: Service, member: ServiceResource, may_begin: Callable[[], bool]) -> int:
-        """A unit or an address without triggers needs no agent, whose own start takes longer than theirs."""
+        """What has no triggers may need no agent, whose own start takes longer than the resource's."""
         resource = member.resource
         is_unit = isinstance(resource, AgentUnit) and resource.is_only_unit
-        is_ours = is_unit or (member.group == "ip" and is_known(service, member))
+        is_address = member.group == "ip" and is_known(service, member)
+        is_ours = is_unit or is_address or _is_dead_container(service, member)
         if not is_ours or has_trigger(service.config, [member.rid]):
-            with self._address_proof(service.name, member.rid):
-                return self._calls.act(service.name, "start", service, [member.rid]) if may_begin() else 1
+            return self._calls.act(service.name, "start", service, [member.rid], may_begin=may_begin)
         try:
             refusal = resource.may_start()
             if refusal:
@@ -378,16 +391,26 @@ class InstalledAdapter(Agent):
             if is_started and self._save_changed_file(service):
                 service = loader.running(svcname)
             self._take_charge(service)
+            self._pin_reservation_key(service)
+            end_lockouts(loader, service)
         judgement = judge(loader, service, self._agent)
+        if is_started and not is_busy and restore_reservations(loader, service, judgement.down_rids):
+            judgement = judge(loader, service, self._agent)
         if not is_started:
             judgement = judgement.without_doubts()
         status_doc = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
         is_busy = is_busy or self._calls.is_busy(svcname)
         status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
         if is_started and not is_busy:
-            for member in _addresses(service):
+            for member in service.enabled:
                 with contextlib.suppress(*DRIVER_ERRORS):  # the next status tries again
-                    member.resource.remind()
+                    if is_known(service, member):
+                        member.resource.remind()
+            for rid in text_of(failed_copy_flag(self._root, svcname)).split():
+                log = f"warn: the last copy has failed: run hbmgr sync {svcname}\n"
+                status_doc["resources"][rid] = {"status": "warn", "log": log, "optional": True}
+            mark_stopped_programs(status_doc, service)
+            excuse_failed_checks(status_doc, service)
         status_doc = self._augment(service, status_doc)
         is_idle = not is_busy and not is_started
         complete_status(status_doc, loader, service, is_idle, self._shared_results.pop(svcname, None))
@@ -461,6 +484,16 @@ class InstalledAdapter(Agent):
         return installed_commands.parse_status(svcname, result.stdout, result.stderr)
 
 
+def _stop_at_once(service: Service, times: StopTimes) -> bool:
+    """Release a service before the agent is called; tell whether nothing is left for the agent to do."""
+    if AGENTS_WORK in file_holdings(service):
+        return False
+    members = moving(service.members)
+    sections = (member for member in members if not isinstance(member.resource, AgentVolume))
+    is_all_ours = all(member.group == "earlier" or is_known(service, member) for member in sections)
+    return installed_recovery.stop_without_agent(members, times, with_triggers=is_all_ours) and is_all_ours
+
+
 def _exclusive(holdings: Iterable[Holding]) -> list[Holding]:
     """Return the disks and addresses; an address has no interface here."""
     return [identity_of(holding) for holding in holdings if holding.kind in _EXCLUSIVE_KINDS]
@@ -468,3 +501,11 @@ def _exclusive(holdings: Iterable[Holding]) -> list[Holding]:
 
 def _addresses(service: Service) -> list[ServiceResource]:
     return [member for member in service.enabled if member.group == "ip" and is_known(service, member)]
+
+
+def _is_dead_container(service: Service, member: ServiceResource) -> bool:
+    """The agent may have to give a container an address at each start."""
+    has_plain_addresses = all(is_known(service, it) for it in service.enabled if it.rid.startswith("ip#"))
+    resource = member.resource
+    is_plain = has_plain_addresses and is_known(service, member)
+    return is_plain and isinstance(resource, AgentContainer) and resource.has_died

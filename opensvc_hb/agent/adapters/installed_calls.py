@@ -54,6 +54,7 @@ class AgentCalls:
         self._run = run
         self._make_loader = make_loader
         self._error_lines: list[str] = []  # the error lines of the last action
+        self.reason = ""  # why the daemon has ordered the action, for the agent's log
 
     def is_busy(self, svcname: str) -> bool:
         return is_svc_busy(self._root, svcname) or _is_locked(self._agent.action_lock(svcname))
@@ -141,6 +142,7 @@ class AgentCalls:
         service: Optional[Service],
         rids: Sequence[str] = (),
         times: Optional[StopTimes] = None,  # None for a start
+        may_begin: Callable[[], bool] = lambda: True,  # asked after the checks of a start
     ) -> int:
         log = ServiceLog(svcname)
         try:
@@ -163,18 +165,41 @@ class AgentCalls:
 
         argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
         variables = installed_commands.action_environment(verb)
+        members = [] if service is None else _selected(service, rids)
         with contextlib.ExitStack() as stack:
-            if verb == "start":
-                stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
-                stack.enter_context(self._starting_programs(svcname, rids))
-            if service is not None and self._agent.keeps_status:
-                steps = installed_steps.Steps(verb, _selected(service, rids), give_times)
+            for member in members:
+                stack.callback(member.resource.clear_up)
+            if service is not None:
+                if not self._agent.keeps_status:  # with agents before 1.8, we only check
+                    members = [member for member in members if member.group in ("ip", "fs")]
+                steps = installed_steps.Steps(verb, service, members, give_times)
+                try:
+                    if verb == "start":
+                        steps.check()
+                        if not may_begin():
+                            return 1
+                        steps.reserve()
+                except HbError as error:
+                    log.error(str(error))
+                    return 1
+                variables[installed_steps.PLAN_VARIABLE] = steps.plan(self.reason)
                 variables.update(stack.enter_context(installed_steps.serving(steps)))
+            if verb == "start":
+                if service is None or any(
+                    member.by_agent and member.resource.options.get("mnt") for member in members
+                ):
+                    stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
+                stack.enter_context(self._starting_programs(svcname, rids))
             with tagged(self._root, svcname, verb), _in_environment(variables):
                 agent_exit = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line)
         if agent_exit.status != 0:
             log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
         return agent_exit.status
+
+
+def failed_copy_flag(root: Root, svcname: str) -> str:
+    """Return the file that lists the [sync#N] whose last copy by our driver has failed."""
+    return f"{root.run}/{svcname}.uncopied"  # `opensvc_hb_permission.py` reads it too
 
 
 def _selected(service: Service, rids: Sequence[str]) -> list[ServiceResource]:

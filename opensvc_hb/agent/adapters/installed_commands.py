@@ -46,7 +46,8 @@ def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -
 
 def action_environment(verb: str) -> dict[str, str]:
     """Return the variables that name us as the caller, and keep agent 2.1 from detaching a copy of itself."""
-    return {CALLER_VARIABLE: "1", **({"OSVC_DETACHED": "1"} if verb == "stop" else {})}
+    variables = {CALLER_VARIABLE: "1", "OSVC_ACTION_ORIGIN": "heartbeat"}
+    return {**variables, **({"OSVC_DETACHED": "1"} if verb == "stop" else {})}
 
 
 def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
@@ -56,6 +57,12 @@ def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> l
     if agent.family is Family.V2:
         return [command, object_path(path), "get", "--kw", keyword_path.removeprefix("DEFAULT."), "--eval"]
     return [command, "-s", path, "get", "--param", keyword_path, "--eval"]
+
+
+def set_key_argv(agent: InstalledAgent, key: int) -> list[str]:
+    """Return the command line that writes this node's reservation key into node.conf."""
+    words = [str(agent.command), "node"] if agent.family is Family.V2 else [f"{agent.command.parent}/nodemgr"]
+    return [*words, "set", "--param", "node.prkey", "--value", f"{key:#x}"]
 
 
 def python_argv(agent: InstalledAgent) -> list[str]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Callable, Iterator, Optional
 
 from opensvc_hb.agent.adapters.installed_commands import config_suffix
-from opensvc_hb.agent.adapters.installed_dialect import DEFAULT_TYPES, default_engine, spellings, takes_scopes
+from opensvc_hb.agent.adapters.installed_dialect import DEFAULT_TYPES, UNSCOPED, default_engine, spellings
 from opensvc_hb.agent.config.keywords import Keyword, Names, names_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError, scopes_of
 from opensvc_hb.agent.config.sections import read_setting
@@ -46,7 +46,7 @@ class AgentConfig(ResolvedConfig):
         return scopes
 
     def entry(self, section: str, keyword: Keyword) -> Optional[Entry]:
-        if section.startswith(("check#", "hb#")):  # these are the daemon's, so our own rules hold
+        if section.startswith(("check#", "hb#", "stonith#")):  # these are the daemon's, so our own rules hold
             return super().entry(section, keyword)
         if keyword.name == "type" and self._family is Family.V2:
             return self._type_entry(section)
@@ -58,7 +58,7 @@ class AgentConfig(ResolvedConfig):
         return next(filter(None, entries), None)
 
     def _entry_of(self, section: str, name: str, is_scopable: bool) -> Optional[Entry]:
-        if not is_scopable or not takes_scopes(self._family, name):
+        if not is_scopable or name in UNSCOPED:
             return self.file.lookup(section, name)
         # For agent 2.1, any line of a section beats [DEFAULT].
         own_entry = self._own_entry(section, name) if self._family is Family.V2 else None

@@ -19,11 +19,10 @@ from opensvc_hb.parsing.values import Kind, parse_value
 
 # The keywords that an agent ignores. `monitor_on` holds with every agent, as our daemon does the watching.
 _IGNORED = {
-    Family.V1: ("scsi_reserve", "standby", "image", "container_data_dir"),
-    Family.V2: ("scsi_reserve", "disable_on", "enable_on", "optional_on"),
+    Family.V1: ("standby", "image", "container_data_dir"),
+    Family.V2: ("disable_on", "enable_on", "optional_on"),
 }
-_NEVER_SCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
-_UNSCOPED = {Family.V1: _NEVER_SCOPED, Family.V2: (*_NEVER_SCOPED, "scsireserv")}
+UNSCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
 _OLD_NAMES = ("vgname", "poolname", "run_image")  # each counts only if the section lacks the newer name
 # The types of agent 2.1 for a section that states none, where our drivers have no such default.
 DEFAULT_TYPES = {"container": "oci", "disk": "vg"}
@@ -33,10 +32,6 @@ def spellings(family: Family, keyword: Keyword) -> list[str]:
     """Return the names under which an agent looks for a keyword, in its order."""
     names = [name for name in (keyword.name, *keyword.aliases) if name not in _IGNORED[family]]
     return sorted(names, key=lambda name: name in _OLD_NAMES)
-
-
-def takes_scopes(family: Family, name: str) -> bool:
-    return name not in _UNSCOPED[family]
 
 
 def default_engine(agent: InstalledAgent) -> str:

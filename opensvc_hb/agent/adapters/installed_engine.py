@@ -1,50 +1,44 @@
 """A container that an installed agent runs in the service's own engine.
 
-That engine does not run on a spare node. Its images need no check, because they move with the service.
-The file may name the engine's folder in ways that only the agent resolves, so a running engine is found by
-the pid file that the agent has given it.
+Our driver starts that engine at the agent's socket, with its own bridge and packet filter, so the engines of
+several services start at once. Its images need no check, because they move with the service. An engine that
+the agent has started by hand is found by its pid file.
 """
 
 from __future__ import annotations
 
 import contextlib
-import os
 import re
-from pathlib import PurePath
-from typing import Iterator, NamedTuple, Optional, Sequence
+import shlex
+from dataclasses import replace
+from pathlib import Path, PurePath
+from typing import Any, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentVolume
 from opensvc_hb.agent.adapters.installed_sections import data_dir_of, is_disabled, value_of, volume_of
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.resource import Occasion, Severity
-from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.resource import Occasion, Resource, Severity
+from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.containers.private_engine import PrivateEngine, option_value
+from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.locks import lock_within, open_lock
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.node.installed_agent import Family, InstalledAgent
-from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, container_notes
+from opensvc_hb.node.installed_agent import InstalledAgent
+from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, Holding, HoldingKind, container_notes
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
-TURN_S = 60.0  # the longest wait for other starts; one that hangs must not keep a service down
-_TURN_POLL_S = 0.2
 _PUBLISH = re.compile(r"""(?<!\S)(?:-p|--publish)[=\s]*["']?([^\s"']+)""")
 _DEFAULT_ADDRESS = re.compile(r"(?<!\S)--ip[=\s]+(\S+)")
 _WITHOUT_IPTABLES = ("--iptables=false", "--iptables=0")
-# What runc and containerd keep of running processes. An exec root that a file names may hold data as well.
-_PROCESS_RECORDS = (
-    "runtime-runc",
-    "containerd/containerd.pid",
-    "containerd/daemon/io.containerd.runtime.v2.task",
-)
+_SHARED_BRIDGE = "172.17.0.1/16"  # a file may give all its engines this --bip, and each a --fixed-cidr
 
 
 class OwnEngine(NamedTuple):
@@ -58,8 +52,6 @@ class OwnEngine(NamedTuple):
     # `locate_engine` sets the fields below
     mount_points: frozenset[str] = frozenset()  # those of the service and its volumes that hold `data_dir`
     pid_file: str = ""
-    exec_root: str = ""  # "" if it is not known
-    is_exec_root_stated: bool = False  # False if the agent has chosen that folder, for this engine alone
 
 
 def engine_settings(config: ResolvedConfig) -> OwnEngine:
@@ -79,15 +71,10 @@ def locate_engine(agent: InstalledAgent, config: ResolvedConfig, members: Sequen
         return
     engine = engine_settings(config)
     data_dir = PurePath(_without_volume(config, members, engine.data_dir))
-    stated_root = option_value(engine.arguments.split(), "--exec-root")
-    service_id = value_of(config, DEFAULT, "id")
-    has_default_root = agent.family is Family.V2 and re.fullmatch(r"[\w-]+", service_id)
     engine = engine._replace(
         data_dir=str(data_dir),
         mount_points=frozenset(path for path in _mount_points(members) if data_dir.is_relative_to(path)),
         pid_file=str(agent.status_file(config.svcname).with_name("docker.pid")),
-        exec_root=stated_root or (str(agent.var / "dockerx" / service_id) if has_default_root else ""),
-        is_exec_root_stated=bool(stated_root),
     )
     for container in containers:
         if container.rid in config.file.sections:  # a volume's container is not in this engine
@@ -112,31 +99,16 @@ def _without_volume(config: ResolvedConfig, members: Sequence[ServiceResource], 
     return path
 
 
-def forget_dead_engine(service: Optional[Service]) -> None:
-    """Before a start, delete what the service's own engine has left of its processes, as after a power cut.
-
-    The agent keeps these records on the node's disk. With them, runc refuses each container once.
-    """
-    for member in () if service is None else service.members:
-        if isinstance(member.resource, OwnEngineContainer) and member.resource.speaks_for_engine:
-            member.resource.forget_dead_engine()
-
-
-@contextlib.contextmanager
-def engine_turn(service: Optional[Service], runtime: str) -> Iterator[None]:
-    """Let the services that have their own engines start one after the other.
-
-    The agent gives all engines the same bridge and packet filter. Each engine's start sets both up again,
-    which fails another engine or its container at that moment.
-    """
-    members = () if service is None else service.members
-    with contextlib.ExitStack() as cleanup:
-        if any(isinstance(member.resource, OwnEngineContainer) for member in members):
-            with contextlib.suppress(OSError):  # the start usually succeeds without its turn
-                lock_fd = open_lock(f"{runtime}/docker-engines.lock")
-                cleanup.callback(os.close, lock_fd)
-                lock_within(lock_fd, TURN_S, _TURN_POLL_S)
-        yield
+def _daemon_arguments(text: str) -> list[str]:
+    """Return the file's options without those that keep engines apart on one bridge and one disk."""
+    options = re.sub(r"--exec-root[=\s]+\S+", "", text)
+    if "--fixed-cidr" in options:
+        options = re.sub(rf"--bip[=\s]+{_SHARED_BRIDGE}", "", options)
+    # The agents name parent groups that the cgroup driver systemd refuses.
+    cgroup_driver = [] if "--exec-opt" in options else ["--exec-opt", "native.cgroupdriver=cgroupfs"]
+    with contextlib.suppress(ValueError):  # dockerd reports an open quote
+        return [*shlex.split(options), *cgroup_driver]
+    return options.split()
 
 
 def _is_docker_container(config: ResolvedConfig, section: str) -> bool:
@@ -151,7 +123,8 @@ def _first_found(programs: tuple[str, ...]) -> Optional[str]:
 class OwnEngineContainer(AgentContainer):
     """A docker container in the service's own engine. The first one reports on that engine."""
 
-    engine: OwnEngine  # the builder sets it
+    engine: OwnEngine  # the builder sets it, and our driver of containers
+    driver_class: type[Resource]
 
     @property
     def private_engine(self) -> PrivateEngine:
@@ -164,16 +137,49 @@ class OwnEngineContainer(AgentContainer):
         """Whether this is the first container, which is the last one to stop."""
         return self.engine.rids[:1] == (self.rid,)
 
-    def forget_dead_engine(self) -> None:
-        exec_root = self.engine.exec_root
-        names = _PROCESS_RECORDS if self.engine.is_exec_root_stated else (".",)
-        try:
-            if self.private_engine.forget_if_dead(exec_root, names):
-                self.context.info(
-                    f"the docker daemon has ended: deleted its records of processes in {exec_root}"
-                )
-        except OSError as error:  # the start may succeed all the same
-            self.context.warning(f"cannot delete {error.filename}: {error.strerror}")
+    @property
+    def declared(self) -> tuple[Holding, ...]:
+        return (Holding(HoldingKind.CONTAINER, f"docker:{self.container_name}"),)
+
+    @property
+    def socket(self) -> str:
+        return str(PurePath(self.engine.pid_file).with_name("docker.sock"))
+
+    def holds(self) -> tuple[Holding, ...]:
+        return (Holding(HoldingKind.GROUP, "of its docker daemon"),)
+
+    def held(self) -> tuple[str, ...]:
+        """Containers may outlive their engine."""
+        processes = self.private_engine.container_processes() if self.speaks_for_engine else ()
+        return tuple(f"process {process.pid} of a container" for process in processes[:1])
+
+    @property
+    def _daemon(self) -> Any:
+        """The `PrivateDaemon` of our driver, at the agent's socket."""
+        defaults = {
+            "docker_data_dir": self.engine.data_dir,
+            "docker_daemon_private": True,
+            "dockerd_exe": next(filter(None, self.engine.daemons)),
+            "docker_daemon_args": _daemon_arguments(self.engine.arguments),
+        }
+        context = self.context._replace(default=lambda name: defaults.get(name) or self.context.default(name))
+        driver: Any = self.driver_class(self.rid, {}, context)
+        paths = replace(driver.daemon.paths, socket=self.socket, pid_file=self.engine.pid_file)
+        return replace(driver.daemon, paths=paths, engine=Engine(self.socket))
+
+    def start_engine(self) -> None:
+        """Start the engine unless it runs; only the agent may know a folder that is no path."""
+        if self.engine.data_dir.startswith("/") and not self.private_engine.daemon_processes():
+            self._daemon.ensure_running()
+
+    def clean_up_engine(self) -> None:
+        """The agent ends only dockerd. Its containerd would keep the file system busy."""
+        daemon = self._daemon
+        engine = self.private_engine
+        if Path(daemon.paths.exec_root).exists() and not (
+            engine.daemon_processes() or engine.container_ids()
+        ):
+            daemon.clean_up()
 
     def protect(self) -> None:
         """Note the engine's containers as the service's, for the guardian and for the observation."""

@@ -1,18 +1,16 @@
 """What does a service's file ask for that its installed agent lacks, or gets wrong? `hbmgr check` says so.
 
-docs/2-setup/agents.md has the table of abilities. `preflight` reports these findings, each with its section.
+docs/2-setup/agents.md lists the limits. `preflight` reports these findings, each with its section.
 """
 
 from __future__ import annotations
 
 import contextlib
-import re
 from typing import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
-from opensvc_hb.agent.adapters.installed_names import AgentContainer
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, UncheckedStorage
 from opensvc_hb.agent.adapters.installed_sections import is_disabled, is_set, tags_of, value_of
-from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.resource import ActionError, Severity
 from opensvc_hb.agent.service.model import Service
@@ -21,7 +19,6 @@ from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.node.installed_agent import InstalledAgent
 
-_SHORT_IMAGE_ID = re.compile(r"[0-9a-f]{12}")
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
 _KEYWORD_LIMITS = {
     "unit": "make the unit a script: see docs/2-setup/agents.md",
@@ -52,16 +49,19 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
     for keyword, remedy in _KEYWORD_LIMITS.items():
         if family == "app" and config.file.own(section, keyword) is not None:
             yield keyword, f"{agent.name} ignores this keyword: {remedy}"
-    if family == "stonith" or "encap" in tags or is_set(config, section, "encap"):
+    by_agent = all(member.by_agent for member in service.members if member.rid == section)
+    if (family == "stonith" and not service.fences) or "encap" in tags or is_set(config, section, "encap"):
         yield "", f"no node checks this section, which only {agent.name} runs: try it by hand"
-    if family == "container" and value_of(config, section, "type").lower() == "kvm":
-        yield (
-            "type",
-            f"with {agent.name}, a move does not bring the guest's last definition, UEFI and TPM state",
-        )
-    if family == "share" and service.of_group("ip"):
+    if family == "container" and value_of(config, section, "type").lower() == "kvm" and by_agent:
+        yield "type", f"{agent.name} starts this guest, so a move does not bring its last UEFI and TPM state"
+    if family == "share" and any(member.by_agent for member in service.of_group("ip")):
         problem = "has the address up without this export, so clients' writes fail in a move"
         yield "", f"{agent.name} {problem}: see docs/3-run/disks.md"
+    is_unknown_disk = any(
+        it.rid == section and isinstance(it.resource, UncheckedStorage) for it in service.members
+    )
+    if is_unknown_disk and is_set(config, section, "scsi_reserve"):
+        yield "scsi_reserve", f"only {agent.name} knows this disk: to reserve it, write  scsireserv = true"
 
 
 def _outdated_container(agent: InstalledAgent, resource: AgentContainer) -> Iterator[DriverFinding]:
@@ -81,12 +81,6 @@ def _outdated_container(agent: InstalledAgent, resource: AgentContainer) -> Iter
 
 
 def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str, DriverFinding]]:
-    explained_rids = set()
-    for member in service.enabled:
-        if isinstance(member.resource, AgentContainer):
-            for finding in _container_findings(agent, service.config, member.resource):
-                explained_rids.add(member.rid)
-                yield member.rid, finding
     kept = kept_status(agent, service.name)
     if kept is None or kept.get("avail") != "up":
         return
@@ -94,29 +88,7 @@ def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str
         warnings = [
             line.partition(": ")[2] for line in entry["log"].splitlines() if not line.startswith("info")
         ]
-        if warnings and rid not in explained_rids and not rid.startswith("hb#"):  # that one repeats our own
+        if warnings and not rid.startswith("hb#"):  # that one repeats our own
             fix = f"svcmgr -s {service.name} syncnodes --force" if rid == "sync#i0" else ""
             cause = f"it keeps `overall` of {agent.name} at warn: {warnings[0]}"
             yield rid, DriverFinding(cause, fix, Severity.ADVICE)
-
-
-def _container_findings(
-    agent: InstalledAgent, config: ResolvedConfig, container: AgentContainer
-) -> Iterator[DriverFinding]:
-    image = container.options["image"] or ""
-    if _SHORT_IMAGE_ID.fullmatch(image):
-        cause = (
-            f"{agent.name} compares this short ID with the full one, which keeps `overall` at warn: "
-            "write NAME:TAG, or the ID that docker images --no-trunc shows"
-        )
-        yield DriverFinding(cause, severity=Severity.ADVICE, keyword="run_image")
-    if not container.containers or is_set(config, container.rid, "docker_service"):
-        return
-    with contextlib.suppress(ActionError):  # the check of the image reports a silent engine
-        # The agent names a parent control group only when it creates the container.
-        if Engine(SYSTEM_SOCKET).cgroup_driver() == "systemd" and not container.existing():
-            cause = (
-                f"{agent.name} cannot create a container while docker has the cgroup driver systemd: write "
-                '"exec-opts": ["native.cgroupdriver=cgroupfs"] into /etc/docker/daemon.json, and restart it'
-            )
-            yield DriverFinding(cause, keyword="type")

@@ -32,11 +32,12 @@ from opensvc_hb.agent.adapters.installed_names import (
     UncheckedStorage,
     address_driver,
 )
-from opensvc_hb.agent.adapters.installed_programs import AgentProgram, EarlierSections
+from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram, EarlierSections
 from opensvc_hb.agent.adapters.installed_sections import (
     PASSIVE_FAMILIES,
     application_of,
     command_of,
+    container_name,
     has_own_engine,
     has_trigger,
     holds_here,
@@ -48,6 +49,7 @@ from opensvc_hb.agent.adapters.installed_sections import (
     value_of,
     volume_of,
 )
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.config.foreign_keywords import missing_type_reason
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.monitor_policy import CONTAINER_RESTARTS
@@ -56,23 +58,24 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import (
     KEYS,
     KEYWORD_BY_NAME,
-    RESERVATION_KEYWORDS,
     TRIGGER_KEYWORDS,
     is_stated,
 )
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, group_of
 from opensvc_hb.agent.resource import CommandResult, Resource
+from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.builder import ServiceBuilder
-from opensvc_hb.agent.service.declared_keywords import has_disks
+from opensvc_hb.agent.service.declared_keywords import keywords_of
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader, ValidationResult
 from opensvc_hb.agent.service.model import Check, Service, ServiceResource
 from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.support.daemon_link import Send
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.tracking import former_holdings
-from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.installed_agent import Family, InstalledAgent, choose_agent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind, identity_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, read
@@ -80,8 +83,14 @@ from opensvc_hb.parsing.values import seconds
 
 _STORAGE_GROUPS = ("disk", "fs", "volume")
 _STARTED_GROUPS = (*_STORAGE_GROUPS, "ip", "share", "container", "app")
-# The disks that the agents bring up as our drivers do. An agent sets up DRBD in another way.
-_COMMON_DISKS = ("loop", "vg", "lvm", "md", "pool", "zpool")
+_COMMON_DISKS = ("loop", "vg", "lvm", "md", "pool", "zpool", "drbd")  # those that our drivers know
+# The types that our drivers start and stop, unless a section has a keyword or a tag that they do not obey.
+_OUR_TYPES = ("ip", "fs", "share", "disk.drbd", "container.kvm")
+_PASSIVE_KEYWORDS = frozenset(  # these change no start and no stop, or the agent obeys them around ours
+    """comment standby shared provision unprovision size vg mkfs_opt create_options snap_size stat_timeout
+    check_read prkey expose provisioner network guestos start_requires stop_requires""".split()  # noqa: SIM905
+)
+_AGENTS_TAGS = frozenset(("nostatus", "docker", "podman", "zone", "noalias", "nonrouted"))
 _OWN_READINGS: Mapping[str, type[Resource]] = {
     "app.": AgentApplication,
     "app.simple": AgentApplication,
@@ -93,7 +102,7 @@ _OWN_READINGS: Mapping[str, type[Resource]] = {
 READY_TIMEOUT_S = 30.0  # without `ready_timeout`: how long a resource may take to be up after its start
 IP_PROBE_S = 4.0  # how long agents probe an address before they take it (measured: 3.1 s)
 # With these holdings, a service counts as active until the agent has stopped it successfully.
-_AGENT_HOLDINGS = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
+_AGENT_HOLDINGS = (WHOLE_SCRIPT, AGENTS_WORK)
 # The sections that start nothing, and those whose resources `_hidden_work` gets.
 _KNOWN_FAMILIES = PASSIVE_FAMILIES | {*_STARTED_GROUPS, "loop", "vg", "pool", "drbd"}
 # The keywords that say what a service holds. Only a thorough loader asks the agent for others.
@@ -105,6 +114,7 @@ class _InspectionBuilder(ServiceBuilder):
 
     uses_dns = False
     family = Family.V2
+    has_steps = True  # False for agents before 1.8, whose actions our drivers take no part in
 
     def build_checks(self) -> tuple[Check, ...]:
         """Return the checks that are valid and enabled."""
@@ -125,18 +135,15 @@ class _InspectionBuilder(ServiceBuilder):
     def _internal_syncs(self) -> list[ServiceResource]:
         return []
 
-    def _fence_command(self, section: str) -> tuple[str, ...]:
-        return ()
-
     def _reservation_for(self, member: ServiceResource) -> list[ServiceResource]:
-        """The agent reserves disks with its own keys and tools."""
-        keyword = RESERVATION_KEYWORDS[0]
-        if not has_disks(type(member.resource)) or not self._value_of(member.rid, keyword):
+        if not self.has_steps:
             return []
-        reservation = Unchecked(f"{member.rid}pr", {}, member.resource.context)
-        reservation.keyword = keyword.name
-        unwatched = member._replace(monitor=False, restart_count_max=0, triggers={})
-        return [unwatched._replace(resource=reservation, set_name=reservation.type_name)]
+        reservations = super()._reservation_for(member)
+        for reservation in reservations:
+            with contextlib.suppress(ValueError):  # without such a line, the node's key holds
+                key = int(value_of(self.config, member.rid, "prkey"), 16)
+                reservation.resource.context = reservation.resource.context._replace(reservation_key=key)
+        return [reservation._replace(by_agent=member.standby) for reservation in reservations]
 
     def _build_resource(self, section: str) -> Optional[ServiceResource]:
         tags = tags_of(self.config, section)
@@ -156,8 +163,24 @@ class _InspectionBuilder(ServiceBuilder):
             has_commands = any(member.resource.options[verb] for verb in ("start", "stop", "check"))
             member.resource.has_status = member.resource.is_only_unit = not has_commands
         if isinstance(member.resource, AgentContainer):
-            member.resource.has_status = bool(member.resource.containers)
-        return self._with_settings(member)
+            member.resource.has_status = bool(member.resource.declared)
+        return self._with_settings(member)._replace(by_agent=not self._is_ours(member))
+
+    def _is_ours(self, member: ServiceResource) -> bool:
+        """Tell whether our driver does all that the agent would do at a start or a stop of a section."""
+        resource = member.resource
+        section = member.rid
+        is_our_type = member.group in _OUR_TYPES or resource.type_name in _OUR_TYPES
+        if not self.has_steps or not is_our_type or isinstance(resource, AgentFlag):
+            return False
+        if any("#" in tag or tag in _AGENTS_TAGS for tag in tags_of(self.config, section)):
+            return False
+        if member.group == "ip" and is_set(self.config, section, "dns_update"):
+            return False
+        if member.group == "container" and self.config.encapnodes:  # the agent also acts inside the guest
+            return False
+        keywords = {*keywords_of(type(resource)).by_name, *_PASSIVE_KEYWORDS}
+        return keywords.issuperset(self._written_keys(section))
 
     def _read_with_driver(self, section: str) -> ServiceResource:
         driver = self._driver_of(section)
@@ -171,9 +194,11 @@ class _InspectionBuilder(ServiceBuilder):
         if isinstance(member.resource, AgentApplication):
             member.resource.folder = Path(self.file.path).with_suffix(".d")
         if isinstance(member.resource, AgentContainer):
+            member.resource.container_name = container_name(self.config, section)
             member.resource.engine_name = value_of(self.config, section, "type").lower()
         if isinstance(member.resource, OwnEngineContainer):
             member.resource.engine = engine_settings(self.config)
+            member.resource.driver_class = self.finder.internal("container", "docker")
         return member
 
     def _read_program(self, program: AgentProgram) -> None:
@@ -220,7 +245,7 @@ class _InspectionBuilder(ServiceBuilder):
         """Read the keywords that all sections share. The agent itself watches its standby resources."""
         config = self.config
         section = member.rid
-        standby = is_standby(config, section)
+        standby = is_standby(config, section) and not (member.resource.replicates and self.has_steps)
         monitor = holds_here(config, section, "monitor") and not standby
         restart_count = self._value_of(section, KEYWORD_BY_NAME["restart"]) or 0
         has_policy = isinstance(member.resource, AgentContainer) and member.resource.has_restart_policy
@@ -252,6 +277,8 @@ class _InspectionBuilder(ServiceBuilder):
             return OwnEngineContainer if type_name == "docker" else None
         if own_reading is not None:
             return own_reading
+        if "drbd" in (family, type_name) and not self.has_steps:
+            return None
         if missing_type_reason(family, type_name) or (
             group_of(family) == "disk" and self._has_foreign_disk()
         ):
@@ -281,7 +308,7 @@ class _InspectionBuilder(ServiceBuilder):
         context = self.make_context(section, self.nodes, self.drpnodes, self.default)
         resource = driver(section, {"mnt": value_of(self.config, section, "mnt")}, context)
         resource.keyword = keyword
-        return ServiceResource(resource, driver.type_name)
+        return ServiceResource(resource, driver.type_name, by_agent=True)
 
 
 def _group_of(section: str) -> str:
@@ -315,6 +342,11 @@ class InstalledLoader(Loader):
     def for_node(self, node: str) -> Loader:
         loader = InstalledLoader(self.root, node, self.run, self._agent, self._is_thorough)
         loader._answers = self._answers
+        return loader
+
+    def _new_loader(self, send: Optional[Send], write: Callable[[str], None]) -> Loader:
+        loader = InstalledLoader(self.root, self.node, self.run, self._agent, self._is_thorough)
+        loader.send = send
         return loader
 
     def log(self, svcname: str) -> ServiceLog:
@@ -429,7 +461,9 @@ class InstalledLoader(Loader):
         hidden = _AGENT_HOLDINGS if is_edited else _hidden_work(builder.config, members, self._agent)
         earlier.holdings = (*hidden, *further, *former)
         earlier.known_rids = frozenset(member.rid for member in service.enabled)
-        return service._replace(members=(ServiceResource(earlier, earlier.type_name), *members))
+        return service._replace(
+            members=(ServiceResource(earlier, earlier.type_name, by_agent=True), *members)
+        )
 
     def _was_edited_since_start(self, svcname: str) -> bool:
         saved_path = saved_config.find(self.root, svcname)
@@ -446,6 +480,7 @@ class InstalledLoader(Loader):
         builder.config = AgentConfig(builder.config, self._agent, path, self._evaluate if asks else None)
         builder.uses_dns = asks
         builder.family = self._agent.family
+        builder.has_steps = self._agent.keeps_status
         return builder
 
     def _volume_members(
@@ -491,11 +526,7 @@ def _hidden_work(
     if agent.family is Family.V1 and not agent.is_1_8:
         return _AGENT_HOLDINGS  # such an agent also starts scripts and containers that have no section
     moving = [member for member in members if not member.disable and not member.standby]
-    if (
-        not moving
-        or _has_unknown_parts(config)
-        or not all(_is_visible(member, agent.family) for member in moving)
-    ):
+    if not moving or _has_unknown_parts(config) or not all(map(_is_visible, moving)):
         return _AGENT_HOLDINGS
     scripts = []
     for member in moving:
@@ -506,7 +537,7 @@ def _hidden_work(
 
 
 def _has_unknown_parts(config: ResolvedConfig) -> bool:
-    """Tell whether the file has a trigger, which may start anything, or a section that we do not read."""
+    """Tell whether the file has a section that we do not read, or a trigger that only the agent runs."""
     if value_of(config, DEFAULT, "mode") not in ("", "hosted"):
         return True
     for section in config.file.sections:
@@ -515,22 +546,25 @@ def _has_unknown_parts(config: ResolvedConfig) -> bool:
             return True
         if family == "ip" and value_of(config, section, "type").lower() not in ("", "host"):
             return True
-    return has_trigger(config, config.file.sections)
+    return has_trigger(config, [DEFAULT])
 
 
-def _is_visible(member: ServiceResource, family: Family) -> bool:
+def _is_visible(member: ServiceResource) -> bool:
     resource = member.resource
-    if member.triggers or isinstance(resource, OwnEngineContainer):
-        return False
     if isinstance(resource, AgentVolume):  # the sections of its own file are among the members
         return not resource.problem
     if isinstance(resource, AgentApplication):  # without a start that we can read, the agent may find one
         return resource.application is not None
-    if isinstance(resource, AgentContainer):  # the older agents name their containers in other ways
-        return family is Family.V2 and "--name" not in (resource.options["run_args"] or "")
+    if isinstance(resource, AgentContainer):
+        is_named = "--name" in (resource.options["run_args"] or "")
+        return not (is_named or resource.options["docker_service"])
     if isinstance(resource, UncheckedStorage) or member.group == "ip":
         is_unreadable = isinstance(resource, Unchecked) and bool(resource.keyword)
         return bool(resource.holds()) and not is_unreadable  # a host name may not have been resolved
-    if isinstance(resource, Unchecked):  # the next node preempts a reservation
-        return resource.keyword == RESERVATION_KEYWORDS[0].name
-    return True
+    return not isinstance(resource, Unchecked)
+
+
+def agents_loader(root: Root, node: str) -> Loader:
+    """Return the loader of the agent that drives this node's services."""
+    agent = choose_agent(root).active
+    return ProvenLoader(root, node) if agent is None else InstalledLoader(root, node, run_tool, agent, False)

@@ -13,15 +13,17 @@ from typing import Iterator, Sequence
 
 from opensvc_hb.agent.adapters.installed_programs import DOWN_EXIT_CODES, AgentProgram
 from opensvc_hb.agent.adapters.installed_sections import own_command, units_of_script
-from opensvc_hb.agent.config.keywords import Keyword, Names, command, scoped, words
+from opensvc_hb.agent.config.keywords import Keyword, Names, boolean, command, scoped, words
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.resource import ActionError, Occasion, Resource, Severity, Status, TimedOutError
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.prerequisites import UNSEEN_STORAGE_TYPE
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
-from opensvc_hb.linux.containers.declared import Containers
-from opensvc_hb.linux.containers.docker_engine import Container, restart_warnings
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
+from opensvc_hb.linux.containers.docker_engine import Container, Engine, restart_warnings
+from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
 from opensvc_hb.linux.managers.unit_groups import is_permitted, processes_of
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.node.ownership import Holding
@@ -78,17 +80,21 @@ class AgentApplication(AgentProgram):
         self.is_in_doubt = False
         if not self.status_command or self.is_elsewhere:
             return Status.NA
+        began_at = boottime()
         try:
             exit_code = self._run_as_agent(self.status_command, min(self.probe_limit_s, CHECK_LIMIT_S)).status
         except TimedOutError as error:
-            return self.report(Status.WARN, str(error))
+            self.check_failure = CheckFailure(boottime() - began_at)
+            return self.report(Status.DOWN, str(error))
         except ActionError as error:
             self.is_in_doubt = True
             return self.report(Status.WARN, str(error))
         if exit_code == 0:
+            CheckRecord(self.context.runtime, self.context.svcname, self.rid).note_pass()
             return Status.UP
         self.is_in_doubt = exit_code not in DOWN_EXIT_CODES or not self.has_ended()
         if exit_code in DOWN_EXIT_CODES:
+            self.check_failure = CheckFailure(boottime() - began_at) if self.is_in_doubt else None
             return Status.DOWN
         return self.report(Status.WARN, f"check reports errors ({exit_code})")
 
@@ -150,8 +156,20 @@ class AgentContainer(AgentProgram):
         scoped("name", "", kind=Kind.TEXT),
         scoped("devices", "", words, kind=Kind.WORDS, names=Names.DEVICE),
         scoped("run_args", "", kind=Kind.TEXT),
+        scoped("docker_service", "", boolean),
+        scoped("rm", "", boolean),
     )
-    engine_name = "docker"  # or podman; the builder sets it
+    engine_name = "docker"  # or podman; the builder sets it, and the next one
+    container_name = ""
+
+    @property
+    def declared(self) -> tuple[Holding, ...]:
+        """The container as its engine knows it."""
+        return self.containers
+
+    @property
+    def socket(self) -> str:
+        return SYSTEM_SOCKET
 
     def named_by(self, keyword: Keyword) -> Iterator[Named]:
         if keyword.name == "run_args":
@@ -174,7 +192,7 @@ class AgentContainer(AgentProgram):
 
     @property
     def _in_engine(self) -> Containers:
-        return Containers(self.containers, self.context.run, var_dir=self.context.var)
+        return Containers(self.declared, self.context.run, socket=self.socket, var_dir=self.context.var)
 
     def status(self) -> Status:
         """A container that is missing is in doubt: the agent may know it by another name."""
@@ -192,6 +210,20 @@ class AgentContainer(AgentProgram):
 
     def existing(self) -> Sequence[Container]:
         return self._in_engine.existing()
+
+    @property
+    def has_died(self) -> bool:
+        """Whether docker has the container, so that the agent's stop and start would only start it again."""
+        if self.engine_name != "docker" or self.options["rm"] or not self.has_status:
+            return False
+        with contextlib.suppress(ActionError):  # the agent tries then
+            return [container.state for container in self.existing()] == ["exited"]
+        return False
+
+    def start(self) -> None:
+        for container in self.existing():
+            self.context.info(f"docker start {container.name}")
+            Engine(self.socket).start(container.id, self.context.limit_s("start"))
 
     def private_processes(self) -> tuple[Process, ...]:
         return self._in_engine.processes() if self.containers else ()

@@ -47,19 +47,17 @@ def driver_findings(agent: InstalledAgent, run: Callable[..., CommandResult]) ->
 
 def tool_findings(agent: InstalledAgent, service: Service, top: Path) -> Iterator[DriverFinding]:
     """Report the missing tools that the agent calls for a service; a finding's keyword is the tool."""
-    if any(member.resource.options.get("mnt") for member in service.enabled):
+    members = [member for member in service.enabled if member.by_agent]
+    if any(member.resource.options.get("mnt") for member in members):
         yield from _mount_tool_findings(agent, top)
-    if any(member.group == "ip" and not member.optional for member in service.enabled):
+    # Agents 1.x also need their tools to show an address that we have started.
+    addresses = service.enabled if agent.family is Family.V1 else members
+    if any(member.group == "ip" and not member.optional for member in addresses):
         yield from _address_tool_findings(agent)
 
 
-def pings_addresses(agent: InstalledAgent) -> bool:
-    """Tell whether the agent has the only module for addresses whose calls we know."""
-    return (agent.library / _ADDRESS_DRIVERS[agent.family]).exists()
-
-
 def _address_tool_findings(agent: InstalledAgent) -> Iterator[DriverFinding]:
-    if not pings_addresses(agent):
+    if not (agent.library / _ADDRESS_DRIVERS[agent.family]).exists():
         return
     fixes = {"ping": install_command("iputils-ping")}
     if agent.family is Family.V1:

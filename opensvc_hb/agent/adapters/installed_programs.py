@@ -24,6 +24,7 @@ from opensvc_hb.linux.tracking.ended_programs import LaunchRecord, script_wait_l
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node.ownership import RESOURCE_TAG, Holding, HoldingKind
 
+AGENTS_WORK = Holding(HoldingKind.UNSEEN, "the installed agent")  # whatever only its stop can end
 STATUS_LIMIT_S = 8.0
 DOWN_EXIT_CODES = (1, 3)  # exit statuses of a start script's `status` that mean down
 EXIT_S = 5.0  # how long processes may still run after their script's stop has returned

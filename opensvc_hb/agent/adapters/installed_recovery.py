@@ -10,16 +10,17 @@ import contextlib
 import math
 import os
 import threading
-from typing import Iterable, Iterator, NamedTuple, Optional, Sequence
+from typing import Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer
-from opensvc_hb.agent.adapters.installed_names import AgentContainer
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_sections import has_trigger, value_of
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.holdings import service_holdings
-from opensvc_hb.agent.service.model import Service, ServiceResource
-from opensvc_hb.agent.service.order import STOP_ORDER
+from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.order import STOP_ORDER, group_order
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
@@ -32,7 +33,6 @@ AGENT_WAIT_S = 20.0  # how long an agent may go on after the programs' time is o
 AGENT_EXIT_S = 1.0
 ENGINE_WAIT_S = 8.0  # how long a service's own engine may go on after its containers' time is over
 ENGINE_SILENCE_S = 30.0  # how long a planned stop waits for the first answer of that engine
-_BELOW_FILE_SYSTEMS = STOP_ORDER[STOP_ORDER.index("fs") + 1 :]
 
 
 class StopTimes(NamedTuple):
@@ -58,14 +58,18 @@ class StopTimes(NamedTuple):
 
 def moving(members: Sequence[ServiceResource]) -> list[ServiceResource]:
     """Return the resources that a stop ends, in its order. A volume's parts lie below the service's own."""
-
-    def position(member: ServiceResource) -> tuple[int, bool]:
-        return STOP_ORDER.index(
-            member.group if member.group in STOP_ORDER else "container"
-        ), "/" in member.rid
-
+    order = _stop_order(members)
     last_first = [member for member in reversed(members) if not member.disable and not member.standby]
-    return sorted(last_first, key=position)
+    return sorted(last_first, key=lambda member: (_position(order, member), "/" in member.rid))
+
+
+def _stop_order(members: Sequence[ServiceResource]) -> Sequence[str]:
+    return group_order(STOP_ORDER, {member.group for member in members})
+
+
+def _position(order: Sequence[str], member: ServiceResource) -> int:
+    names = (member.resource.type_name, member.group, "container")
+    return next(order.index(name) for name in names if name in order)
 
 
 def removed_resources(service: Service) -> list[ServiceResource]:
@@ -115,50 +119,81 @@ def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bo
 def stop_removed_programs(removed: Sequence[ServiceResource], times: StopTimes) -> None:
     """Stop the applications and containers among these resources, while their storage is still there."""
     for program in _programs(removed):
-        times.give_to(program)
-        try:
-            program.call_stop()
-        except HbError as error:  # its processes are ended next, and the proof of the stop decides
-            program.context.warning(str(error))
+        _call_stop(program, times)
     finish([member for member in removed if member.rid.startswith(("app#", "container#"))], times)
+
+
+def _call_stop(program: AgentProgram, times: StopTimes) -> None:
+    times.give_to(program)
+    try:
+        program.call_stop()
+    except HbError as error:  # its processes are ended next, and the proof of the stop decides
+        program.context.warning(str(error))
 
 
 def split_below_file_systems(
     members: Sequence[ServiceResource],
 ) -> tuple[list[ServiceResource], list[ServiceResource]]:
     """Return the resources down to the file systems, and the disks and addresses that stop after them."""
-    lower = [member for member in members if member.group in _BELOW_FILE_SYSTEMS]
-    return [member for member in members if member.group not in _BELOW_FILE_SYSTEMS], lower
+    order = _stop_order(members)
+    upper = [member for member in members if _position(order, member) <= order.index("fs")]
+    return upper, list(members[len(upper) :])
 
 
 def finish(members: Sequence[ServiceResource], times: StopTimes) -> bool:
-    """Stop what is left of these resources; tell whether all stops have succeeded.
+    """Stop what is left of these resources; tell whether all stops have succeeded."""
+    return _stop_each(members, times, lambda member: _stop_leftovers(member, times))
 
-    As in the embedded agent, only an application's failure lets the stop go on.
-    """
+
+def stop_without_agent(members: Sequence[ServiceResource], times: StopTimes, with_triggers: bool) -> bool:
+    """Do the whole stop with our drivers, because the end of a lease leaves no time to start an agent."""
+
+    def stop(member: ServiceResource) -> None:
+        resource = member.resource
+        if with_triggers:  # none may block this stop: the other node starts the service anyway
+            run_triggers(member, "pre", "stop")
+        if isinstance(resource, AgentProgram) and not isinstance(resource, AgentUnit):
+            _call_stop(resource, times)
+        _stop_leftovers(member, times)
+        if with_triggers:
+            run_triggers(member, "post", "stop")
+
+    return _stop_each(members, times, stop)
+
+
+def _stop_each(
+    members: Sequence[ServiceResource], times: StopTimes, stop: Callable[[ServiceResource], None]
+) -> bool:
+    """As in the embedded agent, only an application's failure lets the stop go on."""
     has_succeeded = True
     keeper = _engine_keeper(members)
     for member in members:
-        resource = member.resource
-        if resource is keeper and not end_own_engine(members, times):
+        if member.resource is keeper and not end_own_engine(members, times):
             return False
-        is_application = member.rid.startswith("app#") or member.group == "earlier"
-        if isinstance(resource, AgentProgram) and not (
-            is_application or resource.containers or member.removed
-        ):
-            continue  # only the agent can stop it
-        # Applications and addresses have records, which only their stop removes.
-        if not (is_application or member.group == "ip" or member.removed or is_held(member)):
-            continue
-        times.give_to(resource)
         try:
-            resource.stop()
+            stop(member)
         except (HbError, OSError) as error:
-            resource.context.error(str(error))
+            member.resource.context.error(str(error))
             has_succeeded = False
-            if not is_application:
+            if not _is_application(member):
                 break
     return has_succeeded
+
+
+def _is_application(member: ServiceResource) -> bool:
+    return member.rid.startswith("app#") or member.group == "earlier"
+
+
+def _stop_leftovers(member: ServiceResource, times: StopTimes) -> None:
+    resource = member.resource
+    is_application = _is_application(member)
+    if isinstance(resource, AgentProgram) and not (is_application or resource.containers or member.removed):
+        return  # only the agent can stop it
+    # These have records, which only their stop removes.
+    has_records = is_application or member.group == "ip" or resource.type_name == SCSIRESERV_TYPE
+    if has_records or member.removed or is_held(member):
+        times.give_to(resource)
+        resource.stop()
 
 
 def end_own_engine(members: Sequence[ServiceResource], times: StopTimes) -> bool:
@@ -169,6 +204,7 @@ def end_own_engine(members: Sequence[ServiceResource], times: StopTimes) -> bool
     deadline = boottime() if times.stop_by is None else _engine_deadline(keeper, times)
     try:
         keeper.private_engine.end(deadline, keeper.context.warning)
+        keeper.clean_up_engine()
     except HbError as error:
         keeper.context.error(str(error))
         return False
@@ -258,6 +294,8 @@ def declared_processes(service: Service, programs: Iterable[AgentProgram]) -> li
 
 def _is_all_known(service: Service) -> bool:
     """Tell whether our drivers can end all that the service may have started."""
+    if has_trigger(service.config, service.config.file.sections):
+        return False
     holdings = service_holdings(service)
     return UNKNOWN_HOLDING not in holdings and all(held.kind is not HoldingKind.UNSEEN for held in holdings)
 

@@ -173,15 +173,18 @@ class _HoldingReader:
             yield Holding(HoldingKind.DEVICE, device)
 
     def _of_container(self, section: str, type_name: str) -> Iterator[Holding]:
-        base_name, _, namespace = self._config.svcname.partition("@")
         if type_name == "kvm":
-            yield Holding(HoldingKind.MACHINE, self._value(section, "name") or base_name)
-        elif type_name in ("docker", "podman") and not has_own_engine(self._config, type_name):
-            prefix = f"{namespace}.." if namespace else ""
-            name = (
-                self._value(section, "name") or f"{prefix}{base_name}.container.{section.partition('#')[2]}"
+            yield Holding(
+                HoldingKind.MACHINE, self._value(section, "name") or self._config.svcname.split("@")[0]
             )
-            yield Holding(HoldingKind.CONTAINER, f"{type_name}:{name}")
+        elif type_name in ("docker", "podman") and not has_own_engine(self._config, type_name):
+            yield Holding(HoldingKind.CONTAINER, f"{type_name}:{container_name(self._config, section)}")
+
+
+def container_name(config: ResolvedConfig, section: str) -> str:
+    base_name, _, namespace = config.svcname.partition("@")
+    prefix = f"{namespace}.." if namespace else ""
+    return value_of(config, section, "name") or f"{prefix}{base_name}.container.{section.partition('#')[2]}"
 
 
 def is_device(dev: str, fs_type: str, mount_options: str) -> bool:

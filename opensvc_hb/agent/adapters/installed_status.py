@@ -60,6 +60,12 @@ class Judgement(NamedTuple):
         failed = (rid for rid, entry in entries if entry["status"] in (Status.DOWN.text, Status.WARN.text))
         return frozenset(failed) - self.doubted_rids
 
+    @property
+    def down_rids(self) -> set[str]:
+        return {
+            rid for rid, entry in self.document["resources"].items() if entry["status"] == Status.DOWN.text
+        }
+
     def without_doubts(self) -> Judgement:
         return self._replace(doubted_rids=frozenset())
 

@@ -1,7 +1,8 @@
 """What do our drivers do inside a start or a stop by an installed agent? It asks them at each resource.
 
-They check a disk before the agent uses it, protect what it has started, and act on a unit in place of the
-link to `hbmgr`, whose start would cost more than the unit's. `drivers/legacy/opensvc_hb_steps.py` asks.
+They start and stop each section that they read as the agent does, so it is protected as with the embedded
+agent. For any other one they prepare the agent's start, and take charge of the result. They act on a unit in
+place of the link to `hbmgr`. `drivers/legacy/opensvc_hb_steps.py` asks.
 Runs in: threads of the runner's worker that waits for the agent.
 """
 
@@ -15,16 +16,19 @@ import struct
 import threading
 from typing import Callable, Iterator, NamedTuple, Optional, Protocol, Sequence, runtime_checkable
 
+from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.resource import Resource, Status
-from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.agent.resource import ActionError, Resource, Status
+from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
 from opensvc_hb.errors import plain_text
 
 ADDRESS_VARIABLE = "OPENSVC_HB_STEPS"
+PLAN_VARIABLE = "OPENSVC_HB_PLAN"
 _CREDENTIALS = struct.Struct("3i")  # pid, uid and gid; see SO_PEERCRED in unix(7)
 _EXIT_CODES = {Status.UP: 0, Status.DOWN: 1}
 _EXIT_UNKNOWN = 2
+_UNCHANGED = 3  # a start had nothing to do, so a rollback leaves the resource alone
 
 
 @runtime_checkable
@@ -35,6 +39,8 @@ class _VolumeGroup(Protocol):
 @runtime_checkable
 class _Address(Protocol):
     def adopt(self) -> None: ...
+    def announce(self) -> None: ...
+    def prove_free(self) -> Optional[str]: ...
 
 
 class Answer(NamedTuple):
@@ -57,30 +63,110 @@ class Steps:
     """The answers for one action; `members` are the resources on which it acts."""
 
     def __init__(
-        self, verb: str, members: Sequence[ServiceResource], before_stop: Callable[[Resource], None]
+        self,
+        verb: str,
+        service: Service,
+        members: Sequence[ServiceResource],
+        before_stop: Callable[[Resource], None],
     ) -> None:
         self._verb = verb
-        self._resources = {member.rid: member.resource for member in members}
+        self._service = service
+        self._members = {member.rid: member for member in members}
         self._before_stop = before_stop  # gives a resource its deadlines
         self._done_rids: set[str] = set()
+        self._free_rids: list[str] = []  # the addresses that the agent starts, and need not ping
+        self._refusals: dict[str, str] = {}  # why an optional resource must not start, by rid
+        self._engine_lock = threading.Lock()
+
+    def check(self) -> None:
+        """Before a start, ask each resource for a veto; raises ActionError. Changes nothing."""
+        for rid, member in self._members.items():
+            resource = member.resource
+            if member.by_agent and isinstance(resource, _Address):
+                with contextlib.suppress(*DRIVER_ERRORS):  # the agent pings then
+                    self._free_rids += [rid] if resource.prove_free() else []
+            elif not member.by_agent or member.group == "fs":
+                self._require(member, rid, resource.may_start)
+
+    def reserve(self) -> None:
+        """Reserve the disks before the agent starts anything; raises ActionError."""
+        for rid, member in sorted(self._members.items()):  # competing nodes collide on the first disk
+            if member.resource.type_name == SCSIRESERV_TYPE:
+                self._require(member, rid.removesuffix("pr"), member.resource.start)
+
+    def _require(self, member: ServiceResource, rid: str, step: Callable[[], Optional[str]]) -> None:
+        try:
+            refusal = step()
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            refusal = plain_text(error)
+        if refusal and not member.optional:
+            raise ActionError(f"{member.rid}: {refusal}")
+        if refusal:
+            self._refusals[rid] = refusal
+
+    def plan(self, reason: str) -> str:
+        """Return what our driver in the agent must know beforehand."""
+        # The agent must neither take nor release a reservation of ours, whichever resources it acts on.
+        ours = [member.rid for member in self._service.reservations if not member.by_agent]
+        ours += [rid for rid, member in self._members.items() if not member.by_agent]
+        addresses = self._service.of_group("ip")
+        exports_first = bool(self._service.of_group("share")) and not any(it.by_agent for it in addresses)
+        return json.dumps(
+            {"ours": ours, "free": self._free_rids, "exports_first": exports_first, "reason": reason}
+        )
 
     def answer(self, step: str, rid: str) -> Optional[Answer]:
         """Do a step; return None if it is left to the agent."""
-        resource = self._resources.get(rid)
-        if resource is None:
-            return None
+        member = self._members.get(rid)
+        if member is None or member.resource.type_name == SCSIRESERV_TYPE:
+            return Answer(_UNCHANGED) if step in ("up", "down") else None
+        resource = member.resource
         try:
-            if step == "prepare":
-                return _prepare(resource)
-            if step == "started":
-                self._done_rids.add(rid)
-                take_charge(resource)
-                return None
-            if isinstance(resource, AgentUnit) and resource.is_only_unit:
+            if step in ("prepare", "up"):
+                self._prepare(member)
+                return self._start(resource) if step == "up" else None
+            if step == "down":
+                self._before_stop(resource)
+                resource.stop()
+                return Answer(0, f"{resource.label} is down")
+            if step in ("started", "stopped"):
+                self._follow(step, resource)
+            elif isinstance(resource, AgentUnit) and resource.is_only_unit:
                 return self._on_unit(step, resource)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Answer(_EXIT_UNKNOWN if step == "status" else 1, plain_text(error))
         return None
+
+    def _prepare(self, member: ServiceResource) -> None:
+        """A logical volume appears only now, so no earlier check or reservation has seen it."""
+        resource = member.resource
+        refusal = self._refusals.get(member.rid) or (resource.may_start() if member.group == "fs" else None)
+        if refusal:
+            raise ActionError(refusal)
+        reservation = self._members.get(f"{member.rid}pr")
+        if reservation is not None and getattr(reservation.resource, "found_none", False):
+            reservation.resource.start()
+        if isinstance(resource, _VolumeGroup):
+            resource.forget_layout()
+        if isinstance(resource, OwnEngineContainer):
+            with self._engine_lock:
+                resource.start_engine()
+
+    def _start(self, resource: Resource) -> Answer:
+        resource.before_start = before = resource.ask_before_start()
+        resource.start()
+        is_activated = before is not Status.UP if resource.activated is None else resource.activated
+        return Answer(0 if is_activated else _UNCHANGED, f"{resource.label} is up")
+
+    def _follow(self, step: str, resource: Resource) -> None:
+        if step == "started":
+            self._done_rids.add(resource.rid)
+            take_charge(resource)
+            if resource.rid in self._free_rids:
+                resource.announce()
+        elif isinstance(resource, OwnEngineContainer):
+            with self._engine_lock:
+                resource.clean_up_engine()
 
     def _on_unit(self, step: str, unit: AgentUnit) -> Optional[Answer]:
         if step == "status":
@@ -95,14 +181,6 @@ class Steps:
             self._before_stop(unit)
             unit.stop_unit()
         return Answer(0, f"{step} of {unit.driver.label} done")
-
-
-def _prepare(resource: Resource) -> Optional[Answer]:
-    """A logical volume appears only now, so no earlier check has seen it."""
-    if isinstance(resource, _VolumeGroup):
-        resource.forget_layout()
-    refusal = resource.may_start() if resource.group == "fs" else None
-    return Answer(1, refusal) if refusal else None
 
 
 @contextlib.contextmanager

@@ -127,7 +127,8 @@ class NodeAdapter:
                 errors += raised_errors(error, svcname, [svcname])
                 declaration = by_hb_name.get(line.name)
             if declaration is not None:
-                if declaration.file and check_script_of(line, self._agent.leaves_fencing_to_daemon):
+                may_fence = self._agent.leaves_fencing_to_daemon(declaration.svcname)
+                if declaration.file and check_script_of(line, may_fence):
                     declaration = replace(declaration, start_limit_s=declaration.start_limit_s + FENCE_S)
                 ordered[line.name] = declaration
                 by_svcname[declaration.svcname] = declaration
@@ -231,7 +232,7 @@ class NodeAdapter:
             self._loader.log(svcname).error(refusal)
             return 1
         forget_last_copy(self._root, self._node, svcname)
-        may_fence = self._agent.leaves_fencing_to_daemon
+        may_fence = self._agent.leaves_fencing_to_daemon(svcname)
         check_script = find_check_script(self._root, self._node, svcname, may_fence)
         if check_script:
             if not may_begin():
@@ -243,6 +244,9 @@ class NodeAdapter:
         exit_status = self._agent.start(svcname, may_begin)
         self.is_kept = not check_script and self._agent.is_kept
         return exit_status
+
+    def note_reason(self, reason: str) -> None:
+        self._agent.note_reason(reason)
 
     def prefetch(self, svcname: str) -> None:
         """Do in advance what a start only reads."""

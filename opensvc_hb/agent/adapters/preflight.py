@@ -14,7 +14,6 @@ from typing import Iterable, Iterator, Optional
 from opensvc_hb.agent.adapters.comparison.probes import probe
 from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
-from opensvc_hb.agent.adapters.installed_bridges import bridge_findings
 from opensvc_hb.agent.adapters.installed_limits import limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
@@ -270,10 +269,7 @@ class _NodeChecker:
                 findings.append(_located(config, rid, finding))
         else:
             agent = self._choice.active
-            for rid, finding in (
-                *limit_findings(agent, service),
-                *bridge_findings(agent, self._loader, service.config),
-            ):
+            for rid, finding in limit_findings(agent, service):
                 located = _located(config, rid, finding)
                 findings.append(
                     as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located

@@ -13,7 +13,7 @@ from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, Entry, read
 from opensvc_hb.parsing.values import Kind, parse_value
@@ -56,11 +56,6 @@ def ignored_key_notices(root: Root, agent: Optional[InstalledAgent]) -> Iterator
 def _effect_of(entry: Entry, agent: Optional[InstalledAgent]) -> str:
     """Return what happens instead of what a keyword asks for; "" if it is obeyed."""
     keyword = entry.keyword
-    is_scoped_reservation = keyword == "scsireserv" and bool(entry.scope)
-    if agent is not None and (
-        keyword == "scsi_reserve" or (is_scoped_reservation and agent.family is Family.V2)
-    ):
-        return f"{agent.name} reserves no disk for this line: write  scsireserv = true"
     is_cgroup_limit = keyword.startswith(("pg_", "container_cpu", "container_mem", "container_vmem"))
     notice_text = _LIMITS_NOTICE if is_cgroup_limit else _AGENT_KEYWORDS.get(keyword, "")
     if notice_text and agent is not None and _supports_keyword(agent, keyword):

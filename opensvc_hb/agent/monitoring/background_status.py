@@ -52,7 +52,8 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     if not is_locked:
         end_lockouts(loader, service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
-    if runs_here and restore_reservations(loader, service, service_status):
+    down_rids = {resource.rid for resource in service_status.resources if resource.status is Status.DOWN}
+    if runs_here and restore_reservations(loader, service, down_rids):
         service_status = evaluate(loader, service, run_probes=run_in_threads)
     is_locked = is_locked or is_svc_busy(root, svcname)
     document = {

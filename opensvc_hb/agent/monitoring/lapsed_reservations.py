@@ -11,12 +11,10 @@ Runs in: a worker of the daemon's runner, around a status.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Container
 
-from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
-from opensvc_hb.agent.status.aggregate import ServiceStatus
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.states import Avail
@@ -44,11 +42,10 @@ def end_lockouts(loader: Loader, service: Service) -> None:
         loader.log(service.name).warning(str(error))
 
 
-def restore_reservations(loader: Loader, service: Service, status: ServiceStatus) -> bool:
-    """Restore what this status has found lapsed; tell whether the status is outdated now."""
+def restore_reservations(loader: Loader, service: Service, down_rids: Container[str]) -> bool:
+    """Restore what the last status has found lapsed; tell whether the status is outdated now."""
     reservations: list[Any] = [member.resource for member in service.reservations]
     # A person may have stopped a disk together with its reservation.
-    down_rids = {resource.rid for resource in status.resources if resource.status is Status.DOWN}
     lapsed = [each for each in reservations if each.has_lapsed and each.guarded_resource.rid not in down_rids]
     if not lapsed:
         return False

@@ -43,6 +43,7 @@ class ServiceResource(NamedTuple):
     ready_limit_s: float = READY_LIMIT_S  # how long the resource may take to be up after its start
     tags: tuple[str, ...] = ()
     removed: bool = False  # True if the resource was started, then deleted from the file; it is only stopped
+    by_agent: bool = False  # True if an installed agent starts and stops it, and not our driver
     with_alarms: bool = True  # False if a probe need not search for the dangers that a status reports
     # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
     triggers: Mapping[str, tuple[str, ...]] = MappingProxyType({})

@@ -119,9 +119,10 @@ def make_claimant(
 
 def _foreign_claims(service: Service, locator: Locator) -> Iterator[ExclusiveUse]:
     for member in service.enabled:
-        if member.standby or not isinstance(member.resource, ForeignResource):
+        resource = member.resource
+        if member.standby or not (isinstance(resource, ForeignResource) or resource.replicates):
             continue
-        for holding in member.resource.holdings:
+        for holding in resource.holdings if isinstance(resource, ForeignResource) else resource.holds():
             if holding.kind in _FOREIGN_ROLES:
                 role, keyword = _FOREIGN_ROLES[holding.kind]
                 yield ExclusiveUse(role, holding.name, locator.describe(member.rid, keyword))

@@ -2,7 +2,7 @@
 
 Runs in: a process of its own, which the daemon starts:
 
-    python -m opensvc_hb.agent.sync.frequent SVCNAME due|now NODE...
+    python -m opensvc_hb.agent.adapters.copy_sender SVCNAME due|now NODE...
 
 If the service has such copies, it prints their shortest interval in seconds. With `now`, a node has returned
 or the last try has failed, so only a backup's interval counts, and a missed copy is made up for.
@@ -99,7 +99,3 @@ def main() -> int:
     except (HbError, OSError) as error:
         loader.log(svcname).error(f"the data were not copied: {error}")
         return 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())

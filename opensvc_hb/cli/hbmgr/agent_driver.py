@@ -117,7 +117,20 @@ def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
     _remove_up_command(root)
     if agent.is_1_8:
         _write_up_command(root, agent)
-    return f"{agent.name}: our driver for [hb#N] is in {changes.path}"
+    summary = f"{agent.name}: our driver for [hb#N] is in {changes.path}"
+    return summary + (_restart_agents_daemon(agent) if changes != old_changes else "")
+
+
+def _restart_agents_daemon(agent: InstalledAgent) -> str:
+    """A daemon that began without our driver drops [hb#N] from each status. Its restart stops no service."""
+    pid = text_of(agent.var / "osvcd.pid").strip()
+    if not pid.isdecimal() or "opensvc" not in text_of(f"/proc/{pid}/cmdline"):
+        return ""
+    try:
+        _run([str(agent.command), "daemon", "restart"])
+    except AgentRefused as error:
+        return f"; its daemon lacks it ({error}): run om daemon restart"
+    return "; its daemon was restarted"
 
 
 def remove(root: Root) -> str:

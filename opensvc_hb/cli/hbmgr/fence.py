@@ -129,14 +129,14 @@ def _help_text(agent_info: Description) -> str:
 
 
 def service_devices(root: Root) -> Sequence[Device]:
-    """Return the fence devices in the services' files, if the embedded agent drives the services."""
-    if choose_agent(root).driver is not Driver.EMBEDDED:
+    """Return the fence devices in the services' files."""
+    if choose_agent(root).driver is Driver.NONE:
         return ()
     from opensvc_hb.agent.adapters.declare import declare
-    from opensvc_hb.agent.service.loader import Loader
+    from opensvc_hb.agent.adapters.installed_loader import agents_loader
     from opensvc_hb.daemon.watchers.fences import devices_of
 
-    return devices_of(node_name(), (), declare(Loader(root, node_name())).services)
+    return devices_of(node_name(), (), declare(agents_loader(root, node_name())).services)
 
 
 def _configured_devices(root: Root) -> Sequence[Device]:

@@ -37,9 +37,9 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
         raise WrongInvocation(f"replica {options.handler}: name {what}")
     if options.handler == "attach":
         return _attach(options, root)
-    from opensvc_hb.agent.adapters.proven_loader import ProvenLoader  # a boot does not wait for this import
+    from opensvc_hb.agent.adapters.installed_loader import agents_loader  # a boot does not wait for it
 
-    disks = [member.resource for member in ProvenLoader(root, node_name()).service(options.name).replicas]
+    disks = [member.resource for member in agents_loader(root, node_name()).service(options.name).replicas]
     if not disks:
         raise WrongInvocation(f"replica {options.handler}: {options.name} has no disk that DRBD replicates")
     if options.handler == "discard":

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple, Optional, Union
 
 from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
@@ -77,6 +77,7 @@ class RunAction:
     # a `stop_timeout` that the file states. None if `grace_s` applies to all programs.
     failed_rids: Optional[tuple[str, ...]] = None
     copy: Optional[DataCopy] = None  # None for a stop that copies no data
+    reason: str = field(default="", compare=False)  # what the journal says of it, for an agent's own log
 
 
 @dataclass(frozen=True)

@@ -222,8 +222,11 @@ class RequestHandler:
         verdict = self._sources.last_verdict()
         verdicts = verdict.services if verdict else {}
         links_down = down_link_names(state)
+        edited = {it.service for it in (verdict.findings if verdict else ()) if it.subject == "unapplied"}
         return {
             name: {
+                "is_edited": state.config.services[name].svcname in edited or name in edited,
+                "failed": [report.rid for report in state.instances[name].health.failed_resources],
                 **instance_document(state, state.instances[name], verdicts.get(name), links_down),
                 "epochs": epochs_by_node(state, name),
                 **_copy_facts(state, name),

@@ -20,7 +20,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node.copy_pace import TIMER_S, pause_s
 
-SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.sync.frequent")
+SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.adapters.copy_sender")
 POLL_S = 1.0
 RETRY_FIRST_S = 2.0  # a booting node may be heard before its sshd listens; the pause doubles each time
 PARALLEL_MAX = 4

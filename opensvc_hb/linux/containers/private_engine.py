@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
-from pathlib import Path
 from typing import Collection, Iterator, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
@@ -18,7 +16,7 @@ from opensvc_hb.linux.containers.direct_stop import end_containers
 from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 from opensvc_hb.linux.containers.engine_files import container_id_of
-from opensvc_hb.linux.kernel_files import all_pids, command_line, names_in, text_of
+from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
 from opensvc_hb.linux.managers.external_manager import LogLine, pid_list
 from opensvc_hb.linux.process.table import Process, list_processes, with_descendants
 from opensvc_hb.linux.process.terminate import end_after
@@ -86,25 +84,6 @@ class PrivateEngine:
         has_pid_file = bool(self._pid_file) and option_value(argv, "-p", "--pidfile") == self._pid_file
         return has_pid_file or (bool(self._data_dir) and _data_dir_in(argv) == self._data_dir)
 
-    def forget_if_dead(self, exec_root: str, names: Sequence[str]) -> bool:
-        """Delete the pid file, and these entries of an exec root that nothing uses; raises OSError.
-
-        Tell whether there were such entries. A daemon that runs keeps everything.
-        """
-        if not self._pid_file or self.daemon_processes() or _is_named(self._pid_file):
-            return False
-        Path(self._pid_file).unlink(missing_ok=True)  # after a boot, its pid may be another daemon's
-        exec_root = _absolute(exec_root)
-        if not exec_root or _is_in_use(exec_root):
-            return False
-        paths = [path for path in (Path(exec_root, name) for name in names) if path.exists()]
-        for path in paths:
-            if path.is_dir():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-        return bool(paths)
-
     def _apis(self) -> Iterator[Engine]:
         for daemon in filter(self._is_daemon, self.daemon_processes()):
             address = option_value(command_line(daemon.pid), "-H") or ""
@@ -147,23 +126,6 @@ def _absolute(path: str) -> str:
 
 def _data_dir_in(argv: Sequence[str]) -> str:
     return _absolute(option_value(argv, "--data-root", "-g") or "")
-
-
-def _is_in_use(exec_root: str) -> bool:
-    """Tell whether an exec root has a mount, a container with a process, or a program that names it."""
-    mounts = read_mounts()
-    real_root = real_path(exec_root, frozenset(mount.mount_point for mount in mounts))
-    if any(mount.mount_point.startswith(f"{real_root}/") for mount in mounts):
-        return True
-    runtime = f"{exec_root}/runtime-runc"
-    if processes_of({name for space in names_in(runtime) for name in names_in(f"{runtime}/{space}")}):
-        return True
-    return _is_named(exec_root)
-
-
-def _is_named(path: str) -> bool:
-    """Tell whether a command line has this path, or one below it. A daemon may have any name."""
-    return any(f"{path}/" in f"{word}/" for pid in all_pids() for word in command_line(pid))
 
 
 def _mounts_files_of(pid: int, device: str, folder: str) -> bool:

@@ -33,7 +33,7 @@ class LockoutRecord(NamedTuple):
     rid: str
 
     def _path_in(self, directory: str) -> Path:
-        return Path(directory, "lockouts", f"{self.svcname}.{self.rid}")
+        return Path(directory, "lockouts", f"{self.svcname}.{_file_name(self.rid)}")
 
     def read(self) -> Lockout:
         for directory in (self.runtime, self.var):
@@ -79,7 +79,11 @@ class LastingDisks(NamedTuple):
     def write(self, rid: str, names: Collection[str], all_rids: Collection[str]) -> None:
         """Record one reservation's disks, and forget those of resources that are gone; raises OSError."""
         for old_rid in names_in(self._folder):
-            if old_rid == rid or old_rid not in all_rids:
+            if old_rid == _file_name(rid) or old_rid not in map(_file_name, all_rids):
                 run_file.remove(f"{self._folder}/{old_rid}")
         if names:
-            run_file.put(f"{self._folder}/{rid}", " ".join(names).encode())
+            run_file.put(f"{self._folder}/{_file_name(rid)}", " ".join(names).encode())
+
+
+def _file_name(rid: str) -> str:
+    return rid.replace("/", ",")  # a part of a volume is `volume#1/fs#1`

@@ -69,6 +69,8 @@ class AgentAdapter(Protocol):
 
     @property
     def is_kept(self) -> bool: ...  # the last start left this process unchanged
+
+    def note_reason(self, reason: str) -> None: ...
     def declare(self, at_once: bool = False) -> DeclaredServiceList: ...  # lists the services to manage
     def keep_units(self, declarations: DeclaredServiceList) -> Sequence[Finding]: ...
     def start(self, svcname: str, may_begin: MayBegin = lambda: True) -> int: ...
@@ -158,6 +160,7 @@ def _change_and_probe(
         cgroup_warning = settings.groups.enter(svcname) if settings.groups is not None else ""
         if cgroup_warning:
             send(WorkerReport(warning=cgroup_warning))
+        adapter.note_reason(request.reason)
         run_result = _run_state_change(request, adapter, settings)
         run_result = run_result._replace(is_kept=verb is ActionVerb.START and adapter.is_kept)
     finally:

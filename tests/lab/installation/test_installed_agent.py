@@ -111,6 +111,8 @@ def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
     n2.kill()
     lab.wait_state("n1", "web", "STARTED")
     _wait_shown(lab, n1="up")
+    if REAL and not lab.is_early:
+        n1.run(["grep", "-rq", "ordered by the heartbeat: .*n2", "/var/log/opensvc"]).check()
     assert lab.overlaps("web") == []
 
 
@@ -214,6 +216,7 @@ def test_added_address_is_pending_until_a_restart_and_no_command_ends_a_hold(lab
     address = "[ip#2]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\nmonitor = true\nrestart = 0\n"
     _edit(lab, "[app#1]\n", f"{address}[app#1]\n")
     lab.wait(lambda: "hbmgr restart web --all" in n1.hbmgr("status", "--all").out, "the change is pending")
+    lab.wait(lambda: "is pending" in n1.agent("web", "print", "status").out, "the agent says so too")
     assert (len(lab.spans("web")), n1.state("web")) == (1, "STARTED")
     n1.hbmgr("hold", "web", "--reason", "keep out").check()
     _assert_refused(n1.agent("web", "stop"), "keep out")
@@ -275,7 +278,7 @@ def test_active_ip_address_that_was_removed_from_service_file_is_released_by_a_s
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop
+@pytest.mark.parametrize("timeout_s", [5.0])  # as setup proposes
 def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
     lab.isolate("n1")
     lab.wait_state("n2", "web", "STARTED")

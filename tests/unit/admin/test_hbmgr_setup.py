@@ -687,9 +687,9 @@ def test_offer_names_the_limit_of_a_watchdog_in_a_virtual_machine(is_virtual):
 @pytest.mark.parametrize("virtual_nodes", [[], ["n1", "n2"]])
 def test_cluster_with_a_witness_is_proposed_a_timeout_for_rented_servers(virtual_nodes):
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", etcd=Etcd("https://n3:2379", "/web/"))
-    assert propose_timeout(cluster, virtual_nodes, [], pytest.fail, bool).timeout_s == 15
+    assert propose_timeout(cluster, virtual_nodes, pytest.fail, bool).timeout_s == 15
     lines = []
-    assert propose_timeout(cluster, virtual_nodes, [], lines.append, None).timeout_s == 15
+    assert propose_timeout(cluster, virtual_nodes, lines.append, None).timeout_s == 15
     assert "gets 15 s" in lines[0]
 
 
@@ -734,7 +734,7 @@ def test_longer_timeout_for_virtual_machines_has_a_reason_and_follows_the_answer
         return answer
 
     cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
-    assert propose_timeout(cluster, ["n2"], [], pytest.fail, confirm).timeout_s == timeout_s
+    assert propose_timeout(cluster, ["n2"], pytest.fail, confirm).timeout_s == timeout_s
     assert "pause of 2.5 s with a timeout of 5 s, and of 5.0 s with 10 s" in asked[0]
 
 
@@ -744,13 +744,6 @@ def test_without_a_terminal_a_longer_timeout_is_only_advised(pair, disk, monkeyp
     _, output = pair.set_up("--disk", str(disk), *words)
     assert ("--timeout 10" in output) is is_advised
     assert {link.timeout_s for link in links_in(pair.files("n2")["monitor"])} == {5}
-
-
-def test_installed_agent_is_a_reason_for_advice_only():
-    lines = []
-    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
-    assert propose_timeout(cluster, [], ["n1", "n2"], lines.append, pytest.fail) == cluster
-    assert "--timeout 20" in lines[0]
 
 
 @pytest.mark.slow

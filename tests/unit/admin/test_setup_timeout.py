@@ -18,4 +18,4 @@ def test_timeout_is_longer_if_one_network_carries_all(tmp_path, monkeypatch, pat
     for name in (path, "wwn-1"):
         (tmp_path / name).symlink_to("sda")
     cluster = WantedCluster("n1", "n2", networks, "/etc/opensvc/hb", disk=str(tmp_path / "wwn-1"))
-    assert timeout.propose_timeout(cluster, [], [], pytest.fail, bool).timeout_s == timeout_s
+    assert timeout.propose_timeout(cluster, [], pytest.fail, bool).timeout_s == timeout_s

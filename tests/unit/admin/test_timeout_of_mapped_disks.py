@@ -16,4 +16,4 @@ def test_device_on_an_iscsi_path_gets_the_longer_timeout(tmp_path, monkeypatch, 
     for lun, path in enumerate(("sda", "sdd")):
         (tmp_path / f"ip-192.0.2.3:3260-iscsi-iqn.2020-01.test:nas-lun-{lun}").symlink_to(path)
     cluster = WantedCluster("n1", "n2", ["eth0"], "/etc/opensvc/hb", disk=f"/dev/mapper/{name}")
-    assert timeout.propose_timeout(cluster, [], [], pytest.fail, bool).timeout_s == timeout_s
+    assert timeout.propose_timeout(cluster, [], pytest.fail, bool).timeout_s == timeout_s

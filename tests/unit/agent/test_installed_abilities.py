@@ -1,23 +1,23 @@
-"""The table of abilities in docs/2-setup/agents.md: a test stands behind each of its cells.
+"""What our drivers do beside an installed agent.
 
 The agent is a function here. It asks our drivers as `drivers/legacy/opensvc_hb_steps.py` does.
 """
 
 import json
 import os
-import re
 import socket
 import subprocess
-from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_engine, installed_limits, installed_names, installed_recovery
+from opensvc_hb.agent.adapters import installed_limits, installed_names, installed_recovery
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
+from opensvc_hb.agent.adapters.copy_sender import send_beside_agent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.adapters.installed_steps import ADDRESS_VARIABLE
+from opensvc_hb.agent.adapters.installed_steps import ADDRESS_VARIABLE, PLAN_VARIABLE
+from opensvc_hb.agent.adapters.installed_stops import AgentsMoveCopy, CopyLoader
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring import hung_resources
 from opensvc_hb.agent.resource import Cause, CommandResult, Status, TimedOutError
@@ -25,10 +25,8 @@ from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.watchers.interfaces import services_on
-from opensvc_hb.linux.containers.declared import Containers
-from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.private_engine import PrivateEngine
-from opensvc_hb.linux.locks import try_lock
+from opensvc_hb.linux.hangs.checked_program import CheckedProgram
 from opensvc_hb.linux.managers.slow_start import last_wait_at
 from opensvc_hb.linux.managers.unit_groups import is_permitted
 from opensvc_hb.linux.tracking import started_flag
@@ -36,7 +34,6 @@ from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
-from tests.released import TOP
 from tests.unit.fake_engine import FakeContainer, FakeEngine
 from tests.unit.fake_systemd import FakeSystemd
 
@@ -45,51 +42,6 @@ UNIT_SECTION = f"[app#1]\nscript = {UNIT}\nstart = 1\nstop = 1\ncheck = 1\nmonit
 MOUNT = "[fs#1]\ntype = xfs\ndev = /dev/sdzz\nmnt = /nowhere/web\nmonitor = true\n"
 ADDRESS = "[ip#1]\nipname = 192.0.2.10\nipdev = absent0\nmonitor = true\nrestart = 1\n"
 CONTAINER = "[container#1]\ntype = docker\nrun_image = web:1\nrun_args = --restart=always\n"
-
-HERE = "unit/agent/test_installed_abilities.py"
-ADD = "unit/admin/test_hbmgr_add_installed.py"
-# The beginning of each row of the table, with the file and the name of its test.
-TESTS = {
-    "our drivers say": (HERE, "test_agent_is_asked_only_about_what_our_drivers_do_not_know"),
-    "a unit keeps": (HERE, "test_unit_keeps_its_own_restarts_and_they_are_counted"),
-    "a unit's start": (HERE, "test_unit_starts_as_slowly_as_systemd_allows"),
-    "a unit or an address": (HERE, "test_only_a_trigger_needs_the_agent_for_the_restart_of_a_unit"),
-    "an address is announced": (HERE, "test_address_is_restored_and_announced_by_our_driver"),
-    "[a hang]": (HERE, "test_hung_server_is_down_if_its_section_asks_for_a_restart"),
-    "a recovery goes on": (HERE, "test_our_driver_unmounts_if_the_agents_stop_fails"),
-    "a stop that hangs": (HERE, "test_agent_that_hangs_in_a_stop_is_killed_and_our_drivers_go_on"),
-    "a container of": (HERE, "test_container_loses_its_restart_policy_and_the_monitor_restarts_it"),
-    "a volume group": (HERE, "test_agent_asks_our_drivers_before_it_uses_a_group_or_a_volume"),
-    "a planned move copies": ("unit/agent/test_move_copies.py", "test_installed_agent_stops_its_programs"),
-    "`[check#N]`": ("unit/agent/test_installed_adapter.py", "test_daemon_obeys_failback_and_runs_checks"),
-    "[each node checks]": ("unit/agent/config/test_agent_preflight.py", "test_installed_agents_sections_are"),
-    "[the nodes are compared]": (HERE, "test_start_script_is_compared"),
-    "the agent's own screens": ("unit/daemon/test_agent_screens.py", "test_agent_refreshes_its_status"),
-    "`hbmgr add` with": (ADD, "test_add_refuses_service_that_installed_agent_cannot_run"),
-    "`hbmgr mount`": (ADD, "test_commands_that_mount_a_disk_themselves_are_refused"),
-    "an edit": (HERE, "test_check_says_that_an_edit_is_not_applied_to_a_running_service"),
-    **dict.fromkeys(
-        (
-            "the tags",
-            "the keywords",
-            "a KVM guest's",
-            "an NFS share",
-            "each node tries",
-            "the heartbeat watches",
-        ),
-        (HERE, "test_check_names_each_absent_ability"),
-    ),
-}
-
-
-def test_each_cell_of_the_table_says_yes_or_refused_and_has_a_test():
-    table = (TOP / "docs/2-setup/agents.md").read_text().partition("\n## Abilities")[2].partition("\n## ")[0]
-    rows = [line.strip("| ").split(" | ") for line in table.splitlines() if line.startswith("| ")][1:]
-    beginnings = [next(key for key in TESTS if row[0].startswith(key)) for row in rows]
-    assert sorted(beginnings) == sorted(TESTS)
-    assert {cell for row in rows for cell in row[1:3]} == {"yes", "refused"}
-    for path, name in TESTS.values():
-        assert re.search(f"^def {name}", (TOP / "tests" / path).read_text(), re.MULTILINE), name
 
 
 def ask(step, rid):
@@ -172,8 +124,7 @@ def node(request, tmp_path, monkeypatch):
 @pytest.fixture
 def engine(open_folder, monkeypatch):
     made = FakeEngine(open_folder / "docker.sock", [FakeContainer("web.container.1", 1, policy="always")])
-    monkeypatch.setattr(installed_names, "Containers", partial(Containers, socket=str(made.path)))
-    for module in (installed_limits, hung_resources):
+    for module in (installed_names, installed_limits, hung_resources):
         monkeypatch.setattr(module, "SYSTEM_SOCKET", str(made.path))
     yield made
     made.close()
@@ -417,7 +368,7 @@ def test_agent_asks_our_drivers_before_it_uses_a_group_or_a_volume(node):
     node.write(f"[disk#1]\ntype = vg\nname = data\n{MOUNT}", is_started=False)
     answers = []
     node.fake("disk#1", forget_layout=lambda _self: answers.append("the old layout is dropped"))
-    node.fake("fs#1", may_start=lambda _self: "another disk")
+    node.fake("fs#1", may_start=lambda _self: "another disk" if answers else None)
 
     def start(_verb):
         answers.extend([ask("prepare", "disk#1"), ask("prepare", "fs#1")])
@@ -444,12 +395,11 @@ def test_start_script_is_compared(node, tmp_path):
     [
         ("[app#1]\nscript = /bin/true\ntags = independent", "app#1.tags"),
         ("[app#1]\nscript = /bin/true\nuntracked = su", "app#1.untracked"),
-        ("[container#1]\ntype = kvm", "container#1.type"),
-        (f"{ADDRESS}[share#1]\ntype = nfs\npath = /nowhere\nopts = pc(ro)", "share#1"),
-        ("[stonith#1]\ntype = callout\ncmd = /bin/true", "stonith#1"),
+        ("[container#1]\ntype = kvm\nsnap = vg/base", "container#1.type"),
+        (f"{ADDRESS}dns_update = true\n[share#1]\ntype = nfs\npath = /nowhere\nopts = pc(ro)", "share#1"),
+        ("[stonith#1]\ntype = ilo", "stonith#1"),
         ("[app#1]\nscript = /nowhere\nencap = true", "app#1"),
-        (f"{MOUNT}scsireserv = true", "fs#1.scsireserv"),
-        ("[disk#1]\ntype = drbd\nres = web", "disk#1"),
+        ("[disk#1]\ntype = rados\nscsi_reserve = true", "disk#1.scsi_reserve"),
     ],
 )
 def test_check_names_each_absent_ability(node, sections, subject):
@@ -499,28 +449,94 @@ def test_check_names_a_stopped_container_with_an_earlier_image(node, engine):
     assert fixes() == ["docker rm web.container.1"]
 
 
-def test_check_names_what_keeps_agent_1_8_at_warn_or_from_a_start(tmp_path, monkeypatch, engine):
+def test_check_names_what_keeps_agent_1_8_at_warn(tmp_path, monkeypatch):
     node = Node(tmp_path, "1.8", monkeypatch)
-    node.write(CONTAINER.replace("web:1", "f732e7272aa7") + MOUNT)
+    node.write(MOUNT)
     node.keep_status(avail="up", resources={"fs#1": {"status": "up", "log": "info: a\nwarn: it is odd\n"}})
-    monkeypatch.setattr(Engine, "cgroup_driver", lambda _self: "systemd")
-
-    def named():
-        service = node.adapter.loader().service("web")
-        return [(rid, it.keyword) for rid, it in installed_limits.limit_findings(node.agent, service)]
-
-    assert named() == [("container#1", "run_image"), ("fs#1", "")]
-    engine.containers.clear()
-    assert ("container#1", "type") in named()
+    findings = installed_limits.limit_findings(node.agent, node.adapter.loader().service("web"))
+    assert [rid for rid, _finding in findings] == ["fs#1"]
 
 
-@pytest.mark.parametrize("has_own_engine", [True, False])
-def test_services_with_own_engines_start_in_turn_and_a_hung_one_stops_no_other(
-    tmp_path, monkeypatch, has_own_engine
-):
-    monkeypatch.setattr(installed_engine, "TURN_S", 0.0)
-    resource = object.__new__(installed_engine.OwnEngineContainer if has_own_engine else object)
-    service = SimpleNamespace(members=[SimpleNamespace(resource=resource)])
-    turn = partial(installed_engine.engine_turn, service, str(tmp_path))
-    with turn(), turn(), (tmp_path / "docker-engines.lock").open("a") as lock:
-        assert try_lock(lock.fileno()) is not has_own_engine
+def _record(node, calls, *rids):
+    """Let the drivers of these sections only note their starts and stops."""
+    for rid in rids:
+        node.fake(
+            rid,
+            may_start=lambda self: None,
+            ask_before_start=lambda self: Status.DOWN,
+            start=lambda self: calls.append(f"start {self.rid}"),
+            stop=lambda self: calls.append(f"stop {self.rid}"),
+            held=lambda self: () if f"stop {self.rid}" in calls else (self.rid,),
+        )
+
+
+def test_reservation_begins_before_the_agent_and_outlasts_its_stop(node):
+    node.write(f"{MOUNT}{ADDRESS}", "scsi_reserve = true", is_started=False)
+    calls = []
+    _record(node, calls, "fs#1", "fs#1pr", "ip#1")
+
+    def act(verb):
+        assert {"fs#1pr", "fs#1", "ip#1"} == set(json.loads(os.environ[PLAN_VARIABLE])["ours"])
+        rids = ["ip#1", "fs#1pr", "fs#1"] if verb == "start" else ["fs#1", "fs#1pr", "ip#1"]
+        return int(any(ask("up" if verb == "start" else "down", rid)[0] == 1 for rid in rids))
+
+    node.act = act
+    assert (node.adapter.start("web"), node.adapter.stop("web")) == (0, 0)
+    expected = ["start fs#1pr", "start ip#1", "start fs#1", "stop fs#1", "stop ip#1", "stop fs#1pr"]
+    assert list(dict.fromkeys(calls)) == expected
+    assert node.adapter.declare().services[0].reserves
+
+
+@pytest.mark.parametrize("obstacle", ["veto", "permit", "reservation"])
+def test_agent_is_not_called_for_a_start_that_must_not_begin(node, obstacle):
+    node.write(MOUNT, "scsi_reserve = true", is_started=False)
+    calls = []
+    _record(node, calls, "fs#1", "fs#1pr")
+    node.fake("fs#1", may_start=lambda _self: calls.append("asked") or (obstacle == "veto" and "no"))
+    node.fake("fs#1pr", start=lambda _self: 1 / 0)
+    assert node.adapter.start("web", lambda: obstacle != "permit" or not calls) == 1
+    assert "start" not in node.calls
+
+
+def test_end_of_a_lease_releases_a_service_and_runs_its_triggers_without_the_agent(node):
+    node.write(
+        f"{MOUNT}post_stop = /bin/true\n{ADDRESS}[share#1]\ntype = nfs\npath = /nowhere\nopts = pc(ro)\n"
+    )
+    calls = []
+    _record(node, calls, "fs#1", "ip#1", "share#1")
+    node.adapter._run_query = lambda argv, **_options: calls.append(argv[0]) or CommandResult((), 0, "", "")
+    assert node.adapter.stop("web", at_once=True) == 0
+    assert (calls, node.calls) == (["stop ip#1", "stop share#1", "stop fs#1", "/bin/true"], [])
+
+
+def test_daemon_gets_the_fence_commands_and_the_replicas_of_an_agents_file(node):
+    node.write("[stonith#1]\ntype = callout\ncmd@n1 = /bin/echo n2\n[disk#1]\ntype = drbd\nres = web\n")
+    (declared,) = node.adapter.declare().services
+    assert (declared.fences, declared.replicates) == ((("/bin/echo", "n2"),), ("web",))
+    assert node.adapter.leaves_fencing_to_daemon("web")
+
+
+def test_dead_container_is_started_again_without_the_agent(node, engine):
+    node.write(CONTAINER)
+    engine.containers[0].state = "exited"
+    assert node.adapter.restart("web", "container#1", "1/2") == 0
+    assert (engine.containers[0].state, node.calls) == ("running", [])
+
+
+def test_failed_copy_of_each_minute_is_late_until_one_succeeds(node, monkeypatch, capsys):
+    node.write("[sync#1]\ntype = rsync\nsrc = /srv/web/\ndst = /srv/web\ntarget = nodes\n")
+    loader = CopyLoader(node.root, "n1", node._run, node.agent, True)
+    for is_sent in (False, True):
+        monkeypatch.setattr(AgentsMoveCopy, "_send_all", lambda *_, is_sent=is_sent: is_sent)
+        assert send_beside_agent(loader, "web", ["n2"]) == int(not is_sent)
+        late = read_status(node.adapter.status("web")).late_copies
+        assert [probe.rid for probe in late] == ["sync#1"] * (not is_sent)
+    assert capsys.readouterr().out.split() == ["60.0", "60.0"]
+
+
+def test_failing_check_of_a_script_that_still_runs_is_judged_with_patience(node, monkeypatch):
+    node.write("[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\ncheck = 1\n")
+    node.check_status, node.answers = 1, {"app#1": "down"}
+    monkeypatch.setattr(AgentProgram, "has_ended", lambda _self: False)
+    monkeypatch.setattr(CheckedProgram, "excuse", lambda *_: SimpleNamespace(value="it is starting"))
+    assert node.statuses() == {"app#1": "warn"}

@@ -1,6 +1,5 @@
 """The installed agent behind the runner's interface, with its commands faked."""
 
-import contextlib
 import json
 import shutil
 import socket
@@ -111,10 +110,6 @@ def test_service_file_suffix_that_installed_agent_ignores_is_an_error(tmp_path, 
     )
     assert declared.services[0].obstacle == error
     (site.root.etc / f"web.{wrong}").rename(site.root.etc / f"web.{right}")
-    if version == "1.5":
-        (error,) = site.adapter.declare().errors
-        assert error.endswith(f"its link alone: ln -s {site.agent.command} {site.root.etc}/web")
-        site.link()
     assert not site.adapter.declare().errors
 
 
@@ -188,8 +183,9 @@ def test_guardian_needs_no_stop_of_the_agent_for_declared_resources(tmp_path, ve
     ("version", "sections"),
     [
         pytest.param("1.5", VISIBLE, id="scripts without a section"),
-        pytest.param("1.8", "[container#1]\ntype = docker\nrun_image = web\n", id="unknown container name"),
-        pytest.param("2.1", VISIBLE + "post_start = /bin/true\n", id="trigger"),
+        pytest.param(
+            "1.8", "[container#1]\ntype = docker\nrun_image = web\ndocker_service = true\n", id="swarm"
+        ),
         pytest.param(
             "2.1", "[ip#1]\ntype = amazon\nipname = 192.0.2.10\nipdev = absent0\n", id="cloud address"
         ),
@@ -685,21 +681,3 @@ def test_deleted_application_is_stopped_unless_a_status_has_seen_it_down(tmp_pat
     site.adapter.status("web")
     assert site.adapter.stop("web") == 0
     assert site.script_verbs == verbs
-
-
-def test_addresses_are_probed_before_the_last_permission_and_the_proof_lasts_for_the_start(
-    tmp_path, monkeypatch
-):
-    site = Site(tmp_path, "1.8")
-    site.write()
-    (site.agent.library / "resIpLinux.py").touch()
-
-    @contextlib.contextmanager
-    def proof(_load_service, _rid):
-        site.calls.append(["probe"])
-        yield
-        site.calls.append(["forget"])
-
-    monkeypatch.setattr("opensvc_hb.agent.adapters.address_proof.proof_in_environment", proof)
-    assert site.adapter.start("web", lambda: site.calls == [["probe"]]) == 0
-    assert [call[-1] for call in site.calls] == ["probe", "start", "forget"]

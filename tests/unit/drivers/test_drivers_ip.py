@@ -1,17 +1,14 @@
 """The ip driver, with a network of its own; and the packets it sends."""
 
 import ipaddress
-import os
 import socket
 import types
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE, proof_in_environment
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
 from opensvc_hb.linux.network.addresses import IpRecord
 from tests.unit.driver_loader import checked, module, obstacle_of
@@ -774,7 +771,4 @@ def test_wait_for_a_released_address_follows_the_slowest_answer_of_the_stopping_
 )
 def test_installed_agent_learns_only_of_addresses_that_a_probe_found_free(tmp_path, ipname, ipdev, proof):
     made, _ = ip(tmp_path, FakeNetwork(elsewhere=["37.59.71.27"]), ipname=ipname, ipdev=ipdev)
-    service = SimpleNamespace(enabled=[SimpleNamespace(rid=made.rid, resource=made)])
-    with proof_in_environment(lambda: service):
-        assert os.environ.get(PROOF_VARIABLE, "").split()[1:] == proof
-    assert PROOF_VARIABLE not in os.environ
+    assert (made.prove_free() or "").split() == proof

@@ -16,7 +16,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE
 from opensvc_hb.agent.adapters.installed_steps import serving
 from opensvc_hb.node.installed_agent import find_agent
 from tests.lab.agents.trees import make_tree
@@ -611,28 +610,6 @@ def test_restart_outlives_its_shell_and_uses_nothing_in_the_shells_directory(tmp
         assert ours.recv(100) == b"uses []"
 
 
-PINGS = """
-import logging, os, opensvc_hb_addresses
-class Ip(object):
-    rid, ipdev, log = "ip#1", "eth0", logging
-    def check_ping(self):
-        return True
-ip = Ip()
-ip.resources_by_id = {"ip#1": ip}
-opensvc_hb_addresses.spare_pings(ip)
-for ip.addr in ("192.0.2.1", "2001:DB8:0::1", "192.0.2.2", "192.0.2.3"):
-    print("pings" if ip.check_ping() else "free")
-assert "192.0.2.1" not in str(os.environ)
-"""
-
-
-@pytest.mark.parametrize(("expiry", "result"), [("9e9", "free free pings pings"), ("0", "pings " * 4)])
-def test_agent_pings_each_address_without_a_valid_proof_for_its_interface(python, expiry, result):
-    environment = {PROOF_VARIABLE: f"{expiry} 192.0.2.1@eth0 2001:db8::1@eth0 192.0.2.2@eth1"}
-    output = subprocess.check_output([python, "-Bc", PINGS], cwd=DRIVER.parent, env=environment, text=True)
-    assert output.split() == result.split()
-
-
 STEPS = """
 import logging, opensvc_hb_steps
 class Resource(object):
@@ -682,34 +659,50 @@ def test_allupservices_of_agent_1_8_chooses_by_avail(tmp_path, python):
     assert subprocess.check_output(argv, text=True) == "-s web syncnodes --force\n"
 
 
-ENGINES = """
-import opensvc_hb_engines as engines
-engines.PAUSE_S = 0.0
-class Engine(object):
-    docker_daemon_private = True
-    def __init__(self, *answers):
-        self.answers, self.is_running = list(answers), False
-    def docker_start(self):
-        print("starts")
-        self.is_running = True
-    def docker_running(self):
-        return self.is_running
-    def _docker_working(self):
-        print(self.answers[0])
-        self.is_running = self.answers[0] != "exits"
-        return self.answers.pop(0) == "ready"
-    def clear_daemon_caches(self):
-        pass
-engines.patch(Engine)
-slow = Engine("silent", "ready")
-slow.docker_start()
-slow.docker_start()
-Engine("exits").docker_start()
+PLANNED = """
+import logging, opensvc_hb_steps
+class Resource(object):
+    log, can_rollback = logging, False
+    def __init__(self, rid):
+        self.rid = rid
+    def start(self):
+        print("agent starts %s, ping %s" % (self.rid, self.check_ping()))
+    def check_ping(self):
+        return True
+    rollback = stop = start
+class Service(object):
+    resources_by_id = dict((rid, Resource(rid)) for rid in ("fs#1", "fs#2", "ip#1", "ip#2"))
+    def sub_set_action(self, groups, action):
+        print("%s %s" % (action, " ".join(groups) if isinstance(groups, list) else groups))
+service = Service()
+opensvc_hb_steps.patch(service, "web", ValueError)
+for rid, resource in sorted(service.resources_by_id.items()):
+    resource.start()
+    if rid.startswith("fs"):
+        resource.rollback()
+service.sub_set_action(["ip", "fs", "share", "app"], "start")
+for group in ("share", "fs", "ip"):
+    service.sub_set_action(group, "stop")
 """
 
 
-def test_engine_is_awaited_while_it_runs():
-    argv = [sys.executable, "-Bc", ENGINES]
-    output = subprocess.check_output(argv, cwd=DRIVER.parent, env={}, text=True, timeout=LIMIT_S)
-    slow, running, exiting = "starts silent ready", "starts", "starts exits"
-    assert output.split() == f"{slow} {running} {exiting}".split()
+def test_agent_follows_the_plan_and_rolls_back_only_what_has_been_started(python):
+    asked = []
+
+    def answer(step, rid):
+        asked.append(f"{step} {rid}")
+        return [3 if rid == "fs#2" else 0, ""] if step in ("up", "down") else None
+
+    plan = json.dumps({"ours": ["fs#1", "fs#2"], "free": ["ip#1"], "exports_first": True})
+    with serving(SimpleNamespace(answer=answer)) as variables:
+        environment = {**variables, "OPENSVC_HB_SERVICE": "web", "OPENSVC_HB_PLAN": plan}
+        output = subprocess.check_output(
+            [python, "-Bc", PLANNED], cwd=DRIVER.parent, env=environment, text=True
+        )
+    assert asked[:3] == ["up fs#1", "down fs#1", "up fs#2"]
+    assert output.splitlines() == [
+        "agent starts ip#1, ping False",
+        "agent starts ip#2, ping True",
+        "start fs share ip app",
+        *("stop ip", "stop share", "stop fs"),
+    ]

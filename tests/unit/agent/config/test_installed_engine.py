@@ -10,9 +10,7 @@ from opensvc_hb.agent.adapters import installed_engine
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
 from opensvc_hb.agent.support.run_script import ScriptExit
-from opensvc_hb.linux.containers import private_engine
-from opensvc_hb.linux.kernel_files import command_line, names_in
-from opensvc_hb.linux.storage.mounts import parse_mountinfo
+from opensvc_hb.linux.kernel_files import command_line
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
@@ -97,7 +95,6 @@ type = ext4
 dev = /dev/sdzy
 mnt = /srv/data
 """
-CONTAINER_ID = "c" * 64
 
 
 class NewAgent:
@@ -107,7 +104,6 @@ class NewAgent:
         self.root = Root(make_tree(top, "2.1"))
         self.agent = find_agent(top)
         self.pid_file = self.agent.var / "svc/web/docker.pid"
-        self.exec_root = self.agent.var / "dockerx/5b0c1a52"
         self.children = []
         self.adapter = InstalledAdapter(self.root, "n2", self.agent, lambda *_: ScriptExit(0), dockerd)
         (self.root.etc / "vol").mkdir()
@@ -128,11 +124,6 @@ class NewAgent:
         self.children.append(child)
         wait_for(lambda: command_line(child.pid)[:1] == [str(program)], "the program runs")
         return child
-
-    def leave_records(self, exec_root):
-        (exec_root / "runtime-runc/moby" / CONTAINER_ID).mkdir(parents=True)
-        (exec_root / "other").touch()
-        self.pid_file.write_text("1")
 
 
 @pytest.fixture
@@ -160,34 +151,10 @@ def test_stop_ends_the_daemon_with_the_agents_pid_file_whatever_the_file_says(ag
     assert (own.poll(), neighbour.poll()) == (-signal.SIGTERM, None)
 
 
-def test_start_deletes_the_exec_root_and_the_pid_file_of_an_earlier_boot(agent):
-    agent.container()
-    agent.leave_records(agent.exec_root)
-    assert (agent.adapter.start("web"), agent.exec_root.exists(), agent.pid_file.exists()) == (
-        0,
-        False,
-        False,
-    )
-
-
-def test_start_deletes_only_the_records_of_processes_in_an_exec_root_that_the_file_names(agent, tmp_path):
-    agent.container(option=f"--exec-root={tmp_path}/mine")
-    agent.leave_records(tmp_path / "mine")
-    assert (agent.adapter.start("web"), names_in(tmp_path / "mine")) == (0, ["other"])
-
-
-@pytest.mark.parametrize("user", ["daemon", "containerd", "container", "mount"])
-def test_start_keeps_an_exec_root_that_is_in_use(agent, monkeypatch, user):
-    agent.container()
-    agent.leave_records(agent.exec_root)
-    if user == "daemon":
-        agent.run("dockerd-current", "-p", agent.pid_file)
-    elif user == "containerd":
-        agent.run("containerd", f"--config={agent.exec_root}/containerd/containerd.toml")
-    elif user == "container":
-        monkeypatch.setattr(private_engine, "processes_of", lambda ids: CONTAINER_ID in ids)
-    else:
-        mounts = parse_mountinfo(f"9 1 0:4 net:[1] {agent.exec_root}/netns/default rw - nsfs nsfs rw\n")
-        monkeypatch.setattr(private_engine, "read_mounts", lambda: mounts)
-    assert (agent.adapter.start("web"), sorted(names_in(agent.exec_root))) == (0, ["other", "runtime-runc"])
-    assert agent.pid_file.exists() == (user == "daemon")
+def test_our_driver_starts_the_engine_at_the_agents_socket_without_the_options_for_one_bridge(agent):
+    options = "--exec-root /run/web --bip 172.17.0.1/16 --fixed-cidr 172.17.2.0/24"
+    daemon = agent.container(option=options)._daemon
+    assert (daemon.paths.pid_file, daemon.paths.data_root) == (str(agent.pid_file), "/srv/data/docker")
+    assert daemon.engine.url == f"unix://{agent.pid_file.with_name('docker.sock')}"
+    assert daemon.settings.address == "172.17.2.1/24"
+    assert "/run/web" not in daemon.arguments

@@ -55,12 +55,14 @@ def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
 @pytest.mark.parametrize(
     ("version", "section", "installed", "missing"),
     [
-        ("2.1", MOUNT, ["udevadm"], ["fuser"]),
-        ("1.8", MOUNT, ["fuser", "udevadm"], ["mapper", "udevadm"]),
-        ("1.8", MOUNT, ["fuser"], ["mapper"]),
+        ("1.8", MOUNT, [], []),
+        ("2.1", f"{MOUNT}perm = 750\n", ["udevadm"], ["fuser"]),
+        ("1.8", f"{MOUNT}perm = 750\n", ["fuser", "udevadm"], ["mapper", "udevadm"]),
+        ("1.8", f"{MOUNT}perm = 750\n", ["fuser"], ["mapper"]),
         ("1.8", ADDRESS, ["ping"], ["ifconfig"]),
         ("1.8", f"{ADDRESS}optional = true\n", [], []),
-        ("2.1", ADDRESS, [], ["ping"]),
+        ("2.1", ADDRESS, [], []),
+        ("2.1", f"{ADDRESS}dns_update = true\n", [], ["ping"]),
     ],
 )
 def test_tools_that_the_agent_calls_are_looked_for(

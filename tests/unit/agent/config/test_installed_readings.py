@@ -5,7 +5,6 @@ import json
 import pytest
 
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
-from opensvc_hb.agent.adapters.installed_bridges import bridge_findings
 from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
 from opensvc_hb.agent.config.late_writes import needs_write_guard
 from opensvc_hb.node.installed_agent import find_agent
@@ -57,31 +56,32 @@ def test_only_agent_2_1_lets_a_section_name_its_container(tmp_path, version, nam
     assert [holding.name for holding in member.resource.holds()] == [f"docker:{name}"]
 
 
-@pytest.mark.parametrize(("keyword", "is_ignored"), [("scsi_reserve", True), ("scsireserv", False)])
-def test_reservation_that_the_agent_ignores_protects_nothing_and_is_named(tmp_path, keyword, is_ignored):
-    text = f"{HEAD}[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\n{keyword} = true\n"
-    loader = loader_with(tmp_path, "2.1", web=text)
-    assert needs_write_guard(loader.read_config("web")) is is_ignored
-    notices = ignored_key_notices(loader.root, find_agent(tmp_path))
-    assert [notice.where for notice in notices] == [f"fs#1.{keyword}"] * is_ignored
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+@pytest.mark.parametrize("keyword", ["scsi_reserve", "scsireserv", "scsireserv@nodes"])
+def test_each_spelling_of_a_reservation_gets_our_driver(tmp_path, version, keyword):
+    text = f"{HEAD}[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\n{keyword} = true\nprkey = 0x2a\n"
+    loader = loader_with(tmp_path, version, web=text)
+    (member,) = loader.service("web").reservations
+    assert (member.rid, member.by_agent, member.resource.key) == ("fs#1pr", False, 42)
+    assert not needs_write_guard(loader.read_config("web"))
+    assert list(ignored_key_notices(loader.root, find_agent(tmp_path))) == []
 
 
 @pytest.mark.parametrize(
-    ("version", "daemon_args", "run_args", "collides"),
+    ("section", "by_agent"),
     [
-        ("1.8", "", "", True),
-        ("1.8", "--fixed-cidr=172.17.2.0/24", "", False),
-        ("1.8", "-b other0", "", False),
-        ("1.8", "", "--net host", False),
-        ("2.1", "", "", False),
-        ("2.1", "", "--net=bridge", True),
+        ("[ip#1]\nipname = 192.0.2.10\nipdev = eth0\npre_start = /bin/true", False),
+        ("[ip#1]\nipname = 192.0.2.10\nipdev = eth0\ndns_update = true", True),
+        ("[ip#1]\nipname = 192.0.2.10\nipdev = eth0\ntags = docker container#1", True),
+        ("[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\nsize = 1g", False),
+        ("[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\nperm = 750", True),
+        ("[fs#1]\ntype = flag", True),
+        ("[disk#1]\ntype = drbd\nres = web\nstandby = true", False),
+        ("[share#1]\ntype = nfs\npath = /srv/web\nopts = pc(ro)", False),
+        ("[container#1]\ntype = kvm", False),
+        ("[container#1]\ntype = kvm\nsnap = vg/base", True),
     ],
 )
-def test_engines_with_the_same_addresses_are_reported(tmp_path, version, daemon_args, run_args, collides):
-    text = HEAD + "docker_data_dir = /srv/{}\ndocker_daemon_args = {}\n"
-    text += "[container#1]\ntype = docker\nrun_image = web:1\nrun_args = {}\n"
-    files = {"db": text.format("db", daemon_args, run_args), "web": text.format("web", "", "--net=bridge")}
-    loader = loader_with(tmp_path, version, **files)
-    for number, name in enumerate(files, start=1):
-        findings = bridge_findings(find_agent(tmp_path), loader, loader.read_config(name))
-        assert [f"172.17.{number}.0/24" in finding.cause for _, finding in findings] == [True] * collides
+def test_our_driver_starts_a_section_only_if_it_obeys_each_of_its_lines(tmp_path, section, by_agent):
+    member = loader_with(tmp_path, "2.1", web=f"{HEAD}{section}\n").service("web").members[-1]
+    assert (member.by_agent, member.standby) == (by_agent, False)

@@ -36,7 +36,7 @@ class Owner(Node):
     def monitor(self):
         """Run a status as the daemon does; return what the resource monitor sees of the reservation."""
         reservation, group = self.resources()
-        statuses = [SimpleNamespace(rid=each.rid, status=each.status()) for each in (reservation, group)]
+        down_rids = {each.rid for each in (reservation, group) if each.status() is Status.DOWN}
         member = SimpleNamespace(rid=reservation.rid, resource=reservation)
         loader = SimpleNamespace(
             root=self.root,
@@ -45,7 +45,7 @@ class Owner(Node):
             log=lambda _name: reservation.context,
         )
         service = SimpleNamespace(name="web", reservations=[member])
-        restore_reservations(loader, service, SimpleNamespace(resources=statuses))
+        restore_reservations(loader, service, down_rids)
         return reservation.status()
 
 

@@ -1,0 +1,80 @@
+"""The daemon's sender of frequent copies, for each agent; `agent/sync/frequent` has its command line.
+
+An installed agent's scheduler would copy once a night. So the copies without a stated schedule are made each
+minute, as the first copy of a move is. The other ones remain the agent's.
+
+Runs in: a process of its own, which the daemon starts.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Sequence
+
+from opensvc_hb.agent.adapters.installed_calls import failed_copy_flag
+from opensvc_hb.agent.adapters.installed_stops import AgentsMoveCopy, CopyLoader
+from opensvc_hb.agent.config.data_copies import copy_limit_s, is_each_minute
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
+from opensvc_hb.agent.sync import frequent
+from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.process.priority import drop_priority
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node import paths
+from opensvc_hb.node.installed_agent import choose_agent
+
+INTERVAL_S = 60.0
+
+
+class _FrequentCopy(AgentsMoveCopy):
+    """The copies that the agent's scheduler would make too seldom."""
+
+    def _declared_copies(self, service: Service) -> list[ServiceResource]:
+        return [it for it in super()._declared_copies(service) if is_each_minute(service.config, it.rid)]
+
+    def send(self, rids: Sequence[str]) -> bool:
+        root = self._loader.root
+        with service_lock(root, self._svcname, 0.0, FREQUENT_COPY) as lock_fd:
+            if not is_started(root, self._svcname):
+                return False
+            is_sent = self._send(lock_fd, is_last=False)
+        flag = failed_copy_flag(root, self._svcname)
+        if is_sent:
+            run_file.remove(flag)
+        else:
+            run_file.put(flag, " ".join(rids).encode())
+        return is_sent
+
+
+def send_beside_agent(loader: CopyLoader, svcname: str, nodes: Sequence[str]) -> int:
+    try:
+        config = loader.read_config(svcname)
+        sections = [name for name in config.file.sections if name.startswith("sync#")]
+        rids = [rid for rid in sections if is_each_minute(config, rid) and loader.rsync_copy(svcname, rid)]
+        if not rids:
+            return 0
+        print(INTERVAL_S, flush=True)  # noqa: T201  # the daemon reads the first line
+        copy = DataCopy(tuple(nodes), copy_limit_s(config), is_required=False, begins_early=False)
+        return 0 if _FrequentCopy(loader, svcname, copy).send(rids) else 1
+    except LockHeldError:  # another action has the service; the daemon tries again
+        return 1
+    except (HbError, OSError) as error:
+        loader.log(svcname).error(f"the data were not copied: {error}")
+        return 1
+
+
+def main() -> int:
+    root = paths.root()
+    agent = choose_agent(root).active
+    if agent is None:
+        return frequent.main()
+    drop_priority()
+    svcname, _when, *nodes = sys.argv[1:]
+    return send_beside_agent(CopyLoader(root, paths.node_name(), run, agent, True), svcname, nodes)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
