@@ -1,4 +1,4 @@
-"""Which services run here when a daemon starts or a service is added, whatever the store says?
+"""Finds out which services run here when a daemon starts or a service is added, whatever the store says.
 
 The agent probes every service before a beat announces its state. Until then the service is not in the table,
 which permits nothing. The daemon's shell distinguishes a boot from a restart. A node never announces STOPPED

@@ -1,4 +1,4 @@
-"""A disk of a service does not answer here, or a link is lost: is another node better off now?
+"""Asks whether another node can read a service's disk that does not answer here.
 
 No event tells a spare node that the array has stalled, and its last status may be a minute old. So the
 running node announces a numbered question. Each spare node takes a new status, which reads the disk, and

@@ -1,4 +1,4 @@
-"""An address has lost its link, or a disk does not answer: from when on may the service move?
+"""Decides from when on a service may move whose address has lost its link, or whose disk does not answer.
 
 A link may stay away for as long as a move would take, so a client waits at most twice the unavoidable time.
 A spare node must have had its own link for one timeout, and confirm it after the loss (`disk_question`).

@@ -1,4 +1,4 @@
-"""A monitored resource has died while its node lives: restart it, move the service, or wait?
+"""Restarts a monitored resource that has died while its node lives, or moves the service, or waits.
 
 The agent's background evaluation reports what is up (`ResourcesReported`), and the rows of
 `rules/monitor_table` decide. Only a service that is STARTED by an ordinary row is watched: an expired lease,

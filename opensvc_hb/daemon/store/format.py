@@ -1,4 +1,4 @@
-"""What do the bytes of a store say? Encodes and decodes its two copies.
+"""Encodes and decodes the two copies of a store.
 
 A copy is a header (magic, format, size of a copy, generation, size of the payload), a
 checksum over header and payload, and the payload: the `Stored` record as JSON. A store is
