@@ -18,7 +18,7 @@ from tests.unit.agent_site import Site
 
 NODES = ("deb1", "deb2")
 POLICY = "options = --no-x\nschedule = @1\n"
-MERGE = POLICY.replace("set_aside", "merge")
+MERGE = f"{POLICY}merge = true\n"
 
 
 def other(node: str) -> str:

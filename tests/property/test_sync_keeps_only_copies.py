@@ -53,7 +53,7 @@ class History:
         }
         return CommandResult(argv, 0, answers.get(argv[3], ""), "")
 
-    def _copy_files(self, path_by_digest, destination):
+    def _copy_files(self, path_by_digest, _node, destination):
         for digest, path in path_by_digest.items():
             shutil.copyfile(path, destination.partition(":")[2] + digest)
 

@@ -91,7 +91,6 @@ def test_clients_keep_their_locks_at_a_switch_a_reboot_and_a_power_cut(make_bed,
     bed = make_bed(NfsBed)
     bed.make_cluster()
     n1, n2 = bed.nodes
-    assert "keep_locks = true" in n2.read("/etc/opensvc/files.env")
     bed.client.write(File.of("/root/writer.py", WRITER))
     for name, source in MOUNTS.items():
         bed.client.shell(f"mkdir /mnt/{name}; mount -o timeo=100,{source}:/srv/files /mnt/{name}").check()

@@ -11,17 +11,15 @@ from tests.lab.programs import stalling_server
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-WATCHED = "monitor = true\nrestart = 2\n"
-TAGGED = f"{WATCHED}tags = restart_on_hang\n"
 SERVER = f"{sys.executable} -IS {stalling_server.__file__}"
 OWN_NETWORK = "/usr/bin/unshare --net /bin/sh -c 'ip link set lo up; exec {}'"
 SERVERS = {  # by port: the command, further keywords, and the first client's request
-    7001: (f"{SERVER} 7001 0", "", "deadlock"),
-    7002: (f"{SERVER} 7002 0", WATCHED, "deadlock"),
-    7003: (f"{SERVER} 7003 0", TAGGED, "stream"),
-    7004: (f"{SERVER} 7004 500", TAGGED, "hello"),
-    7005: (f"{SERVER} 7005 0", TAGGED, "deadlock"),
-    7006: (OWN_NETWORK.format(f"{SERVER} 7006 0"), TAGGED, "deadlock"),
+    7001: (f"{SERVER} 7001 0", "monitor = false", "deadlock"),
+    7002: (f"{SERVER} 7002 0", "tags = no_restart_on_hang", "deadlock"),
+    7003: (f"{SERVER} 7003 0", "", "stream"),
+    7004: (f"{SERVER} 7004 500", "", "hello"),
+    7005: (f"{SERVER} 7005 0", "", "deadlock"),
+    7006: (OWN_NETWORK.format(f"{SERVER} 7006 0"), "", "deadlock"),
 }
 # The first client of a server in a deadlock gives up. The second client waits.
 CLIENTS = """
@@ -42,7 +40,7 @@ def stalled_ports(node):
     return {int(alarm["subject"]) for alarm in alarms}
 
 
-def test_each_stalled_port_is_reported_and_only_a_tagged_server_that_hangs_is_restarted(lab):
+def test_each_stalled_port_is_reported_and_only_a_monitored_server_that_hangs_is_restarted(lab):
     sections = [
         f"[app#{port}]\ntype = simple\nstart = {command}\n{keywords}"
         for port, (command, keywords, _request) in SERVERS.items()

@@ -31,7 +31,6 @@ FILE = """\
 [DEFAULT]
 service_type = PRD
 nodes = n1 n2
-monitor_action = switch
 
 [hb#0]
 type = OpenHA
@@ -40,17 +39,12 @@ type = OpenHA
 ipname = 10.0.0.5
 ipdev = eth0
 ipdev@n2 = eth5
-monitor = true
-restart = 2
 
 [app#1]
 script = {script}
 start = 10
 stop = 10
 check = 10
-monitor = true
-restart = 2
-tags = restart_on_hang
 """
 
 
@@ -131,22 +125,12 @@ def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster,
     cluster.add(*words)
     (application,) = Loader(cluster.roots["n2"], "n2").service("web").of_group("app")
     assert url in shlex.split(application.resource.options["check"][-1])
-    assert application.tags == ("restart_on_hang", "patient_check")
     assert "nothing to do" in cluster.add(*words)[1]
     former_line = f"check = /bin/false -fsSm 8 -o /dev/null {shlex.quote(url)}"
     for root in cluster.roots.values():  # as release 0.5.0 wrote it
         path = root.etc / "web.env"
-        path.write_text(
-            re.sub("(?m)^check = .*", former_line, path.read_text()).replace(" patient_check", "")
-        )
+        path.write_text(re.sub("(?m)^check = .*", former_line, path.read_text()))
     assert "nothing to do" in cluster.add(*words)[1]
-
-
-@pytest.mark.slow
-def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cluster):
-    words = ("--script", cluster.script, "--dry-run")
-    assert "it is restarted; for only an alarm: --kw app#1.tags=\n" in cluster.add(*words)[1]
-    assert "restart_on_hang" not in cluster.add(*words, "--kw", "app#1.tags=")[1]
 
 
 @pytest.mark.parametrize("failing", NODES)

@@ -195,6 +195,8 @@ def test_unwritable_directory_gives_one_line_error_and_exit_code_1(site):
     done = svcmgr(site, "-s", "svc", "freeze")
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr == f"svc: freeze: {site.root.var}: Not a directory\n"
+    shutil.rmtree(site.top / "run", ignore_errors=True)
+    (site.top / "run").write_text("")
     assert "'start' not begun" in svcmgr(site, "-s", "svc", "start").stderr
 
 

@@ -78,7 +78,7 @@ def test_list_of_monitored_resources_is_passed_to_daemon(site, runner):
     answers = queue.Queue()
     runner.declare(answers.put)
     [service] = answers.get(timeout=LIMIT_S).services
-    assert service.monitoring.resources == (Monitored("fs#1", 2, is_retried=True),)
+    assert service.monitoring.resources == (Monitored("fs#1", 2, must_be_seen_up=True, is_retried=True),)
 
 
 def test_runner_reports_resulting_service_status_after_each_kind_of_action(site, runner, inbox):

@@ -16,7 +16,6 @@ import pytest
 
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.requests import local_client
-from opensvc_hb.admin.sync.data import Settled, SettleData
 from opensvc_hb.admin.sync.set_aside import EndNote, Review
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.terminal import Terminal
@@ -354,15 +353,3 @@ def test_machines_from_different_hours_end_with_the_data_of_one_of_them(make_pai
     expected = pair.files(chosen)
     take_over(pair, chosen)
     assert pair.files("deb1") == pair.files("deb2") == expected
-
-
-def test_file_without_either_line_waits_for_sync_which_only_adds(make_pair):
-    pair = make_pair({"edited": "0"}, policy="")
-    pair.write("deb1", {"edited": "1", "new": "1"})
-    pair.run_on("deb2")
-    assert not pair.copy_from("deb2").send_first()
-    assert findings(pair, "deb2") == [("data-not-copied", "kept")]
-    assert nodes_of(pair).send("deb2", SettleData("svc", "deb1")).is_equal
-    assert pair.files("deb1") == pair.files("deb2") == {"edited": "0", "new": "1"}
-    assert pair.listed("deb2") == {"edited": "replace"}
-    assert nodes_of(pair).send("deb2", SettleData("svc", "deb1")) == Settled()

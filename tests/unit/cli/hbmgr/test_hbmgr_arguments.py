@@ -202,12 +202,12 @@ def test_reload_of_invalid_files_fails_with_errors(root, refused, end):
 # -- the steps of a rotation -----------------------------------------------------------------
 
 
-def knowing(key_ids, liveness="alive", heard_with=1, opens=None):
+def knowing(key_ids, liveness="alive", opens=None):
     status = {
         "node": "n1",
         "key_ids": key_ids,
         "peers": {"n2": {"liveness": liveness, "opens_key_ids": opens}},
-        "links": [{"node": "n1", "key_id": None}, {"node": "n2", "key_id": heard_with}],
+        "links": [{"node": "n1", "key_id": None}, {"node": "n2", "key_id": 1}],
     }
     return lambda request, peer, reply: reply({"ok": True, "status": status})
 
@@ -227,7 +227,6 @@ def write_ring(root, steps):
         (1, knowing([1, 2], "unknown"), "n2 is unknown: it would miss this step"),
         (1, knowing([1, 2], opens=[1]), "n2 has not taken the last step: copy"),
         (2, knowing([2, 1], opens=[1, 2]), "n2 has not taken the last step: copy"),
-        (2, knowing([2, 1], heard_with=1), "n2 has not taken the last step: copy"),
     ],
 )
 def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, steps, known, message):

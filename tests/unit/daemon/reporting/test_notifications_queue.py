@@ -115,7 +115,7 @@ def test_failed_notify_command_is_retried(make, tmp_path):
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
     notifier = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
     notifier.put(happening())
-    assert wait_for(lambda: notifier.statistics().problem, "a try has failed") == "exit status 7: no route"
+    assert wait_for(lambda: notifier.statistics().problem, "a try has failed") == "exit status 7"
     (tmp_path / "route").touch()
     wait_for(lambda: notifier.statistics().told == 1, "a later try ends well")
     assert notifier.statistics().problem == ""
@@ -249,10 +249,10 @@ def test_no_events_are_queued_without_notify_command():
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
 @pytest.mark.parametrize(
-    ("user", "why"), [("nobody", "exit status 7: nobody nobody"), ("no-such", "there is no user no-such")]
+    ("user", "why"), [("nobody", "exit status 7"), ("no-such", "there is no user no-such")]
 )
 def test_notify_command_runs_as_configured_user(make, open_folder, user, why):
-    command = script(open_folder, '#!/bin/sh\necho "$(id -un) $USER"; exit 7\n')
+    command = script(open_folder, '#!/bin/sh\n[ "$(id -un) $USER" = "nobody nobody" ] || exit 8; exit 7\n')
     notifier = make(command)
     notifier.use(command, user)
     notifier.put(happening())
