@@ -52,6 +52,7 @@ class Parts:
     has_copies: bool = False  # a [sync#N] copies its data to the other nodes
     ran_last: bool = False  # the daemon knows that no other node has started it since this one has
     addresses: tuple[str, ...] = ()  # those that move with it
+    has_provider: bool = False  # a command has a provider or DNS send the clients to its node
 
 
 @dataclass(frozen=True)
@@ -91,14 +92,15 @@ class FindParts(Request[Parts]):
             reserving_text=_reserving_text(root, node, name),
             has_copies=_has_copies(root, node, name),
             ran_last=_ran_last(root, node, name),
-            addresses=_addresses(root, node, name),
+            addresses=_values(root, node, name, "ipname"),
+            has_provider="provider" in _values(root, node, name, "type"),
         )
 
 
-def _addresses(root: Root, node: str, name: str) -> tuple[str, ...]:
+def _values(root: Root, node: str, name: str, keyword: str) -> tuple[str, ...]:
     with contextlib.suppress(HbError):  # a missing or invalid file names none
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
-        return tuple(values_in(config, ["ipname"]))
+        return tuple(values_in(config, [keyword]))
     return ()
 
 

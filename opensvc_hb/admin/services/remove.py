@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import dataclass, replace
 from typing import Iterator, Mapping, Sequence
 
@@ -14,7 +15,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.replicas import ListReplicaPorts
 from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.kinds.table import DISK_KINDS
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
 from opensvc_hb.admin.ports import closing_steps
 from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
@@ -27,6 +28,8 @@ from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.agent.service.jobs import guarded_jobs
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.network.node_address import parse_ip
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.atomic_file import remove_file
 from opensvc_hb.node.installed_agent import object_path
@@ -53,6 +56,27 @@ class TurnOff(Request[Placed]):
     def answer(self, root: Root, node: str) -> Placed:
         give_order(root, "off", self.service, "hbmgr remove")
         return Placed("".join(nodes_running(root, self.service)[:1]))
+
+
+@dataclass(frozen=True)
+class FoundAddress:
+    """The reply to `FindAddress`."""
+
+    is_here: bool
+
+
+@dataclass(frozen=True)
+class FindAddress(Request[FoundAddress]):
+    """Tell whether a node has an address, or that of a host name."""
+
+    verb = "service address"
+    limit_s = REPLY_TIMEOUT_S
+
+    address: str
+
+    def answer(self, root: Root, node: str) -> FoundAddress:
+        wanted = {parse_ip(str(found[4][0])) for found in socket.getaddrinfo(self.address, None)}
+        return FoundAddress(any(entry.address in wanted for entry in read_network().addresses))
 
 
 @dataclass(frozen=True)
@@ -140,7 +164,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
             f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs"
         )
         return
-    for line in _leftover_data_text(name, next(iter(by_node.values()))):
+    for line in _leftover_data_text(session, name, next(iter(by_node.values()))):
         session.report(line)
     for line in _old_copies_text(by_node):
         session.report(line)
@@ -244,11 +268,24 @@ def _require_no_dependents(name: str, replies: Mapping[str, Parts]) -> None:
         raise Refused(f"{name} is not removed: first remove it from the relations of {names}")
 
 
-def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
+def _address_text(session: Session, address: str) -> str:
+    try:
+        replies = session.nodes.send_to_all(FindAddress(address))
+    except HbError as error:
+        return f"warning: it is unknown whether a node still has {address}: {error}"
+    holders = [node for node, reply in replies.items() if reply.is_here]
+    if holders:
+        return f"warning: {address} is still on {' and '.join(holders)}: see ip address there"
+    return f"No node has {address} now: its clients need another address"
+
+
+def _leftover_data_text(session: Session, name: str, parts: Parts) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
-    if parts.addresses:
-        yield f"No node has {' or '.join(parts.addresses)} now: its clients need another address"
+    for address in parts.addresses:
+        yield _address_text(session, address)
+    if parts.has_provider:
+        yield "Your provider or DNS still sends its clients to the node that ran it last: change that there"
     if parts.triggers:
         yield f"To start its socket and path units at boot: systemctl reenable {' '.join(parts.triggers)}"
     if parts.disk_sharers:

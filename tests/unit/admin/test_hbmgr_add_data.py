@@ -408,7 +408,16 @@ def daemon(monkeypatch):
 
 def test_remove_names_the_address_that_no_node_has_any_more(cluster, daemon):
     cluster.add_all("--ip", "10.0.0.9")
-    assert [line for line in cluster.type("remove").output if "10.0.0.9" in line]
+    assert [line for line in cluster.type("remove").output if "No node has 10.0.0.9" in line]
+
+
+def test_remove_warns_of_an_address_that_a_node_still_has_and_of_the_provider(cluster, daemon):
+    cluster.add_all("--ip", "10.0.0.9", "--ip-command", "/bin/true")
+    cluster.seen["n2"]["service address"] = {"is_here": True}
+    output = "\n".join(cluster.type("remove").output)
+    assert "warning: 10.0.0.9 is still on n2" in output
+    assert "Your provider or DNS still sends its clients" in output
+    assert remove.FindAddress("127.0.0.1").answer(cluster.roots["n1"], "n1").is_here
 
 
 def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, daemon):
