@@ -46,6 +46,8 @@ class Daemon:
     def _serve(self, connection):
         with connection, connection.makefile("rb") as lines:
             request = json.loads(lines.readline() or b"{}")
+            if not request:  # the driver only wanted to know whether a daemon listens
+                return
             self.requests.append(request.get("request"))
             time.sleep(self.pause_s)
             answer = self._answer(request)
