@@ -18,7 +18,10 @@ from opensvc_hb.node.paths import Root
 
 def try_new_disks(root: Root, services: Optional[Sequence[str]]) -> None:
     """Try the disks of these services, or of all; the lines go to stderr, which has no JSON document."""
-    reply = query_daemon(root, {"request": "untried", "services": services})
+    try:
+        reply = query_daemon(root, {"request": "untried", "services": services})
+    except HbError:  # the order itself reports that
+        return
     for svcname, node in reply.get("first_nodes", {}).items():  # an older daemon does not know the request
         print_text(f"{svcname}: trying to reserve its shared disk", sys.stderr)
         try:
