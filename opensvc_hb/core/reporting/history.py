@@ -96,6 +96,7 @@ class UpPeriod(NamedTuple):
     start: Start = Start()
     cause: Cause = Cause()
     fault: str = ""  # the journal's words about a resource that was down at the end
+    stopped_at_s: float = float("inf")  # when its stop had succeeded, if that is known
 
 
 class Failure(NamedTuple):
@@ -136,6 +137,9 @@ class Outage(NamedTuple):
     resource: str = ""  # the one resource that was down; "" if the whole service was down
     failures: tuple[Failure, ...] = ()  # starts and stops that failed during the outage
     fault: str = ""  # that of the run which ended
+    # Clients lose a service at some time during its stop, and get it back at some time during its start.
+    # So they may have been served for this long within the outage.
+    in_transit_s: float = 0.0
 
     @property
     def is_takeover(self) -> bool:
@@ -144,9 +148,11 @@ class Outage(NamedTuple):
 
     @property
     def is_measured(self) -> bool:
-        """Tell whether the length is known. A silent node may have served its clients for a part of it."""
-        has_exact_end = self.end is None or self.end.is_exact
-        return self.begin.is_exact and has_exact_end and not self.cause.is_node_loss
+        """Tell whether the length is known, to a second or as well as its text shows it."""
+        if self.end is None or self.cause.is_node_loss:
+            return self.begin.is_exact and not self.cause.is_node_loss
+        shortest_s, longest_s = self.duration_range(0.0)
+        return longest_s - shortest_s <= max(_TOLERANCE_S, longest_s / 100)
 
     @property
     def kind(self) -> OutageKind:
@@ -169,7 +175,10 @@ class Outage(NamedTuple):
     def duration_range(self, now_s: float) -> tuple[float, float]:
         """Return the shortest and the longest possible length of the outage."""
         end = _exact_time(now_s) if self.end is None else self.end
-        return max(0.0, end.earliest_s - self.begin.latest_s), max(0.0, end.latest_s - self.begin.earliest_s)
+        shortest_s = end.earliest_s - self.begin.latest_s - self.in_transit_s
+        if self.cause.is_node_loss and self.begin.is_exact:
+            shortest_s = 0.0  # a silent node may have served its clients
+        return max(0.0, shortest_s), max(0.0, end.latest_s - self.begin.earliest_s)
 
 
 class History(NamedTuple):
@@ -295,6 +304,10 @@ class _ServiceTrack:
         """Record that a stop has only copied data so far, while the service still served."""
         if self.closed and self.closed[-1].node == node and self.states.get(node) == "STOPPING":
             self.closed[-1] = self.closed[-1]._replace(end=_exact_time(until_s))
+
+    def note_stop_end(self, node: str, at_s: float) -> None:
+        if self.closed and self.closed[-1].node == node and self.closed[-1].stopped_at_s > at_s:
+            self.closed[-1] = self.closed[-1]._replace(stopped_at_s=at_s)
 
     def note_failed_move(self, failure: Failure) -> None:
         """Record that a move has failed, unless an earlier failure since the stop already says why."""
@@ -598,6 +611,8 @@ class HistoryBuilder:
             service.open_run(node, Moment(first_s, first_s, at_s))  # the run may predate the journal
         service.confirm_run_ended(node, at_s)
         service.close_run(node, Moment(at_s, since_s, at_s), cause)
+        if facts.after in ("STOPPED", "FROZEN_STOP"):
+            service.note_stop_end(node, at_s)
         if facts.after in FAILED_STATES and facts.after != facts.before:
             service.failures.append(Failure(at_s, node, facts.after, cause.why))
 
@@ -695,6 +710,12 @@ def _outage_between(service: _ServiceTrack, earlier_run: UpPeriod, later: Option
     start_attempts = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
     start, target = max(start_attempts, default=(Start(), "")) if later is None else (later.start, later.node)
     cause = earlier_run.cause._replace(is_planned=earlier_run.cause.is_planned and not failures)
+    in_transit_s = 0.0
+    if later is not None:
+        started_at_s = min(later.start.at_s or begin_time.latest_s, later.begin.earliest_s)
+        in_transit_s = later.begin.earliest_s - started_at_s
+        if not earlier_run.fault and not cause.is_node_loss:
+            in_transit_s += max(0.0, min(earlier_run.stopped_at_s, started_at_s) - begin_time.latest_s)
     return Outage(
         begin_time,
         later and later.begin,
@@ -705,4 +726,5 @@ def _outage_between(service: _ServiceTrack, earlier_run: UpPeriod, later: Option
         "",
         failures,
         earlier_run.fault,
+        in_transit_s,
     )

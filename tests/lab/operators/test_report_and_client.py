@@ -13,8 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(400)]
 
 ADDRESS = "10.101.0.100"
 SERVER = f"{sys.executable} -IS {stalling_server.__file__} 7001 0 0.0.0.0"
-# The client loses a server a moment after its stop begins, and has one back a moment after its start.
-SLACK_S = 1.5
+SLACK_S = 1.0  # the client needs a moment for each attempt, and a server to listen after its start
 # Prints the wall clock for each answer. It keeps an unanswered connection, as a waiting client does.
 CLIENT = f"""
 import socket, time
@@ -87,7 +86,8 @@ def test_report_has_the_outage_that_a_client_has_measured(lab, workdir, fault, k
         outages = n2.hbmgr("report", "--format", "json").check().json()["services"]["web"]["outages"]
         return outages if all(outage["end_s"] for outage in outages) else []
 
-    lab.wait(lambda: len(answers()) > 20, "the client is served")
+    # A server that hangs before the daemon has seen it serve counts as starting.
+    lab.wait(lambda: len(answers()) > 250, "the client has been served for two polls of the ports")
     fault(lab)
     [outage] = lab.wait(ended_outages, "the report has the outage", 180)
     lab.wait(lambda: answers()[-1] > outage["end_s"] + 1, "the client is served again")

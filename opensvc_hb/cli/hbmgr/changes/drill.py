@@ -16,6 +16,7 @@ from opensvc_hb.admin.services.drill import run_drill
 from opensvc_hb.admin.session import Session
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
+from opensvc_hb.cli.hbmgr.history.lines import away_text
 from opensvc_hb.cli.hbmgr.history.moves import drill_outages
 from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
 from opensvc_hb.core.reporting.history import Outage
@@ -23,7 +24,6 @@ from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import states_of
-from opensvc_hb.parsing.printable import duration_text
 
 DRILLS_SHOWN = 3
 
@@ -79,7 +79,7 @@ def _report_outages(session: Session, name: str, drill_began_s: float) -> None:
 
 
 def _outage_line(outage: Outage) -> str:
-    return f"{outage.source} to {outage.target}: away for {duration_text(outage.away_s(time.time()))}"
+    return f"{outage.source} to {outage.target}: away for {away_text(outage, time.time())}"
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

@@ -88,7 +88,7 @@ class _ReportPage:
         for outage in outages:
             within_s = self._end_s(outage) - self._report.begin_s
             least_s, most_s = outage.duration_range(self._report.end_s)
-            shortest_s += min(least_s, within_s) if outage.is_measured or most_s > least_s else 0.0
+            shortest_s += min(least_s, within_s)
             longest_s += min(most_s, within_s)
         return shortest_s, longest_s
 

@@ -148,10 +148,11 @@ def test_history_gives_time_range_for_end_of_service_on_peer_after_both_nodes_re
         entry("n1", 91, "peer", Facts("n2", after=HEARD, life=2)),
         entry("n1", 91, "peer", Facts("n2", before="unproven", after="alive")),
         heard(92, "UNKNOWN", "STOPPED", life=2),
+        change("n1", 94, "STOPPED", "STARTING"),
         change("n1", 95, "STARTING", "STARTED"),
     ]
     [outage] = histories([records])["web"].outages
-    assert outage.duration_range(0.0) == (3, 45)
+    assert outage.duration_range(0.0) == (2, 45)
 
 
 def test_stop_on_peer_counts_as_planned_if_service_was_turned_off():
@@ -196,7 +197,7 @@ def test_takeover_by_a_node_that_boots_alone_is_no_double_run_unless_a_journal_s
     if not ran_on:
         (outage,) = web.outages
         assert outage.is_takeover
-        assert outage.duration_range(0.0) == (10, 280)
+        assert outage.duration_range(0.0) == (0, 280)
 
 
 def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_stopped_the_service():
@@ -220,7 +221,7 @@ def test_repair_by_hand_ends_the_outage_of_a_resource_so_a_later_move_does_not_i
         change("n1", 600, "STARTED", "STOPPING"),
     ]
     outages = histories([records, [change("n2", 620, "STARTING", "STARTED")]])["web"].outages
-    assert [outage.duration_range(0.0) for outage in outages] == [(10, 20), (20, 20)]
+    assert [outage.duration_range(0.0) for outage in outages] == [(10, 20), (0, 20)]
 
 
 def test_resource_restart_appears_in_history_without_move():
@@ -243,3 +244,14 @@ def test_resource_restart_appears_in_history_without_move():
     assert history_lines(known, 5, timezone.utc)[2:] == [
         "2014-06-12 03:03:52  n1  32 s to 42 s away  app#1 was upgrading"
     ]
+
+
+def test_clients_may_be_served_during_a_part_of_the_stop_and_of_the_start():
+    first = [
+        change("n1", 10, "STARTING", "STARTED"),
+        change("n1", 20, "STARTED", "STOPPING"),
+        change("n1", 28, "STOPPING", "STOPPED"),
+    ]
+    second = [change("n2", 30, "STOPPED", "STARTING"), change("n2", 35, "STARTING", "STARTED")]
+    [outage] = histories([first, second])["web"].outages
+    assert (outage.duration_range(0.0), outage.is_measured) == ((2, 15), False)
