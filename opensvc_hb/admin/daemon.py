@@ -34,6 +34,11 @@ def nodes_running(root: Root, name: str) -> list[str]:
     return runs_on(query_service(root, name))
 
 
+def is_started(root: Root, name: str) -> bool:
+    """Tell whether the cluster runs a service; a new one that is already up in part is only frozen."""
+    return "STARTED" in states_of(query_service(root, name)).values()
+
+
 def is_at_rest(root: Root, name: str) -> bool:
     """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
     service = query_service(root, name)

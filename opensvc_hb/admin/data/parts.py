@@ -15,9 +15,7 @@ from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.late_writes import reserves_disks, undecided_sections
-from opensvc_hb.agent.config.names import list_services, service_file
-from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.mount_points import is_guarded
@@ -30,7 +28,6 @@ from opensvc_hb.node.daemon_queries import query_status
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.tried_disks import RESERVING, read_outcome
-from opensvc_hb.parsing.ini import read
 from opensvc_hb.parsing.values import Kind
 
 
@@ -99,20 +96,20 @@ class FindParts(Request[Parts]):
 
 def _values(root: Root, node: str, name: str, keyword: str) -> tuple[str, ...]:
     with contextlib.suppress(HbError):  # a missing or invalid file names none
-        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        config = Loader(root, node).read_config(name)
         return tuple(values_in(config, [keyword]))
     return ()
 
 
 def _has_copies(root: Root, node: str, name: str) -> bool:
     with contextlib.suppress(HbError):  # a missing or invalid file copies nothing
-        return bool(data_sections(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)))
+        return bool(data_sections(Loader(root, node).read_config(name)))
     return False
 
 
 def _ran_last(root: Root, node: str, name: str) -> bool:
     with contextlib.suppress(HbError, KeyError):  # the file is invalid, or a node has not reported
-        others = set(ResolvedConfig(read(service_file(root, name), known=KEYS), name, node).nodes) - {node}
+        others = set(Loader(root, node).read_config(name).nodes) - {node}
         epochs = daemon_queries.query(root, {"request": "instance", "service": name})["epochs"]
         return all(epochs[node] > epochs[other] for other in others)
     return False
@@ -123,7 +120,7 @@ def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
     if agent is not None and not agent.keeps_status:  # its keys are not ours
         return None
     with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
-        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        config = Loader(root, node).read_config(name)
         has_passed_trial = read_outcome(root, name) in RESERVING and undecided_sections(config)
         if has_passed_trial or reserves_disks(config):
             return own_file_text(root, name)
@@ -155,7 +152,7 @@ def _guards_jobs(root: Root, node: str, name: str) -> bool:
 def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, str]]:
     """Yield the type, the device and the mount point of each file system that has data of a service."""
     with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
-        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        config = Loader(root, node).read_config(name)
         for section in config.file.sections:
             if not section.startswith("fs#"):
                 continue
@@ -178,7 +175,7 @@ def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
 def _layers(root: Root, node: str, name: str) -> Iterator[tuple[str, str]]:
     """Yield the kind and the name of each layer below the file systems of a service."""
     with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
-        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        config = Loader(root, node).read_config(name)
         for kind in DISK_KINDS.values():
             for layer in kind.layers(config):
                 yield kind.name, layer

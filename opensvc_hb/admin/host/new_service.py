@@ -42,7 +42,8 @@ class NewService:
         self.agent = agent_choice.active  # the installed OpenSVC agent; None if we use the embedded one
         file_suffix = SUFFIXES[0] if agent_choice.agent is None else config_suffix(agent_choice.agent)
         self.path = root.etc / f"{self.name}{file_suffix}"
-        self.config = ResolvedConfig(parse(self.text, str(self.path), KEYS), self.name, node)
+        file = parse(self.text, str(self.path), KEYS)
+        self.config = ResolvedConfig(file, self.name, node, self.loader.cluster_nodes)
         self.service = None if self.agent else self.loader.check_text(self.name, self.path, self.text).service
 
     def resources(self, *group_names: str) -> list[Resource]:

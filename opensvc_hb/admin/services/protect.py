@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Optional, Sequence
 
-from opensvc_hb.admin.daemon import nodes_running, reload_daemon
+from opensvc_hb.admin.daemon import is_started, nodes_running, reload_daemon
 from opensvc_hb.admin.data.run import data_lock
 from opensvc_hb.admin.data.service_file import ReadFile
 from opensvc_hb.admin.errors import Refused, StepFailed
@@ -107,7 +107,7 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     elif is_undecided:
         protection = choose_protection(cluster, name, texts[source], running_nodes)
     if protection.is_missing:
-        if running_nodes and not session.is_dry_run:  # the daemons need not repeat the trial
+        if is_started(session.root, name) and not session.is_dry_run:  # the daemons need not try again
             session.nodes.send_to_all(WriteProtection(name, (), outcome=protection.outcome))
         raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
 

@@ -29,7 +29,7 @@ def write_guard(files: ClusterFiles, peers: Collection[str]) -> Optional[str]:
         return "takeover = ask"
     has_lease = any(link.type.is_slot for link in files.links)
     may_skip_fence = has_lease and settings.policies.fence_fallback is FenceFallback.LEASE
-    if {device.node for device in settings.fences}.issuperset(peers) and not may_skip_fence:
+    if peers and {device.node for device in settings.fences}.issuperset(peers) and not may_skip_fence:
         return "the fence devices"
     timeout_s = max((link.timeout_s for link in files.links), default=0.0)
     return "the watchdog" if has_lease and has_sure_watchdog(settings.watchdog_in_use, timeout_s) else None

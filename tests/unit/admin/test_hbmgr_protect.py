@@ -40,6 +40,7 @@ class Site(Cluster):
         self.disk = SharedDisk(folder)
         self.nodes = {name: Node(self.disk, name) for name in NODES}
         self.running = []
+        self.is_started = True
         self.links = make_config("n1", nodes=tuple(NODES)).links
         self.monkeypatch = monkeypatch
         make_loader = Loader.__init__
@@ -62,6 +63,7 @@ class Site(Cluster):
             reservations, "disk_at", lambda path: disk_named(path.rpartition("/")[2], self.disk.sys)
         )
         monkeypatch.setattr(protect, "nodes_running", lambda *_: self.running)
+        monkeypatch.setattr(protect, "is_started", lambda *_: self.is_started)
         for module in (reservations, protection_choice):
             monkeypatch.setattr(module, "read_cluster_files", self._cluster_files)
 
@@ -135,14 +137,32 @@ def test_only_a_stated_scsireserv_overrides_the_trial(site, line, nodes):
     assert site.reserving() == list(nodes)
 
 
-@pytest.mark.parametrize("is_running", [True, False])
-def test_failed_trial_is_recorded_only_for_a_running_service(site, is_running):
+@pytest.mark.parametrize("is_started", [True, False])
+def test_failed_trial_is_recorded_only_for_a_service_that_the_cluster_has_started(site, is_started):
     """The first `hbmgr on` refuses for as long as there is no outcome."""
     site.disk.knows_our_type = False
-    site.running = ["n2"] * is_running
+    site.is_started = is_started  # otherwise it is new, and only its unit is up
     with pytest.raises(Refused, match="stays unprotected"):
         site.type("protect", "--yes")
-    assert site.outcomes() == [TrialOutcome.UNRESERVED if is_running else None] * 2
+    assert site.outcomes() == [TrialOutcome.UNRESERVED if is_started else None] * 2
+
+
+def test_file_without_nodes_is_not_protected_by_absent_fence_devices_and_gives_its_keys_back(
+    site, monkeypatch
+):
+    for root in site.roots.values():
+        (root.etc / "web.env").write_text(FILE.replace("nodes = n1 n2\n", ""))
+    site.disk.knows_our_type = False
+    with pytest.raises(Refused, match="stays unprotected"):
+        site.type("protect")
+    site.disk.knows_our_type = True
+    site.type("protect")
+    assert site.disk.holder == site.nodes["n2"].key
+    site.nodes["n2"].power_cut()
+    monkeypatch.setattr("opensvc_hb.admin.data.parts.query_status", lambda _root: {"services": {}})
+    monkeypatch.setattr("opensvc_hb.cli.before_stop.node_name", lambda: "n1")
+    site.type("remove")
+    assert site.disk.keys == []
 
 
 def test_disk_in_use_is_reserved_without_a_trial_write(site, monkeypatch):
