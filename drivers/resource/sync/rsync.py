@@ -15,12 +15,10 @@ from opensvc_hb.agent.resource import (
     ActionError,
     AsideFile,
     CopyNote,
-    Finding,
     HoldingKind,
     Keyword,
     Kind,
     Names,
-    Occasion,
     Peer,
     Status,
     absolute_path,
@@ -214,12 +212,6 @@ class Rsync(RsyncCopy):
             self.say(warning)
         status = super().status()
         return Status.WARN if warnings and status is Status.UP else status
-
-    def findings(self, occasion: Occasion) -> Iterator[Finding]:
-        yield from super().findings(occasion)
-        is_clustered = any(resource.group == "hb" for resource in self.context.service_resources())
-        if is_clustered and not self.options["target"] and len(self.context.nodes) > 1:
-            yield Finding("target is missing, so nothing is copied: write target = nodes", keyword="target")
 
     def _warnings_about(self, node: str) -> list[str]:
         peer_writes = PeerWrites(self.context, self.rid, node)

@@ -14,11 +14,12 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any, Optional
 
-from opensvc_hb.agent.config.data_copies import copy_limit_s, copy_without_target, may_lag
+from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.late_writes import has_shared_disk, needs_write_guard
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
+from opensvc_hb.agent.config.useless_sections import first_mistake
 from opensvc_hb.agent.service.relations import read_relations
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
@@ -90,7 +91,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 failback_s=_value(config, section, _FAILBACK_KEYWORD) or 0.0,  # "failback = no" gives 0
                 copy_limit_s=copy_limit_s(config),
                 copies_may_lag=may_lag(config),
-                copy_without_target=copy_without_target(config),
+                mistake=first_mistake(config),
                 has_shared_disk=has_shared_disk(config),
                 needs_write_guard=needs_write_guard(config),
             )

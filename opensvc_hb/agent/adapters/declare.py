@@ -21,7 +21,7 @@ from opensvc_hb.agent.adapters.declaration import (
     read_timeout_s,
     with_relations,
 )
-from opensvc_hb.agent.config.data_copies import copy_limit_s, copy_without_target, may_lag
+from opensvc_hb.agent.config.data_copies import copy_limit_s, may_lag
 from opensvc_hb.agent.config.late_writes import (
     accepts_late_writes,
     has_shared_disk,
@@ -29,6 +29,7 @@ from opensvc_hb.agent.config.late_writes import (
     undecided_sections,
 )
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.useless_sections import first_mistake
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
@@ -372,7 +373,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         shared_mounts=shared_mounts(service),
         copy_limit_s=copy_limit_s(config),
         copies_may_lag=may_lag(config),
-        copy_without_target=copy_without_target(config),
+        mistake=first_mistake(config),
         has_shared_disk=has_shared_disk(config),
         needs_write_guard=needs_write_guard(config),
         awaits_trial=_awaits_trial(loader, config),

@@ -23,6 +23,7 @@ from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.config.tags import tag_notices
+from opensvc_hb.agent.config.useless_sections import useless_sections
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
 from opensvc_hb.agent.monitoring.disk_layout import layout_findings
@@ -301,6 +302,9 @@ class _ServiceChecker:
                     named_in(keyword, value), self._occasion
                 ):
                     yield _located(self._config, DEFAULT, finding)
+        for useless in useless_sections(self._config):
+            finding = DriverFinding(useless.problem, keyword=useless.keyword)
+            yield _located(self._config, useless.section, finding)
         if self._occasion is Occasion.CHECK:
             yield from self._check_results()
             for notice in permission_notices(self._service, self._config.file):

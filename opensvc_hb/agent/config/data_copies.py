@@ -24,25 +24,12 @@ def data_sections(config: ResolvedConfig) -> list[str]:
     """Return the enabled [sync#N] that send data to `nodes`; images are no data."""
     sections = []
     for section in config.file.sections:
-        if not _is_copy(config, section):
+        if not section.startswith("sync#") or section in IMPLICIT_SYNCS or is_disabled(config, section):
             continue
         has_images = words_of(config, section, "type") == ["docker"]
         if "nodes" in map(str.lower, words_of(config, section, "target")) and not has_images:
             sections.append(section)
     return sections
-
-
-def copy_without_target(config: ResolvedConfig) -> str:
-    """Return a [sync#N] that is sent to nobody; "" if there is none."""
-    for section in config.file.sections if len(config.nodes) > 1 else ():
-        has_files = _is_copy(config, section) and words_of(config, section, "src")
-        if has_files and not words_of(config, section, "target"):
-            return section
-    return ""
-
-
-def _is_copy(config: ResolvedConfig, section: str) -> bool:
-    return section.startswith("sync#") and section not in IMPLICIT_SYNCS and not _is_disabled(config, section)
 
 
 def _is_mirror(config: ResolvedConfig, section: str) -> bool:
@@ -103,7 +90,7 @@ def _limit_s(config: ResolvedConfig, section: str) -> float:
     return COPY_LIMIT_S
 
 
-def _is_disabled(config: ResolvedConfig, section: str) -> bool:
+def is_disabled(config: ResolvedConfig, section: str) -> bool:
     with contextlib.suppress(ValueError):
         return any(map(boolean, words_of(config, section, "disable")))
     return False

@@ -35,11 +35,16 @@ def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
     except HbError as error:
         plugin_state = "UNKNOWN" if isinstance(error, DaemonForbidden) else "CRITICAL"
         reasons = [str(error)]
-    # Nagios reads everything after a "|" as performance data.
-    plugin_text = "\n".join(printable(reason, 400) for reason in reasons).replace("|", "/")
+    plugin_text = "\n".join(map(_plugin_line, reasons))
     document = {"state": plugin_state, "reasons": reasons, "level": level}
     print_result(options, document, f"{plugin_state}: {plugin_text}\n")
     return ExitCode(NAGIOS_STATES.index(plugin_state))
+
+
+def _plugin_line(reason: str) -> str:
+    """Nagios reads everything after a "|" as performance data, and a changed command would mislead."""
+    text, bar, _ = printable(reason, 400).partition("|")
+    return f"{text}... (hbmgr check has the whole line)" if bar else text
 
 
 def _health_of(status: NodeStatus) -> tuple[str, list[str]]:

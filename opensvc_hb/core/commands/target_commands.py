@@ -104,8 +104,8 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 def _takeover_risk(config: Config, service: Service) -> str:
     """Return why a takeover could not be both automatic and safe, with the remedy; "" if it can."""
-    if service.copy_without_target:
-        return f"[{service.copy_without_target}] has no target, so nothing is copied: write target = nodes"
+    if service.mistake:
+        return service.mistake
     peers = set(service.nodes) - {config.node}
     protect = f"hbmgr protect {service.svcname}"
     if config.lacks_proof(service, peers):

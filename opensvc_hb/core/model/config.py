@@ -199,7 +199,7 @@ class Service:
     uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
     copy_limit_s: float = 0.0  # how long each copy of a planned move may take; 0 without a [sync#N] of data
     copies_may_lag: bool = False  # whether the file accepts a takeover with copies of any age
-    copy_without_target: str = ""  # a [sync#N] that is sent to nobody
+    mistake: str = ""  # why its file cannot work as meant; that refuses only the first start
     has_shared_disk: bool = False  # its nodes use one disk in turns
     needs_write_guard: bool = False  # its file neither protects that disk nor accepts the risk
     awaits_trial: bool = False  # neither its file nor a trial has decided whether that disk is reserved

@@ -366,18 +366,25 @@ def test_copy_that_a_takeover_needs_is_made_each_minute(tmp_path, lines, is_minu
     assert not is_minutely or interval_s(frequent_copies(service)) == 60
 
 
-def test_copy_without_a_target_is_refused_by_name(tmp_path):
+@pytest.mark.parametrize(
+    ("section", "subject", "remedy"),
+    [
+        ("[sync#1]\nsrc = {0}/\ndst = {0}", "sync#1.target", "target = nodes"),
+        ("[sync#1]\nsrc = {0}\ndst = {0}/\ntarget = nodes", "sync#1.src", "src = {0}/"),
+        ("[app#1]\nscript = /bin/true", "app#1.script", "start = 10"),
+    ],
+)
+def test_section_that_cannot_work_is_refused_by_name(tmp_path, section, subject, remedy):
     site = Site(tmp_path)
-    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[sync#1]\nsrc = {tmp_path}/\ndst = {tmp_path}\n")
-    (finding,) = (each for each in node_findings(site.loader) if each.subject == "sync#1.target")
-    assert finding.prevents
-    assert "target = nodes" in finding.cause
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n{section.format(tmp_path)}\n")
+    (finding,) = (each for each in node_findings(site.loader) if each.prevents and each.subject == subject)
+    assert remedy.format(tmp_path) in finding.cause
     (declared,) = EmbeddedAgent(site.root, site.node, site.loader).declare().services
     config = replace(make_config(), services={"svc": declared})
     state = make_node(config, [make_instance(State.FROZEN_STOP, service="svc")])
     _, effects = step(state, CommandGiven(1, "svc", Verb.ON), NOW)
     (reply,) = only(effects, Reply)
-    assert (reply.code, "[sync#1] has no target" in reply.text) == (ExitCode.REFUSED, True)
+    assert (reply.code, remedy.format(tmp_path) in reply.text) == (ExitCode.REFUSED, True)
 
 
 @pytest.mark.parametrize("has_missed", [False, True])

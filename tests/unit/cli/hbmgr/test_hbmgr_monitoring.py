@@ -33,7 +33,7 @@ def status(level, *severities):
     ("document", "code", "line"),
     [
         (status("well"), 0, "OK: words"),
-        (status("chosen", "chosen"), 1, "WARNING: words: chosen / b c"),
+        (status("chosen", "chosen"), 1, "WARNING: words: chosen ... (hbmgr check has the whole line)"),
         (status("unknown", "unknown"), 1, "WARNING: words: unknown / b c"),
         (status("warning", "warning"), 1, "WARNING: words: warning / b c"),
         (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
