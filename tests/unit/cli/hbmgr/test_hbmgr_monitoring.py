@@ -34,8 +34,8 @@ def status(level, *severities):
     [
         (status("well"), 0, "OK: words"),
         (status("chosen", "chosen"), 1, "WARNING: words: chosen ... (hbmgr check has the whole line)"),
-        (status("unknown", "unknown"), 1, "WARNING: words: unknown / b c"),
-        (status("warning", "warning"), 1, "WARNING: words: warning / b c"),
+        (status("unknown", "unknown"), 1, "WARNING: words: unknown ... (hbmgr check has the whole line)"),
+        (status("warning", "warning"), 1, "WARNING: words: warning ... (hbmgr check has the whole line)"),
         (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
     ],
 )
