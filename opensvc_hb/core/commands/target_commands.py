@@ -75,7 +75,9 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
             turn.reply(event.command_id, ExitCode.DONE, f"{name}: nothing of it has failed")
             return
     target = TARGET_BY_VERB[event.verb]
-    is_first_start = target is TargetState.ON and not instance.highest_epoch and not is_up
+    # A new service is frozen while started if any resource is up already, such as a stock unit.
+    is_in_service = is_up and (target_order is not None or State.STARTED in node_states)
+    is_first_start = target is TargetState.ON and not instance.highest_epoch and not is_in_service
     if is_first_start and (risk := _takeover_risk(turn.config, turn.config.services[name])):
         turn.reply(event.command_id, ExitCode.REFUSED, f"{name}: not started: {risk}")
         return

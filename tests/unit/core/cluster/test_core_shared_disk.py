@@ -74,8 +74,8 @@ def test_spare_that_does_not_know_of_the_reservation_is_not_ready(config, cause)
     assert cause in answer.cause
 
 
-def refusal_of_on(config, highest_epoch=0):
-    instance = make_instance(State.FROZEN_STOP, highest_epoch=highest_epoch)
+def refusal_of_on(config, highest_epoch=0, own=State.FROZEN_STOP):
+    instance = make_instance(own, highest_epoch=highest_epoch)
     state = make_node(config, [instance], make_peer(config, [make_entry(State.FROZEN_STOP)]))
     state, effects = command(state, Verb.ON)
     if state.instances["svc1"].target is not None:
@@ -95,7 +95,8 @@ def refusal_of_on(config, highest_epoch=0):
 )
 def test_first_on_is_refused_with_the_remedy_but_not_a_later_one(config, remedy):
     assert remedy in refusal_of_on(config)
-    assert refusal_of_on(config, highest_epoch=1) == ""
+    assert remedy in refusal_of_on(config, own=State.FROZEN_START)  # its unit is up already
+    assert refusal_of_on(config, highest_epoch=1) == refusal_of_on(config, own=State.STARTED) == ""
 
 
 @pytest.mark.parametrize(
