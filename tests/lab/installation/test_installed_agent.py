@@ -112,7 +112,7 @@ def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
     lab.wait_state("n1", "web", "STARTED")
     _wait_shown(lab, n1="up")
     if REAL and not lab.is_early:
-        n1.run(["grep", "-rq", "ordered by the heartbeat: .*n2", "/var/log/opensvc"]).check()
+        n1.run(["grep", "-rq", "ordered by the heartbeat: .*silent", "/var/log/opensvc"]).check()
     assert lab.overlaps("web") == []
 
 

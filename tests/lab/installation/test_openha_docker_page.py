@@ -176,7 +176,7 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut_of_each_node(workdi
                 cut_power(lab, n1, n2)
             elif "cut the power of n2" in sentence:
                 if REAL:
-                    n2.run(["grep", "-r", "192.0.2.25.* is up", "/var/log/opensvc"]).check()
+                    n2.run(["grep", "-r", "ip#1 is up", "/var/log/opensvc"]).check()
                 cut_power(lab, n2, n1)
             elif boot := re.match(r"Boot (n\d)", sentence):
                 lab.boot(boot[1])
