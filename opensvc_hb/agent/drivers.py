@@ -186,7 +186,7 @@ class DriverFinder:
 
     def internal(self, group_name: str, module_name: str) -> type[Resource]:
         """Return a built-in driver that no section selects, such as the driver of the implicit sync."""
-        driver = self._load(DRIVERS_PACKAGE, group_name, module_name)
+        driver = self._load(self._roots[-1][0], group_name, module_name)
         if isinstance(driver, type):
             return driver
         raise AssertionError(f"our own driver {group_name}/{module_name} cannot be loaded: {driver}")

@@ -169,6 +169,7 @@ def test_daemon_package_works_without_the_service_agent_package(unpacked, tmp_pa
         "agent = warm_agent(root(), 'n1');"
         "print([each.name for each in agent.declare().services], agent.start('registry'));"
         "from opensvc_hb.agent.drivers import DriverFinder; drivers = DriverFinder.for_inspection().all();"
+        "DriverFinder.for_inspection().internal('disk', 'scsireserv');"
         "assert drivers and all(isinstance(driver, type) for driver in drivers), drivers;"
         "import opensvc_hb.daemon.main, opensvc_hb.guardian.process, opensvc_hb.cli.svcmgr"
     )

@@ -28,7 +28,7 @@ ON_REPLICA = f"[disk#1]\ntype = drbd\nres = web\n[fs#1]\ntype = ext4\ndev = /dev
 
 def configure(bed, text, *files):
     """Put the agent in place of the embedded one, and write the cluster's files."""
-    cluster = Cluster(bed)
+    cluster = Cluster(bed, 20)  # these kernels start a program slowly
     cluster.configure(WEB, text.replace("service_type = ", "env = "), *files)
     archive = subprocess.check_output(["tar", "--directory", REAL, "--create", "usr", "etc/default", "var"])
     for node in bed.nodes:
