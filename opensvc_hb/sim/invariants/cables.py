@@ -39,7 +39,8 @@ def check_pulled_cable(checker: Checker, spec: Spec, do: Callable[[str], None]) 
     world.run(SHORTEST_WAIT_S / RATE_RATIO_MAX)
     has_stayed = name in owner.running and not owner.runner.is_acting(name)
     checker.must(has_stayed, f"{name} leaves {owner.name} before its link was away for 1 s", CABLE_INVARIANT)
-    while not set(world.nodes_running(name)) - {owner.name}:
+    is_reset = spec.monitor in ("reboot", "crash")  # the takeover then has its own deadline
+    while name in owner.running if is_reset else not set(world.nodes_running(name)) - {owner.name}:
         checker.must(world.now < deadline, f"{name} has not left {owner.name} in time", CABLE_INVARIANT)
         world.run(timeout_s / 4)
     do(f"cable in on {owner.name}")
