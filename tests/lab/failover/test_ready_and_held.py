@@ -95,7 +95,11 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
 
 @pytest.mark.nightly
 def test_failed_optional_resource_does_not_fail_service_start_and_dead_resource_raises_alarm(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=OPTIONAL)], more="status_interval = 2\n")
+    lab.configure(
+        TIMEOUT_S,
+        [ProbeService("web", more=OPTIONAL, app_more="monitor = false\n")],
+        more="status_interval = 2\n",
+    )
     lab.start_daemons()
     lab.hand_over("web")
     n1 = lab.node("n1")

@@ -230,6 +230,7 @@ def test_added_address_is_pending_until_a_restart_and_no_command_ends_a_hold(lab
 @pytest.mark.parametrize("timeout_s", [10.0])
 def test_daemon_restarts_failed_resource_through_opensvc_agent_then_moves_service(lab):
     n1, n2 = lab.nodes
+    _edit(lab, "[DEFAULT]\n", "[DEFAULT]\nmonitor_action = freezestop\n")
     _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 1\n")
     _edit(lab, "[app#1]\n", "[app#1]\nmonitor = true\nrestart = 0\n")
     as_daemon = [] if lab.kind.family is Family.V2 else ["--cluster"]

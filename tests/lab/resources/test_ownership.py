@@ -91,7 +91,7 @@ def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failo
     n2.run(
         "kill -9 $(docker inspect -f '{{.State.Pid}}' shop-app-1) $(systemctl show --value -p MainPID queue)"
     )
-    n2.wait("hbmgr events shop", "restart 1/5")
+    n2.wait("hbmgr events shop", "restart 1/2")
     site.all_run_on(n2, "two programs killed")
     assert n2.run("docker ps -q --filter name=wiki") == wiki
 

@@ -49,18 +49,18 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
 
 @pytest.mark.nightly
 @pytest.mark.any_agent
-def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_node(lab):
+def test_failed_application_with_no_restarts_allowed_moves_and_its_old_node_is_a_spare(lab):
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()
     lab.hand_over("web")
     kill_application(lab, "n1")
     lab.wait_state("n2", "web", "STARTED")
-    both = {"n1": "FROZEN_STOP", "n2": "STARTED"}
+    both = {"n1": "STOPPED", "n2": "STARTED"}
     lab.wait(lambda: lab.node("n1").states("web") == both, "n1 hears it")
     assert [span.node for span in lab.living("web")] == ["n2"]
     assert not lab.overlaps()
-    page = lab.node("n1").hbmgr("status").check().out
-    assert "app#1 was down here" in " ".join(page.split())
+    lab.node("n2").kill()
+    lab.wait_state("n1", "web", "STARTED")
 
 
 @pytest.mark.nightly

@@ -11,6 +11,7 @@ from opensvc_hb.client import DaemonBusy, DaemonForbidden
 from opensvc_hb.errors import HbError
 from tests.unit.alarm_builders import findings_of_alarms
 
+CUT = "... (hbmgr check has the whole line)"
 MAIL = Path(__file__).resolve().parents[4] / "conf.d/examples/notify-mail"
 
 
@@ -33,10 +34,10 @@ def status(level, *severities):
     ("document", "code", "line"),
     [
         (status("well"), 0, "OK: words"),
-        (status("chosen", "chosen"), 1, "WARNING: words: chosen ... (hbmgr check has the whole line)"),
-        (status("unknown", "unknown"), 1, "WARNING: words: unknown ... (hbmgr check has the whole line)"),
-        (status("warning", "warning"), 1, "WARNING: words: warning ... (hbmgr check has the whole line)"),
-        (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
+        (status("chosen", "chosen"), 1, f"WARNING: words: chosen {CUT}"),
+        (status("unknown", "unknown"), 1, f"WARNING: words: unknown {CUT}"),
+        (status("warning", "warning"), 1, f"WARNING: words: warning {CUT}"),
+        (status("error", "warning", "error"), 2, f"CRITICAL: words: error {CUT}\nwarning {CUT}"),
     ],
 )
 def test_health_command_shows_the_verdict_and_the_worst_finding_first(
