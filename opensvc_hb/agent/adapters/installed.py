@@ -290,6 +290,8 @@ class InstalledAdapter(Agent):
             exit_code = 1
             try:
                 exit_code = restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
+                if exit_code == 0:  # a person's restart may have been killed between its stop and its start
+                    started_flag.set_started(self._root, svcname)
             finally:
                 belongings = member.resource.belongings
                 if exit_code != 0 and belongings is not None and may_begin():

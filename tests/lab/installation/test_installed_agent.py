@@ -405,3 +405,36 @@ def test_svcmon_of_the_agent_shows_a_healthy_cluster_a_dead_peer_and_a_dead_daem
         [r"web .* \| warn", "hb of web: open-ha daemons are not running"],
         [r"hb#openha stopped .*", r"hb#0 warn openha \|( UNKNOWN)+"],
     )
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_clear_giveback_and_freeze_have_their_effect_and_a_stopped_daemon_shows_at_once(lab):
+    n1, n2 = lab.nodes
+    _edit(lab, "[ip#1]\n", "[ip#1]\nblocking_pre_start = /usr/bin/test ! -e /run/broken\n")
+    n1.hbmgr("switch", "web").check()
+    n1.write("run/broken", "")
+    n2.hbmgr("switch", "web", timeout_s=120)
+    lab.wait_states(n2, "web", {"n1": "START_FAILED", "n2": "STARTED"})
+    assert n1.agent("web", "giveback").status == 1
+    (n1.root / "run/broken").unlink()
+    n1.agent("web", "clear").check()
+    lab.wait_state("n1", "web", "STOPPED")
+    n1.run(["env", "SUDO_USER=ann", "om", "web", "giveback"], 120).check()
+    assert (_runs_on(lab), "by ann" in n1.hbmgr("events", "web").out) == (["n1"], True)
+
+    for name in ("frozen.by-itself", "frozen"):  # as after a late boot
+        n2.write(f"var/lib/opensvc/node/{name}", "")
+    n2.run(["om", "node", "freeze"]).check()
+    lab.wait_state("n2", "web", "FROZEN_STOP")
+
+    _wait_shown(lab, n1="up")
+    n1.stop_daemon(signal.SIGKILL)
+    assert "daemons are not running" in " ".join(n1.agent("web", "print", "status").out.split())
+
+
+# The stand-ins have no daemon, which these commands go through.
+test_clear_giveback_and_freeze_have_their_effect_and_a_stopped_daemon_shows_at_once.__test__ = (
+    WITH_NAMESPACES == REAL
+)
