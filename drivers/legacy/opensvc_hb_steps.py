@@ -50,6 +50,9 @@ def patch(service, svcname, error_class):
         for method in ("start", "stop", "stopstandby", "rollback"):
             if hasattr(resource, method):
                 setattr(resource, method, stepped(resource, method, is_volume, error_class))
+        if str(rid).endswith("pr") and hasattr(resource, "safety"):
+            # Agent 2.1 lets only its own daemon take over a reservation; ours decides in its place.
+            resource.safety = do_nothing
         if is_volume:
             continue
         if str(rid).startswith("app#") and hasattr(resource, "run"):

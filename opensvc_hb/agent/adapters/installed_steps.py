@@ -77,6 +77,8 @@ class Steps:
         self._free_rids: list[str] = []  # the addresses that the agent starts, and need not ping
         self._refusals: dict[str, str] = {}  # why an optional resource must not start, by rid
         self._engine_lock = threading.Lock()
+        for member in members:  # the heartbeat orders this action, so it may take a disk from a silent node
+            member.resource.context = member.resource.context._replace(cluster=True)
 
     def check(self) -> None:
         """Before a start, ask each resource for a veto; raises ActionError. Changes nothing."""

@@ -487,6 +487,14 @@ def test_reservation_begins_before_the_agent_and_outlasts_its_stop(node):
     assert node.adapter.declare().services[0].reserves
 
 
+def test_start_may_take_the_reservation_of_another_node(node):
+    node.write(MOUNT, "scsi_reserve = true", is_started=False)
+    may_take = []
+    _record(node, [], "fs#1", "fs#1pr")
+    node.fake("fs#1pr", start=lambda self: may_take.append(self.context.cluster))
+    assert (node.adapter.start("web"), may_take) == (0, [True])
+
+
 @pytest.mark.parametrize("obstacle", ["veto", "permit", "reservation"])
 def test_agent_is_not_called_for_a_start_that_must_not_begin(node, obstacle):
     node.write(MOUNT, "scsi_reserve = true", is_started=False)

@@ -706,3 +706,22 @@ def test_agent_follows_the_plan_and_rolls_back_only_what_has_been_started(python
         "start fs share ip app",
         *("stop ip", "stop share", "stop fs"),
     ]
+
+
+RESERVED = """
+import opensvc_hb_steps
+class Reservation(object):
+    def safety(self):
+        return "refused"
+class Service(object):
+    resources_by_id = {"disk#1pr": Reservation()}
+opensvc_hb_steps.patch(Service(), "web", ValueError)
+print(Service.resources_by_id["disk#1pr"].safety())
+"""
+
+
+@pytest.mark.parametrize(("address", "expected"), [("worker", "False\n"), ("", "refused\n")])
+def test_agent_takes_over_a_reservation_only_by_the_heartbeats_order(python, address, expected):
+    environment = {"OPENSVC_HB_SERVICE": "web", "OPENSVC_HB_STEPS": address}
+    argv = [python, "-Bc", RESERVED]
+    assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True) == expected
