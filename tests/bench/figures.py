@@ -294,7 +294,7 @@ def markdown_table(figures: Sequence[Figure]) -> str:
 
 
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
-DOCUMENTED = ("rented", "faults", "docker", "idle", "commands", "growth")
+DOCUMENTED = ("faults", "rented", "docker", "idle", "commands")
 """The benchmarks that have a table in the documentation."""
 
 
