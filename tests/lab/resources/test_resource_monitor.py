@@ -239,7 +239,7 @@ def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link
 @pytest.mark.any_agent
 def test_retry_fails_while_the_address_has_no_link(lab):
     """Nothing can be started, and users still do not reach the service."""
-    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = false\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)])
     lab.start_daemons()
     lab.hand_over("web")

@@ -19,7 +19,7 @@ class Site:
         self.lab = lab
         self.ssh = SshNodes(lab)
         (section,) = copy_sections(["/srv/up"])
-        service = ProbeService("web", more=f"{section}\n", app_more="monitor = true\n")
+        service = ProbeService("web", more=f"{section}\n", app_more="restart = 0\n")
         lab.configure(TIMEOUT_S, [service], wait_for_peer_s=300)
         for node in lab.nodes:
             with (node.root / "etc/opensvc/hb/monitor").open("a") as monitor:
@@ -27,7 +27,7 @@ class Site:
             with (self.ssh.folder / f"sshd_config-{node.name}").open("a") as settings:
                 settings.write(f"ListenAddress 10.102.0.{node.number}\n")
             file = node.service_file("web")
-            lines = "[DEFAULT]\nmonitor_action = switch\nconfig_paths = /srv/conf\n"
+            lines = "[DEFAULT]\nconfig_paths = /srv/conf\n"
             file.write_text(file.read_text().replace("[DEFAULT]\n", lines))
             node.write("srv/conf/site", "ours")
             self.prepare(node)
