@@ -176,6 +176,7 @@ def test_each_command_of_the_manual_has_its_effect_on_both_screens_and_keeps_the
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [5.0])
+@pytest.mark.skipif(not REAL, reason="a stand-in runs no triggers")
 @pytest.mark.parametrize("trigger", ["pre_stop", "pre_start"])
 @pytest.mark.parametrize("fault", ["power cut", "killed daemon", "killed command"])
 def test_service_runs_again_after_a_fault_in_the_middle_of_its_restart(lab, trigger, fault):
