@@ -40,10 +40,10 @@ _PLAIN_ERRORS = (
     _RefusedError,
     file_text.MissingSectionError,
     file_text.MissingKeyError,
-    HbError,
+    file_text.UnwritableError,
     file_change.RefusedTextError,
     file_change.ChangedMeanwhileError,
-    HbError,
+    file_change.ServiceExistsError,
     file_change.BadNameError,
 )
 

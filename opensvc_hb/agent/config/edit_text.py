@@ -35,6 +35,10 @@ class MissingKeyError(HbError):
         super().__init__(f"option '{key}' not found in section '{section}'")
 
 
+class UnwritableError(HbError):
+    """A key, value or section name cannot be written in the file's syntax."""
+
+
 @dataclass(frozen=True)
 class _FileLine:
     """One line of a file with its end, and the key whose value it begins or continues."""
@@ -183,7 +187,7 @@ def _values(file: Configuration) -> Values:
 def _verify_edit(
     before: str, new_text: str, changes: Mapping[tuple[str, str], str], gone: Container[tuple[str, str]] = ()
 ) -> str:
-    """Return the new text; raises HbError if it does not contain the requested change."""
+    """Return the new text; raises UnwritableError if it does not contain the requested change."""
     old_values = _values(parse(before, "", KEYS))
     expected = {address: value for address, value in old_values.items() if address not in gone}
     stripped = {}
@@ -197,5 +201,5 @@ def _verify_edit(
     if actual_values != expected:
         section, key = next(iter(changes), ("", ""))
         change_text = f"'[{section}] {key} = {changes[section, key]}'" if changes else "the rest"
-        raise HbError(f"{change_text} cannot be written into a service's file")
+        raise UnwritableError(f"{change_text} cannot be written into a service's file")
     return new_text

@@ -51,6 +51,10 @@ class ChangedMeanwhileError(HbError):
     """Somebody else changed the file since it was read."""
 
 
+class ServiceExistsError(HbError):
+    """A service cannot be created because its file already exists."""
+
+
 class BadNameError(HbError):
     """The name is not a valid service name."""
 
@@ -129,14 +133,14 @@ def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: b
 
 
 def require_unused_name(loader: Loader, svcname: str) -> None:
-    """Refuse a bad or existing name: raises BadNameError, HbError."""
+    """Refuse a bad or existing name: raises BadNameError, ServiceExistsError."""
     if not is_service_name(svcname):
         raise BadNameError(svcname)
     for suffix in SUFFIXES:
         path = loader.root.etc / f"{svcname}{suffix}"
         if path.exists() or path.is_symlink():
             fix_hint = "change it with: svcmgr edit config, set, unset"
-            raise HbError(f"{path}: exists already; {fix_hint}")
+            raise ServiceExistsError(f"{path}: exists already; {fix_hint}")
 
 
 def file_mode(new_text: str, path: Path, mode: int) -> int:

@@ -7,13 +7,13 @@ import pytest
 from opensvc_hb.agent.config.edit_text import (
     MissingKeyError,
     MissingSectionError,
+    UnwritableError,
     delete_sections,
     set_value,
     unset_keyword,
 )
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.service.change import split_parameter
-from opensvc_hb.errors import HbError
 
 TEXT = """\
 # the web server
@@ -84,7 +84,7 @@ def test_setting_keyword_creates_missing_section_only_when_allowed():
     ],
 )
 def test_setting_keyword_refuses_value_that_would_be_read_back_differently(section, key, value):
-    with pytest.raises(HbError):
+    with pytest.raises(UnwritableError):
         set_value(TEXT, section, key, value, may_add_section=True)
 
 
