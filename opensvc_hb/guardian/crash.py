@@ -18,6 +18,7 @@ from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.errors import plain_text
 from opensvc_hb.guardian.queries import ChildQuery
 from opensvc_hb.guardian.wire import CrashNotice
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.storage.prepared_write import write_and_verify
 
 # A daemon that outlives its connection for this long has not crashed: it may have sent newer beats.
@@ -55,7 +56,7 @@ def write_notice(crash: Crash) -> str:
 def _await_exit(pid: int, limit_s: float) -> None:
     """Wait until all threads of a process have ended; raises OSError."""
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = pidfd_open(pid)
     except ProcessLookupError:
         return
     try:

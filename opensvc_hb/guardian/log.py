@@ -20,6 +20,7 @@ from typing import Callable, NamedTuple, Optional, Sequence
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
 from opensvc_hb.guardian.wire import Acted
 from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process import priority as realtime
 
 LOG_BYTES_MAX = 1 << 20
@@ -149,7 +150,7 @@ class Log:
             return
         realtime.make_urgent(self._writer_pid, _WRITER_PRIORITY)
         try:
-            self._writer_pidfd = os.pidfd_open(self._writer_pid)
+            self._writer_pidfd = pidfd_open(self._writer_pid)
             self._selector.register(self._writer_pidfd, selectors.EVENT_READ, self._on_writer_exit)
         except OSError:
             self._close_pidfd()  # the child still writes; the next flush polls for its exit

@@ -22,6 +22,7 @@ from typing import AbstractSet, Callable, Optional, Sequence
 
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
 from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, GRACE_VARIABLE, STOP_ACTION, action_tags
 
@@ -145,7 +146,7 @@ class Stops:
             job.pid = fork(lambda: self._run_in_child(job, config, child_output_fd))
             if job.release is not None:  # on a busy node, the child would wait long for its first turn
                 realtime.make_urgent(job.pid)
-            job.pidfd = os.pidfd_open(job.pid)
+            job.pidfd = pidfd_open(job.pid)
             self.selector.register(job.pidfd, selectors.EVENT_READ, lambda: self._on_exit(job))
             self.selector.register(job.output, selectors.EVENT_READ, lambda: self._on_output(job))
         except OSError as error:

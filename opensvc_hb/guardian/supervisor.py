@@ -34,6 +34,7 @@ from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.client import LOST, Confirmation, GuardianConnection, GuardianUp
 from opensvc_hb.guardian.installation import installation_id
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
 from opensvc_hb.linux.locks import pid_in
 from opensvc_hb.linux.process.child import start_program
 from opensvc_hb.linux.wakeup import TimedQueue, poll_one
@@ -338,14 +339,14 @@ class GuardianSupervisor:
     def _kill_guardian(self, pid: int) -> None:
         """End a guardian that does not answer, and wait until its lock is free."""
         try:
-            pidfd = os.pidfd_open(pid)
+            pidfd = pidfd_open(pid)
         except OSError:
             return
         try:
             argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
             if ARGV_TAG.encode() not in argv or str(self.root.top).encode() not in argv:
                 return  # the guardian has exited, and its pid was reused
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            pidfd_send_signal(pidfd, signal.SIGKILL)
             poll_one(pidfd, select.POLLIN, EXIT_WITHIN_S)
         except OSError:
             return

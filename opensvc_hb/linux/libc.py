@@ -1,10 +1,15 @@
-"""The C library, for the few system calls that Python lacks."""
+"""The C library, for the few system calls that Python lacks, or that its builds from conda lack."""
 
 from __future__ import annotations
 
 import functools
 import os
 from typing import Any
+
+# The same on each architecture that Debian and Red Hat support, except MIPS.
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
+_MFD_CLOEXEC = 1
 
 
 @functools.cache
@@ -20,3 +25,24 @@ def last_error() -> OSError:
     import ctypes
 
     return OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor of a process."""
+    return _checked(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
+
+
+def pidfd_send_signal(pidfd: int, signum: int) -> None:
+    """Signal the process of a descriptor."""
+    _checked(libc().syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signum, None, 0))
+
+
+def memfd_create(name: str) -> int:
+    """Return a descriptor of a new file in memory."""
+    return _checked(libc().memfd_create(name.encode(), _MFD_CLOEXEC))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        raise last_error()
+    return result

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import sys
 
 from opensvc_hb.errors import ConfigurationError
@@ -12,7 +11,6 @@ _FIPS_PROBLEM = (
     "this Python refuses the hash BLAKE2b, which the heartbeats and the store contain: "
     "opensvc-hb cannot run in FIPS mode (docs/2-setup/install.md)"
 )
-_PIDFD_PROBLEM = "this Python was built without pidfd_open: install opensvc-hb with the system's python3"
 
 
 def require_hash() -> None:
@@ -26,8 +24,6 @@ def require_hash() -> None:
 def require_for_daemon() -> None:
     """Raise ConfigurationError if the daemon could not work; after that error systemd does not retry."""
     require_hash()
-    if not hasattr(os, "pidfd_open"):
-        raise _unfit_python(_PIDFD_PROBLEM)
     try:
         # A link's thread must not be the first to import it: an import can fail later, or delay a beat.
         import cryptography.hazmat.primitives.ciphers.aead  # noqa: F401

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Iterator, Optional
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
 from opensvc_hb.linux.locks import has_open, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.process.signals import Overdue, time_limit
 from opensvc_hb.node.paths import Root
@@ -172,13 +173,13 @@ def _preempt_holder(path: str, lock_holder: Holder) -> bool:
     if lock_holder.action not in SYNC_ACTIONS:
         return False
     try:
-        pidfd = os.pidfd_open(lock_holder.pid)
+        pidfd = pidfd_open(lock_holder.pid)
     except OSError:
         return False  # the holder has exited
     try:
         if not has_open(lock_holder.pid, Path(path)):
             return False
-        signal.pidfd_send_signal(pidfd, signal.SIGTERM)
+        pidfd_send_signal(pidfd, signal.SIGTERM)
         return True
     except OSError:
         return False  # the holder has just exited, or we may not signal it

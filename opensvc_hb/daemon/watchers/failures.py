@@ -21,6 +21,7 @@ from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.storage.disks import Disk, mounted_disk
 from opensvc_hb.linux.storage.error_events import open_error_events, watch_errors
 from opensvc_hb.linux.storage.kernel_log import KERNEL_LOG, Trouble, open_kernel_log, read_troubles
@@ -196,7 +197,7 @@ class FailureWatch(Worker):
     def _watch(self, watched: _Watched) -> None:
         soft_limit, _hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         if len(self._watched) < soft_limit * DESCRIPTOR_SHARE:
-            self._watched[os.pidfd_open(watched.main.process.pid)] = watched
+            self._watched[pidfd_open(watched.main.process.pid)] = watched
 
     def _forget(self, svcname: str) -> None:
         self._schedules.pop(svcname, None)

@@ -14,6 +14,7 @@ import signal
 from typing import TYPE_CHECKING, Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.linux.process.table import Process, list_processes, signal_process, with_descendants
 
@@ -196,7 +197,7 @@ class _Pipes:
 
         deadline = boottime() + limit_s
         try:
-            pidfd = os.pidfd_open(self._process.pid)
+            pidfd = pidfd_open(self._process.pid)
         except ProcessLookupError:  # another thread has reaped the process
             self._drain(boottime() + DRAIN_S)
             return

@@ -7,11 +7,11 @@ signal goes through a pidfd, taken before both are compared. Runs in: any thread
 from __future__ import annotations
 
 import os
-import signal
 from typing import Iterable, Mapping, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import strict_names_in
+from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
 
 # The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -100,13 +100,13 @@ def with_descendants(pids: Iterable[int], processes: Processes) -> list[int]:
 
 def signal_process(process: Process, signum: int) -> None:
     try:
-        pidfd = os.pidfd_open(process.pid)
+        pidfd = pidfd_open(process.pid)
     except OSError:
         return
     try:
         process_now = read_pid(process.pid)
         if process_now is not None and process_now.started_ticks == process.started_ticks:
-            signal.pidfd_send_signal(pidfd, signum)
+            pidfd_send_signal(pidfd, signum)
     except OSError:
         pass  # the process exited between the check and the signal
     finally:

@@ -14,6 +14,7 @@ from typing import Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of, command_line
+from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
 from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, with_descendants
 
 LOGGED_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
@@ -59,7 +60,7 @@ def _has_mark(pid: int, mark: str) -> bool:
 def signal_pidfds(pidfds: Iterable[int], signum: int) -> None:
     for pidfd in pidfds:
         with contextlib.suppress(ProcessLookupError):  # the process has just exited
-            signal.pidfd_send_signal(pidfd, signum)
+            pidfd_send_signal(pidfd, signum)
 
 
 def end_after(
@@ -113,7 +114,7 @@ def wait_for_group(group: int, limit_s: float) -> None:
 
 def ended_within(pid: int, limit_s: float) -> bool:
     """Tell whether a child ends within `limit_s`; it is not reaped."""
-    pidfd = os.pidfd_open(pid)
+    pidfd = pidfd_open(pid)
     try:
         return not still_running([pidfd], limit_s)
     finally:
@@ -147,7 +148,7 @@ def _open_pidfds(processes: Iterable[Process]) -> Iterator[list[int]]:
     with contextlib.ExitStack() as exit_stack:
         for process in processes:
             try:
-                pidfd = os.pidfd_open(process.pid)
+                pidfd = pidfd_open(process.pid)
             except OSError:
                 continue
             exit_stack.callback(os.close, pidfd)

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Callable, Iterable, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
-from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.libc import libc, pidfd_open
 from opensvc_hb.linux.process.table import read_pid, with_ancestors
 from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_pidfds, still_running
 
@@ -121,7 +121,7 @@ def signal_holders(
             if not holder.may_kill:
                 continue
             with contextlib.suppress(ProcessLookupError):
-                pidfd = os.pidfd_open(holder.pid)
+                pidfd = pidfd_open(holder.pid)
                 exit_stack.callback(os.close, pidfd)
                 if is_holder(proc_path / str(holder.pid)):  # check again: the pid may have been reused
                     live_pidfds.append(pidfd)

@@ -14,6 +14,7 @@ import os
 import struct
 from typing import Optional
 
+from opensvc_hb.linux.libc import memfd_create
 from opensvc_hb.runner.protocol.sessions import Session
 
 # An entry: request ID, worker's pid and start time, action's start time. Three zeros: a start succeeded.
@@ -25,7 +26,7 @@ class InflightLog:
     """The daemon's handle on the log; raises OSError if the log cannot be created."""
 
     def __init__(self) -> None:
-        self.descriptor = os.memfd_create("begun")
+        self.descriptor = memfd_create("begun")
         fcntl.fcntl(self.descriptor, fcntl.F_SETFL, os.O_APPEND)
 
     def read(self) -> dict[int, Optional[Session]]:

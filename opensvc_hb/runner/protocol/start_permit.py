@@ -12,6 +12,7 @@ import struct
 
 from opensvc_hb.core.model.start_permit import StartPermit, may_begin
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.libc import memfd_create
 from opensvc_hb.runner.protocol.messages import Request
 
 _LAYOUT = struct.Struct("=dqdd")
@@ -21,7 +22,7 @@ class PermitShm:
     """The daemon's handle on the page: an unnamed file in memory that each runner process inherits."""
 
     def __init__(self) -> None:
-        self.descriptor = os.memfd_create("leave")
+        self.descriptor = memfd_create("leave")
         self.write(StartPermit())
 
     def write(self, permit: StartPermit) -> None:

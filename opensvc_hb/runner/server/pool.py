@@ -19,6 +19,7 @@ import socket
 from dataclasses import dataclass
 from typing import Callable, Collection, Optional, Sequence
 
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process.line_channel import LineSplitter
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.protocol.messages import Request, decode, encode
@@ -193,7 +194,7 @@ class WorkerPool:
                 child_fds = Descriptors(stdout_fd, child_result, child_in, self._max_fd)
                 run_worker(self.adapter, child_fds, self.settings)
             try:
-                pidfd = os.pidfd_open(pid)
+                pidfd = pidfd_open(pid)
             except OSError:
                 exit_stack.close()  # this closes the worker's request socket, so the worker exits
                 os.waitpid(pid, 0)

@@ -15,6 +15,7 @@ import pwd
 import subprocess
 from typing import Callable, Optional
 
+from opensvc_hb.linux.libc import memfd_create
 from opensvc_hb.linux.process.programs import (
     STDOUT,
     Account,
@@ -103,7 +104,7 @@ def run_notify_command(request: Request, shows_output: bool = False) -> str:
             group_ids = os.getgrouplist(request.user, passwd_entry.pw_gid)
             account = Account(passwd_entry.pw_uid, passwd_entry.pw_gid, group_ids)
             environment.update(HOME=passwd_entry.pw_dir, USER=request.user, LOGNAME=request.user)
-        with os.fdopen(os.memfd_create("event"), "w+b") as stdin:  # a pipe could raise SIGPIPE if unread
+        with os.fdopen(memfd_create("event"), "w+b") as stdin:  # a pipe could raise SIGPIPE if unread
             stdin.write(json.dumps(request.event).encode() + b"\n")
             stdin.seek(0)
             program = Program(

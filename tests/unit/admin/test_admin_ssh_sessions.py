@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import select
 
 import pytest
@@ -14,6 +13,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes import transport
 from opensvc_hb.admin.nodes.login import Login, SudoLogin
 from opensvc_hb.agent.support import remote
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process.kept_program import END_MARK
 
 # Each answer has the process that gives it. A test makes the next request fail by a file.
@@ -76,7 +76,7 @@ def test_rollback_gets_a_new_session_after_a_failed_request(client, tmp_path, mo
 def test_session_ends_with_its_client():
     other_client = transport.client_of(Login("n2"))
     answering_pid(other_client)
-    with open(os.pidfd_open(answering_pid(other_client)), "rb", buffering=0) as process:
+    with open(pidfd_open(answering_pid(other_client)), "rb", buffering=0) as process:
         del other_client
         assert select.select([process], [], [], 30)[0]
 

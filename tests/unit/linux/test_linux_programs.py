@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process import programs
 from opensvc_hb.linux.process.bounded_io import TooLongError
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program, start_detached
@@ -44,7 +45,7 @@ def test_time_limit_also_kills_what_the_program_has_started(script, has_own_sess
     """Otherwise each call of a script that hangs would leave a process behind."""
     program = Program(["sh", "-c", script], has_own_session=has_own_session)
     process = program.start()
-    with open(os.pidfd_open(int(process.stdout.readline())), "rb", buffering=0) as descendant:
+    with open(pidfd_open(int(process.stdout.readline())), "rb", buffering=0) as descendant:
         with pytest.raises(subprocess.TimeoutExpired):
             program.wait(process, 0.01)
         assert select.select([descendant], [], [], 30)[0]

@@ -48,8 +48,9 @@ def test_child_process_that_blocks_stop_is_found_and_killed(worker, tmp_path):
 
 WAITS = """
 import os, select, sys
+from opensvc_hb.linux.libc import pidfd_open
 open("/proc/self/comm", "w").write("stop:web")
-awaited = os.pidfd_open(int(sys.argv[1]))
+awaited = pidfd_open(int(sys.argv[1]))
 print("waits", flush=True)
 print(len(select.select([awaited], [], [])[0]), flush=True)
 """
