@@ -17,6 +17,7 @@ _RESTARTED_FAMILIES = (*PROGRAM_FAMILIES, "ip")
 _MONITORED_FAMILIES = (*_RESTARTED_FAMILIES, "fs", "volume", "share")
 _UNMONITORED_TAGS = frozenset(("noaction", "nostatus"))
 _STATUS_SWITCHES = ("check", "detach")  # if one is false, the section has no status
+_TYPES_WITHOUT_STATUS = frozenset(("directory", "provider"))  # n/a when all is well
 
 
 def has_heartbeat(config: ResolvedConfig) -> bool:
@@ -29,7 +30,9 @@ def is_monitored_by_default(config: ResolvedConfig, section: str) -> bool:
         return False
     if is_stated(config, section, "monitor") or is_stated(config, section, "monitor_on"):
         return False
-    if _is_independent(config, section) or not _UNMONITORED_TAGS.isdisjoint(_tags(config, section)):
+    if _is_independent(config, section) or not _UNMONITORED_TAGS.isdisjoint(_words(config, section, "tags")):
+        return False
+    if not _TYPES_WITHOUT_STATUS.isdisjoint(_words(config, section, "type")):
         return False
     return not any(_is_false(config, section, keyword) for keyword in _STATUS_SWITCHES)
 
@@ -42,12 +45,14 @@ def default_restarts(config: ResolvedConfig, section: str, is_monitored: bool) -
 
 
 def _is_independent(config: ResolvedConfig, section: str) -> bool:
-    return section.partition("#")[0] in PROGRAM_FAMILIES and INDEPENDENT_TAG in _tags(config, section)
+    return section.partition("#")[0] in PROGRAM_FAMILIES and INDEPENDENT_TAG in _words(
+        config, section, "tags"
+    )
 
 
-def _tags(config: ResolvedConfig, section: str) -> list[str]:
+def _words(config: ResolvedConfig, section: str, keyword: str) -> list[str]:
     try:
-        return (config.value(section, scoped("tags", "", kind=Kind.WORDS)) or "").split()
+        return (config.value(section, scoped(keyword, "", kind=Kind.WORDS)) or "").split()
     except ValueError:  # the validation of the file reports a bad value
         return []
 

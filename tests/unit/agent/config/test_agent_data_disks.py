@@ -45,6 +45,15 @@ def test_needed_resource_is_monitored_unless_its_section_says_no(tmp_path, of_di
 
 
 @pytest.mark.parametrize(
+    "section",
+    ["[fs#1]\ntype = directory\npath = /run/db\n", "[ip#1]\ntype = provider\ncommand = /bin/true\n"],
+)
+def test_resource_that_has_no_status_is_not_monitored_by_default(tmp_path, section):
+    service = loader_with(tmp_path, f"[hb#0]\ntype = OpenHA\n{section}[app#1]\nunit = db\n").service("db")
+    assert [each.rid for each in monitoring_of(service).resources] == ["app#1"]
+
+
+@pytest.mark.parametrize(
     ("lines", "is_refused"),
     [
         ("", True),
