@@ -68,6 +68,13 @@ def in_order(seen: Sequence[str]) -> bool:
     return True
 
 
+def with_monitor_flags(output: str) -> str:
+    """Return a status of the tutorial with the flag M, which a clustered service has today."""
+    if "- hb#0" not in output:
+        return output
+    return re.sub(r"(- (?:container|fs|ip)#\d+ +)\.", r"\1M", output)
+
+
 class Replay:
     """The tutorial's two nodes, and how its commands are run on them.
 
@@ -143,7 +150,7 @@ class Replay:
     def play(self, group: Sequence[Entry], limit_s: float = LOOK_LIMIT_S) -> list[str]:
         """Run a command until it prints the last output of a group; return what it printed in turn."""
         node, command = self.node_of(group[0]), group[0].command
-        expected = self.neutral(command, group[-1].output)
+        expected = self.neutral(command, with_monitor_flags(group[-1].output))
         seen: list[str] = []
         deadline = time.monotonic() + limit_s
         while True:

@@ -9,6 +9,7 @@ registry can be had here. What differs from the text of the tutorial:
 - `run_image`: an image's id cannot be chosen, so the words de9a91835513 and b073e328878e stand for ours.
 - The timeout of the monitor file is 4 s where the tutorial has 10.
 - A logical volume is an image file behind the same name, a volume group the stand-in `lab_lvm`.
+- `print status` has the flag M, because a service of a cluster is monitored by default.
 - Docker's column PORTS is not compared.
 """
 
