@@ -1,4 +1,4 @@
-"""The results of a release that today's tree changes on purpose. docs/4-operate/upgrade.md names each one.
+"""The results of a release that today's tree changes on purpose. The changelog names each one.
 
 Only a wrong result belongs here. New advice about a cluster that works is no reason to fail a command.
 """
@@ -22,7 +22,26 @@ class Correction(NamedTuple):
 
 
 CORRECTIONS: Mapping[str, Sequence[Correction]] = {  # by the release's commit
-    released.LAST: (),
+    released.LAST: (
+        Correction(
+            "an address without `monitor` was not monitored",
+            ".*",
+            "svcmgr -s shop print status .*",
+            r"json\.shop\.resources\.ip#1\.monitor: False -> True",
+        ),
+        Correction(
+            "a copy lacked extended attributes, and warned of that",
+            "copy is incomplete",
+            "hbmgr (check|status|health|metrics).*",
+            r".*: (warning -> well|WARNING -> OK|1 -> 0|<\w+> -> absent)|.*level=.well.*: 0 -> 1",
+        ),
+        Correction(
+            "an emptied queue failed each copy, although the standby can keep the files that it loses",
+            "source emptied",
+            "svcmgr -s shop syncnodes --force|ls /srv/shop",
+            "exit: 1 -> 0|output: first second -> nothing",
+        ),
+    ),
 }
 
 

@@ -134,6 +134,7 @@ def source_emptied(clusters):
     clusters.prepare("n2", f"mv {DATA}/* /root")
     clusters.type("n2", COPY)
     clusters.ask("n1", {f"ls {DATA}": whole_output})
+    clusters.upgraded.node("n1").run("ls /var/lib/opensvc/replaced/shop.sync.1/*/first")
     clusters.prepare("n2", f"mv /root/first /root/second {DATA}")
     clusters.type("n2", COPY)
 
