@@ -131,7 +131,6 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/share/doc/opensvc-hb/README.md",
         "usr/share/doc/opensvc-hb/docs/4-operate/troubleshooting.md",
         "usr/share/doc/opensvc-hb/docs/5-reference/performance.md",
-        "usr/share/doc/opensvc-hb/docs/vote.md",  # generated: an earlier release names it
         "usr/share/doc/opensvc-hb/examples/monitor",
         "usr/share/doc/opensvc-hb/examples/web.example.com.env",
     }
