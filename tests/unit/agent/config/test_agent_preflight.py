@@ -204,15 +204,19 @@ def test_installed_agents_sections_are_checked_or_unknown(tmp_path, version):
         "[app#1]\nscript = /nowhere/run\ndisable = true": [],
         "[app#1]\nstart = /bin/true\npre_stop = /nowhere/run": ["warning app#1.pre_stop"],
         "[app#1]\nstart = {volume#1.mnt}/run": ["unknown app#1.start"],
-        "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /a\n[app#1]\nscript = /a/run": ["error fs#1.dev"],
+        "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /a\n[app#1]\nscript = /a/run\nstart = 1": [
+            "error fs#1.dev"
+        ],
         "[ip#1]\nipname = 192.0.2.9\nipdev = nosuch0": ["error ip#1.ipdev"],
         "[ip#1]\nipname = 192.0.2.9\nipdev = nosuch0\nwait_dns = 1m": ["error ip#1.ipdev"],
-        "[app#1]\nscript = /nowhere/run\nencap = true": [],
+        "[app#1]\nscript = /nowhere/run\nstart = 1\nencap = true": [],
         "[app#1]\ntype = simple\nstart = sleep 9\nstop_timeout = 1m30s\nlimit_nofile = 9": [],
         "[fs#1]\ntype = flag": [],
-        "[fs#1]\ntype = zfs\ndev = a/b\nmnt = /nowhere\n[app#1]\nscript = /nowhere/run": ["unknown fs#1"],
+        "[fs#1]\ntype = zfs\ndev = a/b\nmnt = /nowhere\n[app#1]\nscript = /nowhere/run\nstart = 1": [
+            "unknown fs#1"
+        ],
         "[disk#1]\ntype = loop\nfile = /nowhere/disk": ["error disk#1.file"],
-        "[disk#1]\ntype = drbd\nres = a\n[disk#2]\ntype = vg\nname = a": ["unknown disk#1", "unknown disk#2"],
+        "[disk#1]\ntype = rados\n[disk#2]\ntype = vg\nname = a": ["unknown disk#1", "unknown disk#2"],
         "[disk#1]\ntype = rados": ["unknown disk#1"],
         "[disk#1]\ntype = rados\n[env]\naccept_differences = disk#1": [],
     }

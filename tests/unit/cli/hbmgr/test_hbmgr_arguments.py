@@ -241,10 +241,10 @@ def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, st
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("steps", "key_ids", "heard_with"), [(0, [1], 1), (1, [1, 2], 1), (2, [2, 1], 2)])
-def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_with):
+@pytest.mark.parametrize(("steps", "key_ids"), [(0, [1]), (1, [1, 2]), (2, [2, 1])])
+def test_each_key_rotation_step_prints_its_number(root, steps, key_ids):
     write_ring(root, steps)
-    with daemon(root, knowing(key_ids, heard_with=heard_with)):
+    with daemon(root, knowing(key_ids, opens=key_ids)):
         ended = hbmgr(root, "keygen", "--rotate", "--format", "json")
     assert f"step {steps + 1} of 3" in json.loads(ended.stdout)["text"]
 
