@@ -36,6 +36,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 GUIDE = excerpt("3-run/docker.md#give-a-service-its-own-docker-engine")
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"
 TIMEOUT_S = 4
+REGISTRY = "registry.opensvc.com"
+CONTAINER = f"{REGISTRY}.container.1"
 
 
 class LabServices(Services):
@@ -137,4 +139,21 @@ def test_docker_tutorial_steps_work_from_service_creation_to_failback(servers):
     replay.must(deb2, "hbmgr freeze-stop registry")
     replay.must(deb2, "hbmgr unfreeze registry")
     tell("deb1 has registry again")
+
+    def started_at():
+        return replay.must(deb1, f"{REGISTRY} docker inspect --format '{{{{.State.StartedAt}}}}' {CONTAINER}")
+
+    before_kill = started_at()
+    replay.must(deb1, f"{REGISTRY} docker kill {CONTAINER}")
+    restarted = f"{REGISTRY} docker ps --format '{{{{.Names}}}}'"
+    servers.wait(lambda: CONTAINER in replay.run(deb1, restarted).text, "the container runs", START_LIMIT_S)
+    assert started_at() != before_kill
+    assert deb1.state("registry") == "STARTED"
+    tell("a killed container runs again")
+
+    servers.cut(deb1.name, "eth0")
+    servers.wait(lambda: deb2.state("registry") == "STARTED", "deb2 has registry", 3 * START_LIMIT_S)
+    assert re.search(r"ip#1 +M\.\.\. up", replay.must(deb2, f"{REGISTRY} print status"))
+    assert re.search(r"ip#1 +M\.\.\. down", replay.must(deb1, f"{REGISTRY} print status"))
+    tell("deb2 has registry, after deb1 has lost its cable")
     assert not [line for line in replay.guided() if line not in replay.typed]
