@@ -32,10 +32,10 @@ _BEGIN = ("boot deb1", "boot deb2", 2, "unfreeze svc1 on deb1", 2, "unfreeze svc
 _CUT = ("cut unicast deb1<>deb2", "copies apart")
 EVENTS = {
     "a daemon crashes": ("daemon-kill deb1",),
-    "the network is away for 4 s": (*_CUT, "disk all fails", 4, "calm"),
-    "the network is away for 20 s": (*_CUT, "disk all fails", 20, "calm"),
+    "the network is down for 4 s": (*_CUT, "disk all fails", 4, "calm"),
+    "the network is down for 20 s": (*_CUT, "disk all fails", 20, "calm"),
     "the active node is isolated for 20 s": (*_CUT, "disk deb1 fails", 20, "calm"),
-    "no witness or NAS, and the spare reboots": (
+    "no witness or NAS, and the standby reboots": (
         "disk all fails",
         10,
         "leave deb2",

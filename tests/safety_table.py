@@ -81,11 +81,15 @@ WITNESS_PLAYS: Mapping[str, tuple[str, ...]] = {
         "run 20",
         f"daemon-start {_FIRST}",
     ),
-    "the witness fails, then the spare reboots cleanly": (*_NO_WITNESS, *_SPARE_OFF, f"boot {_SECOND}"),
-    "the witness fails, then the spare crashes and boots": (*_NO_WITNESS, *_SPARE_CRASHES, f"boot {_SECOND}"),
+    "the witness fails, then the standby reboots cleanly": (*_NO_WITNESS, *_SPARE_OFF, f"boot {_SECOND}"),
+    "the witness fails, then the standby crashes and boots": (
+        *_NO_WITNESS,
+        *_SPARE_CRASHES,
+        f"boot {_SECOND}",
+    ),
     "the witness fails, then both lose power and boot": (*_NO_WITNESS, *_PLAYS[Failure.BOTH_BACK]),
-    "the spare is shut down, then the witness fails": (*_SPARE_OFF, *_NO_WITNESS),
-    "the spare crashes, then the witness fails": (*_SPARE_CRASHES, *_NO_WITNESS),
+    "the standby is shut down, then the witness fails": (*_SPARE_OFF, *_NO_WITNESS),
+    "the standby crashes, then the witness fails": (*_SPARE_CRASHES, *_NO_WITNESS),
 }
 
 _WORST = tuple(FailureOutcome)

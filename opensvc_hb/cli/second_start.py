@@ -67,7 +67,7 @@ def _duplicate_risk(status: NodeStatus, name: str, instances: Mapping[str, Insta
         if instance["state"] in _ACTIVE_STATES:
             remedy = f"what to do: hbmgr status {name}"
             if instance["state"] == State.STARTED.name:
-                remedy = f"to move it, there: hbmgr switch {name}"
+                remedy = f"to move it, run there: hbmgr switch {name}"
             return f"it is {instance['state']} on {node}, and would run twice; {remedy}"
         if instance["state"] == "UNKNOWN" and instance["last_heard_state"] in _ACTIVE_STATES:
             return f"{node} is silent and may still run it; what to do: hbmgr status {name}"

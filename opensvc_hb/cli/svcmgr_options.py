@@ -101,9 +101,7 @@ OPTIONS: tuple[OptionSpec, ...] = (
     OptionSpec(("--dry-run",), "", "say what would be done"),
     OptionSpec(("--disable-rollback",), "", "leave what was started when a start fails"),
     OptionSpec(("--waitlock",), "SECONDS", "how long to wait for another action (60)"),
-    OptionSpec(
-        ("--param",), "SECTION.KEYWORD", "keyword to get, set or unset, its scope behind it: fs#1.dev@n2"
-    ),
+    OptionSpec(("--param",), "SECTION.KEYWORD", "keyword to get, set or unset, with its scope: fs#1.dev@n2"),
     OptionSpec(("--value",), "TEXT", "what to set the keyword to; once for each --param"),
     OptionSpec(("--kw",), "SECTION.KEYWORD=TEXT", "both in one word, for set and create"),
     OptionSpec(("--eval",), "", "get: the value that holds on this node, scopes and all"),

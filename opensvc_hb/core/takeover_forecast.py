@@ -227,7 +227,7 @@ class _Takeover:
         if instance.state in (State.START_FAILED, State.STOP_FAILED):
             return not_ready(f"it is {instance.state.name} on {node}", f"hbmgr {retry_verb(instance)} {name}")
         if rule.when.standby:
-            return chosen(f"{node} is in standby", f"hbmgr online {node}")
+            return chosen(f"{node} is in maintenance mode", f"hbmgr online {node}")
         if rule.when.manual:
             return chosen(f"{node} waits for a person, because its hb.conf has takeover = ask")
         if rule.when.proof is ProofState.LACKING:
@@ -316,7 +316,7 @@ def _lease_problem(state: NodeState, peer: Peer, now: float) -> Optional[Answer]
         return answer_of(f"{node} does not read the heartbeat area of {peer.node} on {link.device}")
     if is_waived(state, peer):
         return not_ready(
-            f"{peer.node} may run without a lease, because {node} was away or was confirmed dead"
+            f"{peer.node} may run without a lease, because {node} was offline or was confirmed dead"
         )
     if peer.liveness not in OVERDUE and not peer.ack.sequence:  # it may still hold such a confirmation
         return unknown(f"{peer.node} has not heard {node} yet")

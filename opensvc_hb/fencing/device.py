@@ -150,7 +150,7 @@ def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device
         add_error(keyword, problem_text)
     options = tuple((key, _value(key, entry.value)) for key, entry in entries.items() if key not in _HB_KEYS)
     if values["command"] and options:
-        add_error(options[0][0], "a command has no options: they belong behind an agent")
+        add_error(options[0][0], "a command has no options: only a fence agent has options")
     if errors:
         return None, errors
     node = values["node"].lower()

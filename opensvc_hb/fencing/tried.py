@@ -156,7 +156,7 @@ class FenceLog:
                 (self._history_dir / file_name).unlink(missing_ok=True)
             del self._unwritten_facts[file_name]
         except (OSError, WriteError) as error:
-            log.warning("what %s did is kept by this process alone: %s", device.name, error)
+            log.warning("what %s did is known only to this process: %s", device.name, error)
 
 
 def _file_name(device: Device, fact_name: str) -> str:

@@ -167,7 +167,7 @@ class _MachineCheck:
             room = (
                 f"offsets 0 to {last_offset} fit" if last_offset >= 0 else "not even one heartbeat area fits"
             )
-            self._add_error(link, "offset", f"{link.address} lies behind the end of {link.device}: {room}")
+            self._add_error(link, "offset", f"{link.address} lies beyond the end of {link.device}: {room}")
         if self._check_overlap(link, facts):
             self._check_sectors(link, facts)
         self._checked_slots.append((link, facts))

@@ -155,5 +155,5 @@ def own_folder(path: Path) -> str:
         # Nobody else can enter a mkdtemp folder; the moved directory is kept there for inspection.
         moved_path = Path(tempfile.mkdtemp(prefix=f"{path.name}.moved-", dir=path.parent), path.name)
         path.replace(moved_path)
-        move_message = f"{path} was not root's alone (uid {owner_uid} made it): moved to {moved_path}"
+        move_message = f"{path} was not owned only by root (uid {owner_uid} made it): moved to {moved_path}"
     raise NotOursError(f"{path}: somebody else makes it again and again: see who owns it")

@@ -107,7 +107,7 @@ def test_short_status_page_still_shows_warnings_and_missing_split_brain_protecti
     evidence.checked[NODES[0], "busybox.opensvc.com"] = [doubt]
     text = status_text(status_document(core, counters(world, NODES[0]), NOTHING, world.now, evidence))
     assert "--all" in text
-    assert "away from its first node" in text
+    assert "not on its first node" in text
     assert text.count("note  busybox: /srv stays here") == 1
     bare = replace(core, config=replace(core.config, links=core.config.links[::2]))
     assert "note  no guard" in status_text(

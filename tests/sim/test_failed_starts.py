@@ -102,7 +102,7 @@ def test_unknown_status_after_the_start_does_not_call_a_standby_off():
     cluster = cluster_of()
     cluster.do(NODE_MOVES[0], run=1.5)
     cluster.do("agent app on deb2 blind")
-    assert cluster.index("deb1 is in standby until")
+    assert cluster.index("deb1 is in maintenance mode until")
     assert cluster.where() == {"app": "deb2"}
 
 

@@ -87,7 +87,7 @@ def green_outputs(status):
         ({}, "freeze-stop app on deb2", "chosen", "it is frozen on deb2. Next step: hbmgr unfreeze app"),
         ({}, "freeze-start app on deb1", "chosen", "it is frozen on deb1 while it runs"),
         ({}, "hold app on deb1", "chosen", "it is held"),
-        ({}, "standby deb2 on deb1 entering", "chosen", "deb2 is in standby"),
+        ({}, "standby deb2 on deb1 entering", "chosen", "deb2 is in maintenance mode"),
         ({"relations": "app/hard_anti_affinity/db"}, "calm", "chosen", "hard_anti_affinity = db keeps it"),
         (
             {"relations": "app/parents/db"},

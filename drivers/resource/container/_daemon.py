@@ -138,7 +138,7 @@ class PrivateDaemon:
             return ()
         return (
             f"docker_data_dir {self.paths.data_root} is on no file system of this service: "
-            "images and containers stay behind when it moves",
+            "images and containers do not move with it",
         )
 
     def ensure_running(self, is_quiet: bool = False) -> bool:

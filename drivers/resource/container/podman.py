@@ -137,7 +137,7 @@ class ManagedContainer(ExternallyManaged):
             reported_state = ReportedState.UP if is_alive else ReportedState.DOWN
             return ManagerReply(reported_state, reason, is_stopping=podman_state == "stopping")
         if found and is_alive:
-            return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_stopping=True)
+            return ManagerReply(ReportedState.UNKNOWN, "podman cleans up after it", is_stopping=True)
         exit_code = found.exit_code if found else 0
         return ManagerReply(ReportedState.DOWN, f"it is {podman_state} ({exit_code})" if exit_code else "")
 

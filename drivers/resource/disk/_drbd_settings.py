@@ -51,11 +51,14 @@ def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
     promote_unit = f"drbd-promote@{name}.service"
     enabled_units = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
     if drbd_service in enabled_units:
-        risk = "a boot waits until the other node is there, and a halt takes the disk away from the service"
+        risk = "a boot waits for the other node, and a halt stops the service's disk"
         remedy = f"systemctl disable {drbd_service}; systemctl enable {target}"
         yield f"{drbd_service} is enabled: {risk}: {remedy}", False
     elif units.get(target, {}).get("UnitFileState") and target not in enabled_units:
-        yield f"after a boot the copies are apart until the daemon runs: systemctl enable {target}", False
+        yield (
+            f"after a boot the replicas are disconnected until the daemon runs: systemctl enable {target}",
+            False,
+        )
     properties = units.get(promote_unit, {})
     wanted_by = f"{properties.get('WantedBy', '')} {properties.get('RequiredBy', '')}".split()
     if wanted_by:
@@ -77,7 +80,7 @@ def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iter
         yield f'{path}: {problem_text}: handlers {{ fence-peer "/usr/bin/hbmgr replica fence-peer"; }}', True
     for key in ("after-sb-0pri", "after-sb-1pri", "after-sb-2pri"):
         if conf[key] != "disconnect":
-            yield f"{path}: {key} {conf[key]} may throw away what one node has: leave it out", True
+            yield f"{path}: {key} {conf[key]} may discard one node's data: leave it out", True
     if conf["allow-two-primaries"] != "no":
         yield f"{path}: allow-two-primaries lets both nodes write: leave it out", True
     hosts = _HOST_SECTION.findall(config_dump)
@@ -93,7 +96,7 @@ def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iter
         problem_text = "opening the device is enough to get it (auto-promote)"
         yield f"{path}: {problem_text}: options {{ auto-promote no; }}", False
     if not conf["csums-alg"]:
-        problem_text = "after a power cut the whole disk is copied; to copy only what differs, write"
+        problem_text = "after a power cut the whole disk is resynced; to resync only the differences, write"
         remedy = f"net {{ csums-alg sha256; }} on both nodes, and then run drbdadm adjust {name} on both"
         yield f"{path}: {problem_text} {remedy}", False
     if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:

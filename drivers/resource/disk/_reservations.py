@@ -158,7 +158,7 @@ class Reservations:
         reasons += [f"{path.path} is not registered" for path in disk_view.unregistered_paths]
         reasons += [path.problem for path in disk_view.paths if path.problem]
         raise ActionError(
-            f"{disk_view.disk.device} is not reserved for this node alone: "
+            f"{disk_view.disk.device} is not reserved exclusively for this node: "
             f"{'; '.join(reasons) or 'it shows no reservation of this node'}"
         )
 

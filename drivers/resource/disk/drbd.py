@@ -85,7 +85,7 @@ class DiskDrbd(Resource):
         ),
         scoped(
             "verify_days",
-            "Days between two slow comparisons of the replicas; a difference is repaired from the running "
+            "Days between two online verifications of the replicas; a difference is repaired from the active "
             "node. With 0 there is none.",
             default=30,
             convert=parse_days,
@@ -149,7 +149,7 @@ class DiskDrbd(Resource):
             if drbd_status.is_primary and drbd_status.is_cut:
                 problem_text += ", and writes wait until it is known to be gone"
         if not problem_text and any(volume.peer_state != UP_TO_DATE for volume in drbd_status.volumes):
-            problem_text = "not replicated: the other node has no good copy"
+            problem_text = "not replicated: the other node has no good replica"
         if problem_text:
             self.say(problem_text)
         if not drbd_status.is_primary:

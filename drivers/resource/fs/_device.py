@@ -480,6 +480,6 @@ class DeviceFileSystem(FileSystem):
             return ""
         return (
             f"{' and '.join(disks)} both answer to {self.dev}, as a disk and its snapshot or clone do: "
-            "set dev to the lasting name of the right one (ls -l /dev/disk/by-id /dev/mapper), or take the "
-            "other away from this node"
+            "set dev to the lasting name of the right one (ls -l /dev/disk/by-id /dev/mapper), or detach the "
+            "other from this node"
         )

@@ -34,7 +34,7 @@ class FsExt(DeviceFileSystem):
             return
         cause = (
             f"the next start checks all of {self.dev}, which takes minutes on a large disk, since {why}: do "
-            f"that while the service may be down: stop it, then on one node alone: e2fsck -f {self.dev}"
+            f"that while the service may be down: stop it, then on one node only: e2fsck -f {self.dev}"
         )
         yield Finding(cause, severity=Severity.ADVICE)
 

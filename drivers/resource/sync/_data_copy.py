@@ -380,7 +380,7 @@ class DataCopy:
             result = self._resource.rsync_without(
                 [*untouched, *snapshots.made], self._flags, self._sources.paths, self._destination, hidden
             )
-            vanished = " (some went away meanwhile)" if result.status == EXIT_VANISHED else ""
+            vanished = " (some vanished during the copy)" if result.status == EXIT_VANISHED else ""
             summaries.append(transfer_summary(result) + vanished + backup_note)
             if kept or self._resource.is_last_copy:
                 break

@@ -69,7 +69,7 @@ def _make_spare(session: Session, node: str) -> None:
         session.report(f"{node} does not count as restored: nothing was changed")
     elif approve(session, steps):
         run_plan(session, Plan(["rejoin", node], [node], as_final(steps)))
-        session.report(f"{node} is a spare again. hbmgr status shows when it is ready.")
+        session.report(f"{node} is a standby node again. hbmgr status shows when it is ready.")
 
 
 def _run_times(session: Session, node: str) -> dict[str, RunTimes]:

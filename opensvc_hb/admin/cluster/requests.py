@@ -277,7 +277,7 @@ class WriteFiles(SetupRequest[WrittenFiles]):
         allowed = {(file.name, file.text) for file in _safe((*self.files, *self.before))}
         for file in _hb_files(root):
             if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
-                problem = "is there already, and says something else: move it away"
+                problem = "exists with different content: move it away"
                 raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
         _write_files(root, self.files)
         return WrittenFiles(tuple(file.name for file in self.files))

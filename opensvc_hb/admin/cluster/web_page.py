@@ -218,7 +218,7 @@ def _options_text(wanted: WantedPage, host: str, folder: str) -> str:
 def _serving_text(node: str, wanted: WantedPage, old: PageState, new: PageState) -> str:
     scope = "loopback" if _is_local(wanted) else "all addresses"
     password = "a password" if old.password in (None, new.password) else "another password"
-    rights = "switch, retry, dismiss, and set standby and online" if wanted.has_buttons else "only read"
+    rights = "switch, retry, dismiss, and set maintenance mode" if wanted.has_buttons else "only read"
     return f"serve the page on {node} ({scope}, port {wanted.port}), with TLS and {password}; it can {rights}"
 
 

@@ -74,7 +74,7 @@ class DataChooser:
         database = database_file(paths)
         if database is not None:
             self.operator.report(
-                f"No copies are proposed: {database_text(database)}.\n"
+                f"Replication by rsync is not proposed: {database_text(database)}.\n"
                 f"It needs a shared or a replicated disk. {_SECOND_DISK}: docs/3-run/drbd.md"
             )
             return []

@@ -63,7 +63,7 @@ def report_old_files(
     for node, folders in old_files:
         if node == session.node:
             places = folders[0] if len(folders) == 1 else "one of them"
-            session.report(f"a shell that stood in {places} is now among the old files: cd again")
+            session.report(f"a shell that was in {places} is now among the old files: cd again")
 
 
 def report_differences(session: Session, service: str) -> Mapping[str, Any]:

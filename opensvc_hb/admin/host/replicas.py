@@ -210,7 +210,7 @@ class SurveyReplicas(Request[ReplicaFacts]):
         if self.named is None:
             return [*blank_devices.blank_devices(claimed), *groups]
         if self.named not in (backing.group for backing in groups):
-            problem = f"{self.named} is no volume group of this node alone with free space"
+            problem = f"{self.named} is no local volume group with free space"
             raise StepFailed(f"{problem}, or it lies on a loop device: see vgs and pvs")
         return [backing for backing in groups if backing.group == self.named]
 

@@ -74,9 +74,9 @@ class RequireCopyTools(Request[None]):
 
     def answer(self, root: Root, node: str) -> None:
         if shutil.which("rsync") is None:
-            raise StepFailed(f"copies need rsync: {install_command('rsync')}")
+            raise StepFailed(f"asynchronous replication needs rsync: {install_command('rsync')}")
         if is_run_by_systemd(root.top) and not stdout_of("systemctl", "is-active", TIMER):
-            raise StepFailed(f"copies need their timer: systemctl enable --now {TIMER}")
+            raise StepFailed(f"asynchronous replication needs its timer: systemctl enable --now {TIMER}")
 
 
 @dataclass(frozen=True)

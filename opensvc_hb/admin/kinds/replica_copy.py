@@ -115,7 +115,7 @@ def await_copy(session: Session, service: str, resource: str) -> bool:
             time.sleep(POLL_S)  # DRBD reports no progress by itself
             progress = session.send_here(request)
     except KeyboardInterrupt:
-        session.report(f"The copy goes on, and {service} is not protected yet: see hbmgr status")
+        session.report(f"The resync continues, and {service} is not protected yet: see hbmgr status")
         return False
     session.report("Both nodes have all data")
     return True

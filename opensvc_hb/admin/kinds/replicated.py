@@ -142,8 +142,8 @@ class WarnOfReplica:
             return "is not connected, and may differ from the other: see drbdadm status" if is_apart else None
         state = own.disk_state or "down"
         if not good_nodes:
-            return f"is {state}, and no node is known to have a good copy: see drbdadm status"
-        return f"is {state}: only {good_nodes[0]} has a good copy. Keep its disk, and use the data there"
+            return f"is {state}, and no node is known to have a good replica: see drbdadm status"
+        return f"is {state}: only {good_nodes[0]} has a good replica. Keep its disk, and use the data there"
 
 
 def _role(disk: WantedDisk, replica: Replica, role: str) -> On:

@@ -250,7 +250,7 @@ class Dialogue:
         draft = self._draft
         if draft.own_facts.dialect:
             if takes_all or len(draft.programs) > 1:
-                raise Refused("add: beside an installed agent a service takes no compose stacks")
+                raise Refused("add: with an installed OpenSVC agent, a service takes no compose stacks")
             return
         files = draft.chooser.all_files() if takes_all else draft.chooser.with_related(draft.programs)
         if not files:
@@ -286,7 +286,9 @@ class Dialogue:
         if draft.app_check and len(draft.stacks) > 1:
             raise WrongInvocation("add --app-check: name the stack, as in --kw container#NAME.check=COMMAND")
         if len(draft.directories) > 1 and draft.own_facts.dialect:
-            raise Refused("add: beside an installed agent a disk takes one directory: give one --mount")
+            raise Refused(
+                "add: with an installed OpenSVC agent, a disk takes one directory: give one --mount"
+            )
 
     def _require_programs(self) -> None:
         for name in self._draft.own_facts.missing_units:

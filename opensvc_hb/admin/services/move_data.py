@@ -85,7 +85,9 @@ def _wanted_directories(existing: ExistingService, disk: DataDisk, names: Sequen
         elif is_below(path, mount_points):
             session.report(f"{path} moves with {existing.name} already")
         elif contains(path, mount_points):
-            raise Refused(f"{path} contains a file system of {existing.name}: name the directories beside it")
+            raise Refused(
+                f"{path} contains a file system of {existing.name}: name the directories next to it"
+            )
         elif not Path(path).is_dir():
             remedy = "correct the name, create it, or run this command on the node that has it"
             raise Refused(f"{path} is no directory on {session.node}: {remedy}")

@@ -80,7 +80,9 @@ class ReplicaChooser:
         if len(node_facts) != 2:
             raise Refused("a replicated disk has two nodes: name them with --kw 'DEFAULT.nodes=NODE NODE'")
         if any(facts.dialect for facts in node_facts.values()):
-            raise Refused("beside an installed agent, make a replicated disk by hand: docs/3-run/drbd.md")
+            raise Refused(
+                "with an installed OpenSVC agent, make a replicated disk by hand: docs/3-run/drbd.md"
+            )
         cluster = self._cluster()
         if not cluster.settings.fences and not any(link.type.is_slot for link in cluster.links):
             remedy = f"hbmgr setup {self._session.nodes.names[1]} --witness USER@HOST"

@@ -148,7 +148,7 @@ class SyncCommand:
         files = result.left
         others = [] if found.has_note else review.nodes_with_note()
         for node in others:
-            self._session.report(f"{service}: only {node} has a note, because a node was away or restored")
+            self._session.report(f"{service}: only {node} has a note, because a node was offline or restored")
         is_settled = found.has_note and not files
         if is_settled or self._wanted.dismiss or ((files or others) and review.may_end_note(files)):
             self._end_notes([service])

@@ -121,7 +121,7 @@ def unknown_service_reason(agent: InstalledAgent, config: ResolvedConfig) -> str
     if path.suffix != suffix:
         problem_text = f"reads {config.svcname}{suffix} alone: mv {path} {link_path}{suffix}"
     elif agent.family is Family.V1 and not link_path.exists():
-        problem_text = f"knows a service by its link alone: ln -s {agent.command} {link_path}"
+        problem_text = f"finds a service only by its link: ln -s {agent.command} {link_path}"
     else:
         return ""
     return str(ConfigurationError(str(path), 0, "", f"{agent.name} {problem_text}"))

@@ -103,7 +103,7 @@ class ScriptService:
     ) -> int:
         """Start or stop the service; return 0, or the exit status of the script that failed."""
         if action not in ("start", "stop"):
-            self._log.error(f"{action}: a service driven by scripts alone can start and stop, nothing else")
+            self._log.error(f"{action}: a service that has only scripts can only start and stop")
             return 1
         if not cluster:
             self._log.error(safety_net.refusal_text(self._line.name, action))

@@ -86,7 +86,7 @@ AGENT_DRIVER_KEYWORDS: Mapping[str, frozenset[str]] = {
 _ZONE_REFUSAL = "zones are of Solaris, and not here"
 _REQUIRES_REFUSAL = "conditions between resources are not available: use subset to order them"
 _BLOCKING_REFUSAL = "not available: a copy would be sent although the command failed"
-_LIMIT_REFUSAL = "not available: call ulimit in the launcher"
+_LIMIT_REFUSAL = "not available: call ulimit in the start script"
 
 # For each kind of section: the OpenSVC keywords that would be harmful to ignore, each with the reason.
 REFUSED: Mapping[str, Mapping[str, str]] = {

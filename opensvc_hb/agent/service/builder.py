@@ -353,7 +353,7 @@ class ServiceBuilder:
         elif entry.keyword != keyword.name:
             canonical_key = entry.key.replace(entry.keyword, keyword.name, 1)
             if self.file.own(entry.section, canonical_key):
-                problem_text = f"is the same as {keyword.name}, which stands there too: keep one"
+                problem_text = f"is the same as {keyword.name}, which is also set: keep one"
                 self._error(entry.line, key_name, problem_text)
 
     def _report_unknown_key(self, entry: Entry, known_keys: Iterable[str]) -> None:

@@ -19,7 +19,7 @@ from opensvc_hb.node.ownership import HoldingKind, identity_of
 from opensvc_hb.node.run_history import NEVER_RAN, ConflictRank
 from opensvc_hb.parsing.ini import Configuration
 
-SCRIPT_ROLE = "the launcher"
+SCRIPT_ROLE = "the start script"
 MOUNT_ROLE = "the mount point"
 # For each kind of container or VM: how messages name it, and the keyword that holds its name.
 _MANAGED_ROLES = {

@@ -82,7 +82,7 @@ OTHER_GROUPS: Groups = {
         Entry("replica", "drbd_handler", "verify or attach a replica of DRBD; also DRBD's handlers"),
     ],
     "after a repair by hand": [
-        Entry("rejoin", "changes.rejoin", "make a node that was restored from a backup a standby again"),
+        Entry("rejoin", "changes.rejoin", "let a node that was restored from a backup run services again"),
         Entry(
             "force-stop", "commands.services", "declare a service STOPPED here after a failure; runs nothing"
         ),
@@ -97,7 +97,7 @@ OTHER_GROUPS: Groups = {
         Entry("keygen", "keygen", "make the cluster's key, or take the next step of its rotation"),
         Entry("config", "commands.check", "check nodes, monitor, key, hb.conf and the services' files"),
         Entry("clear-disk", "changes.clear_disk", "erase a disk that the heartbeat will use"),
-        Entry("agent", "agent", "tell which OpenSVC agent starts and stops the services"),
+        Entry("agent", "agent", "show which OpenSVC agent starts and stops the services"),
     ],
     "install with pip": [
         Entry("install", "installation", "after pip: install or renew the units, commands and manuals"),

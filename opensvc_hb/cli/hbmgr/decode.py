@@ -142,7 +142,7 @@ def _decode_own_format(captured: bytes, key_path: Path, keyring: Optional[Keyrin
     if isinstance(disk_slot, SlotBeat):
         decoded_fields["lease"] = _lease_document(disk_slot, clear_header, keyring)
     if keyring is None:
-        return {**decoded_fields, "sealed": f"no key at {key_path}: only what stands in clear is shown"}
+        return {**decoded_fields, "sealed": f"no key at {key_path}: only the unencrypted fields are shown"}
     beat = open_captured(captured, keyring)
     if isinstance(beat, Rejected):
         return {**decoded_fields, "sealed": beat.text}
@@ -199,7 +199,11 @@ def _lease_line(lease: dict[str, Any]) -> str:
         return f"lease none: {lease['problem']}"
     line = f"lease of {lease['node']!a}, "
     line += f"claims that of {lease['claims']!a}, " if lease["claims"] else "claims nothing, "
-    line += f"dead or in standby: {lease['confirmed_dead']} of the nodes, " if lease["confirmed_dead"] else ""
+    line += (
+        f"dead or in maintenance mode: {lease['confirmed_dead']} of the nodes, "
+        if lease["confirmed_dead"]
+        else ""
+    )
     line += f"longest timeout {lease['longest_timeout_s']:g} s, incarnation {lease['incarnation']}, "
     line += f"sequence {lease['sequence']}, write {lease['writes']}"
     return line + (f" ({lease['problem']})" if lease["problem"] else "")

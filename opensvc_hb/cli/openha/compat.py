@@ -107,7 +107,7 @@ def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     old_record = read_record(root)
     prefix = (prefix or (old_record.prefix if old_record else root.top / PREFIX)).absolute()
     if old_record is not None and old_record.prefix != prefix:
-        remedy = "take it away first with: hbmgr compat remove"
+        remedy = "first remove it with: hbmgr compat remove"
         raise HbError(f"{old_record.prefix} is laid out already: {remedy}")
     entries = tree_entries(root, prefix)
     _refuse_foreign_files(prefix, entries, old_record)
@@ -198,8 +198,8 @@ def _refuse_foreign_files(prefix: Path, entries: Sequence[TreeEntry], old_tree: 
         elif entry.path in recorded and _is_unchanged(target, *recorded[entry.path]):
             continue  # an earlier version of ours installed this file
         raise HbError(
-            f"{target} is there and is not as hbmgr compat install makes it: move it away, or choose another "
-            "--prefix; nothing was changed"
+            f"{target} exists, and differs from what hbmgr compat install writes: move it away, "
+            "or choose another --prefix; nothing was changed"
         )
 
 

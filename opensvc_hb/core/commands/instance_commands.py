@@ -522,7 +522,7 @@ def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
         message = (
             f"{event.node}: heartbeats arrive in its name, and the key here cannot read them: it is "
             "alive, unless somebody else sends them. Copy /etc/opensvc/hb/key from one node to the "
-            "other, then there: hbmgr reload --force. If you know that it is off, confirm it with "
+            "other, then run there: hbmgr reload --force. If you know that it is off, confirm it with "
             "--force"
         )
         reject(turn, event.command_id, ExitCode.REFUSED, message)

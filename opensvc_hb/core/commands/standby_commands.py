@@ -43,7 +43,7 @@ def learn_peer_orders(turn: Turn, _event: object) -> None:
     for peer in turn.peers.values():
         adopt_orders(turn, peer.standby)
         if peer.is_openha and turn.state.in_standby(peer.node):
-            why = "its program knows no standby: upgrade it, or run hbmgr leave there"
+            why = "its release has no maintenance mode: upgrade it, or run hbmgr leave there"
             _apply(turn, order_for(turn.state.standby, peer.node)._replace(stage=Stage.REFUSED, reason=why))
 
 
@@ -147,7 +147,7 @@ def _departures_text(turn: Turn, stuck: Mapping[str, str]) -> str:
         has_left = instance.state in (State.STOPPING, State.STOPPED) and instance.since >= ordered_at
         if has_left and name not in stuck:
             names.append(name)
-    return f"; already moved away: {one_line(', '.join(names))}" if names else ""
+    return f"; already moved: {one_line(', '.join(names))}" if names else ""
 
 
 def _evacuate(turn: Turn, order: StandbyOrder) -> None:
@@ -212,7 +212,7 @@ def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, 
     caveat = "" if is_heard else "; it is not heard now, and obeys as soon as it is"
     if not standby.is_standby:
         return ExitCode.DONE, f"{node} is online{caveat}"
-    reply = f"{node} is in standby until hbmgr online {node}{caveat}"
+    reply = f"{node} is in maintenance mode until hbmgr online {node}{caveat}"
     active_names = _active_on(turn, node)
     if active_names:
         exit_code = ExitCode.FAILED if is_heard else ExitCode.UNKNOWN
@@ -222,7 +222,7 @@ def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, 
         return ExitCode.FAILED, f"{reply}; the stop of {', '.join(killed_names)} {KILLED_STOP_TEXT}"
     outdated_nodes = " and ".join(peer.node for peer in live_peers if not peer.standby)
     if outdated_nodes:
-        reply += f"; the program on {outdated_nodes} knows no standby, and raises alarms while {node} is off"
+        reply += f"; the release on {outdated_nodes} lacks this mode, and raises alarms while {node} is off"
     return ExitCode.DONE, reply
 
 

@@ -252,11 +252,11 @@ def _off_or_hold_reply(
     for node, state in states.items():
         if node in legacy_nodes and state not in UP:
             reply_notes.append(
-                f"{node} has a program that knows no such word, and starts it when this node is dead"
+                f"{node} has a release that lacks this command, and starts it when this node is dead"
             )
         elif node in legacy_nodes and state not in wanted:
             verb = "freeze-stop" if goal is TargetState.OFF else "freeze-start"
-            errors.append(f"{node} runs it with a program that knows no such word: {verb} it there")
+            errors.append(f"{node} runs it with a release that lacks this command: {verb} it there")
         elif node == turn.config.node and goal is TargetState.OFF and _stop_awaits_lease(turn, instance):
             errors.append(
                 f"it runs on {node} until that node has its lease again, without which the stop would be "
@@ -270,7 +270,7 @@ def _off_or_hold_reply(
         elif node == turn.config.node and refusal(turn.state, name):
             errors.append(f"{state.name} on {node}: {refusal(turn.state, name)}")
         elif state not in wanted:
-            errors.append(f"{state.name} on {node}: hbmgr status there says why")
+            errors.append(f"{state.name} on {node}: hbmgr status there shows why")
     if errors:
         return ExitCode.FAILED, f"target {goal.value}, but {'; '.join(errors + reply_notes)}"
     states_text = ", ".join(f"{state.name} on {node}" for node, state in states.items())
@@ -362,7 +362,7 @@ def _failures_text(turn: Turn, instance: Instance, node: str) -> str:
         state = peer_entry.state
     is_frozen = state is State.FROZEN_START
     command = f"svcmgr -s {svcname} --cluster start" if is_frozen else f"hbmgr switch {name}"
-    return f", but {failures_text}: repair it, or there: {command}" if failures_text else ""
+    return f", but {failures_text}: repair it, or run there: {command}" if failures_text else ""
 
 
 def _retry_advice(turn: Turn, name: str) -> str:
@@ -385,7 +385,7 @@ def _frozen_notes(turn: Turn, name: str) -> list[str]:
     """Return a note for each peer that ignores targets and keeps the service frozen."""
     legacy_peers = [peer for peer in turn.peers.values() if not peer.follows_targets and name in peer.table]
     return [
-        f"{peer.node} has it frozen, and a program that knows no such word: unfreeze it there"
+        f"{peer.node} has it frozen, and a release that lacks this command: unfreeze it there"
         for peer in legacy_peers
         if peer.liveness is Liveness.ALIVE and peer.table[name].state in FROZEN
     ]

@@ -199,7 +199,7 @@ def _claim_obstacle(state: NodeState, peer: Peer) -> str:
     if waiver.is_waived(state, peer):
         if peer.pledge is not None:
             return f"this node has pledged not to claim it for {peer.pledge.terms.within_s} s after its start"
-        return f"it says that {state.config.node} was confirmed dead, or was away and could start nothing"
+        return f"it says that {state.config.node} was confirmed dead, or was offline and could start nothing"
     return slot_problem(peer)
 
 

@@ -224,7 +224,7 @@ def renew_without_claimant(state: NodeState, now: float) -> Lease:
     """Return the lease, renewed if no peer can claim it."""
     if not has_no_claimant(state):
         return state.lease
-    renewed_by = "every other node is known to be dead, or is away and starts nothing"
+    renewed_by = "every other node is known to be dead, or is offline and starts nothing"
     return _renew_lease(state, now, renewed_by, state.config.longest_timeout_s)
 
 

@@ -239,7 +239,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         problem=_problem_text(instance, "" if service is None else obstacle(service, instance))
         or start_delay(node, instance)
         or one_line(instance.health.failed_check)
-        or ("it is in standby" if instance.state in IDLE and node.in_standby() else ""),
+        or ("it is in maintenance mode" if instance.state in IDLE and node.in_standby() else ""),
         monitor_moves=len(instance.monitored.moves),
         start_failed=instance.next_start.last_error is not None,
         file_mtime=0 if service is None else service.file_at,

@@ -67,7 +67,11 @@ _UNHEARD_TEXTS: Mapping[Liveness, str] = {
 
 def why_barred(state: NodeState, name: str, node: str) -> str:
     """Return why a service must not start on a node, this one or a peer; "" if it may."""
-    return f"{node} is in standby" if state.in_standby(node) else excluded_by_relation(state, name, node)
+    return (
+        f"{node} is in maintenance mode"
+        if state.in_standby(node)
+        else excluded_by_relation(state, name, node)
+    )
 
 
 def failed_check(state: NodeState, name: str, node: str) -> str:
@@ -148,7 +152,7 @@ def node_obstacle(state: NodeState, name: str, node: str) -> str:
     why = _local_obstacle(state, instance)
     if why:
         return f"{node} cannot start it: {why}"
-    return f"{node} is in standby" if state.in_standby() else ""
+    return f"{node} is in maintenance mode" if state.in_standby() else ""
 
 
 def _is_turned_on(state: NodeState, instance: Instance) -> bool:

@@ -20,7 +20,7 @@ class Failure(enum.Enum):
     LEASE_DISK = "the disk or etcd"
     NODE_ISOLATED = "all paths of a node"
     CRASH = "a node crashes"
-    POWER_LOSS = "a node and its card lose power"
+    POWER_LOSS = "a node and its BMC lose power"
     HANG = "a node hangs for a minute"
     WATCHED_HANG = "the same, with a watchdog"
     DEVICE = "a fencing device"

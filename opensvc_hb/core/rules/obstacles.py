@@ -67,11 +67,16 @@ LEASE_EXPIRED_RULES: tuple[Rule, ...] = (
 )
 
 STANDBY_RULES: tuple[Rule, ...] = (
-    Rule("Y1", Verdict.WITHDRAW, "this node is in standby: withdraw", Condition(own=OFFERING, standby=True)),
+    Rule(
+        "Y1",
+        Verdict.WITHDRAW,
+        "this node is in maintenance mode: withdraw",
+        Condition(own=OFFERING, standby=True),
+    ),
     Rule(
         "Y3",
         Verdict.HOLD,
-        "no other node runs it or can take it, and this node is in standby",
+        "no other node runs it or can take it, and this node is in maintenance mode",
         Condition(own=IDLE, standby=True, stranded=True),
         alarm=True,
         outcome="it starts nothing",
@@ -79,7 +84,7 @@ STANDBY_RULES: tuple[Rule, ...] = (
     Rule(
         "Y2",
         Verdict.HOLD,
-        "this node is in standby: it starts nothing",
+        "this node is in maintenance mode: it starts nothing",
         Condition(own=IDLE, standby=True),
         delays_on=True,
     ),

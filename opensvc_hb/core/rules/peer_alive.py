@@ -12,7 +12,7 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
     Rule(
         "W1",
         Verdict.HOLD,
-        "it was switched away: {peer} goes first",
+        "after a switchover, {peer} goes first",
         Condition(
             own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS_OR_CHANGES, switching_over=True
         ),
@@ -97,7 +97,7 @@ START_REQUESTED_RULES: tuple[Rule, ...] = (
     Rule(
         "C1",
         Verdict.START,
-        "{peer} runs the C program and kept it stopped while our offer stood for 5 s: start",
+        "{peer} runs the C program and kept it stopped for 5 s after our offer: start",
         Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, offer_matured=True),
     ),
     Rule(

@@ -170,7 +170,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         LEASE_WAIVED,
         Verdict.HOLD,
         "{peer} is silent, and may run it without a lease because this node was confirmed dead there, or "
-        "was away",
+        "was offline",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.WAIVED),
         alarm=True,
         outcome="repair {peer}'s networks, or confirm {peer} dead if it is off",

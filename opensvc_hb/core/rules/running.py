@@ -179,13 +179,13 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
     Rule(
         "O18",
         Verdict.LIFT,
-        "its start failed here while another node still ran it: this node is a spare again",
+        "its start failed here while another node still ran it: this node is a standby node again",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.NEEDLESS, stopping=False),
     ),
     Rule(
         "O19",
         Verdict.LIFT,
-        "its start failed here and on the node that runs it now: this node is a spare again",
+        "its start failed here and on the node that runs it now: this node is a standby node again",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.SHARED, stopping=False),
     ),
     Rule(

@@ -92,4 +92,4 @@ def why_needed(state: NodeState, instance: Instance) -> Optional[str]:
         return None  # the peer has reported the end of a copy before our own watcher has
     if instance.state not in RUNNING and dependent_peer(state, instance) is None:
         return None
-    return f"{state.config.node} has the only good copy of its data"
+    return f"{state.config.node} has the only good replica of its data"

@@ -64,7 +64,7 @@ def advance(turn: Turn, instance: Instance, peers: Sequence[Peer]) -> None:
         reason = (
             f"it ran here last, and the heartbeat area of {peer.node} shows that it has not written since"
         )
-        turn.journal(instance.service, "replica", "its copy here is the newest", reason)
+        turn.journal(instance.service, "replica", "its replica here is the newest", reason)
 
 
 def _may_have_written(state: NodeState, peer: Peer) -> bool:

@@ -72,10 +72,14 @@ def on_replica_report(turn: Turn, event: ReplicaReported) -> None:
     if event.lacks and old is not None:
         replica = replace(replica, problem_since=old.problem_since if old_problem else event.wall)
     if event.lacks != old_problem:
-        text = "its copy of the data here is whole again" if not event.lacks else "its copy here is not fit"
+        text = (
+            "its replica here is up to date again"
+            if not event.lacks
+            else "its replica here is not up to date"
+        )
         turn.journal(event.service, "replica", text, event.lacks)
     if event.is_cut and not was_disconnected:
-        turn.journal(event.service, "replica", "the copies of its data are not connected")
+        turn.journal(event.service, "replica", "its replicas are not connected")
     if instance.state is State.STARTED and (old is None or bool(event.lacks) != bool(old_problem)):
         turn.persist()  # the record of the last owner
     turn.put(replace(instance, replica=replica))

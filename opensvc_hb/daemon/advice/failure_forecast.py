@@ -101,7 +101,7 @@ def _guarded(config: Config) -> tuple[ProtectedGroup, ...]:
         ProtectedGroup(
             tuple(waiting_names), "its shared disk has no guard, so a takeover waits for a person"
         ),
-        ProtectedGroup(tuple(solo_services), "on one node alone, so nobody takes it over"),
+        ProtectedGroup(tuple(solo_services), "on only one node, so it has no failover"),
     )
     return tuple(group for group in service_groups if group.services)
 
@@ -238,7 +238,10 @@ class _Model:
         if self._manual:
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
         if self._has_replicas:
-            remark = "its copy may be old, so it waits, unless it provably ran them last (docs/3-run/drbd.md)"
+            remark = (
+                "its replica may be outdated, so it waits, unless it provably ran them last "
+                "(docs/3-run/drbd.md)"
+            )
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
         if self._can_fence and not self._uses_lease and not self._can_query_power:
             remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"

@@ -27,16 +27,16 @@ _WHOLE_BUT_UNFIT = (ReplicaCondition.UNPROVEN, ReplicaCondition.OUTDATED)
 _KERNEL_LOG = command("journalctl", "-k", "-g", "drbd")
 _MOUNT_COPY = "drbdadm down {resource} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {resource}) /mnt"
 _SAVE_STEPS = """\
-{name}: {kept} has the service, and its copy stays. The third step LOSES what only {lost} has: save it first.
+{name}: {kept} has the service, and its data stay. The third step LOSES what only {lost} has: save it first.
     {lost}# {mount}
     {lost}# umount /mnt; drbdadm adjust {resource}"""
 _COMPARE_STEPS = """\
-{name}: nothing shows which copy is newer, so you must choose. While the service is stopped, compare the files
+{name}: nothing shows which replica is newer: you must choose. While the service is stopped, compare the files
 of both nodes, and save what you need. The second line lists the newest files.
     both# {mount}
     both# find /mnt -type f -printf '%T+ %p\\n' | sort | tail
     both# umount /mnt; drbdadm adjust {resource}"""
-_CHOICE = "{word} keep the copy of {kept}, and LOSE what only {lost} has:"
+_CHOICE = "{word} keep the replica of {kept}, and LOSE what only {lost} has:"
 _DISCARD_STEPS = """\
     {lost}# drbdadm disconnect {resource}; drbdadm connect --discard-my-data {resource}
     {kept}# drbdadm adjust {resource}"""

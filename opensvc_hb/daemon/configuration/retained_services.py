@@ -24,7 +24,7 @@ from opensvc_hb.node.finding.record import Finding, command
 FORGET_S = 60.0
 
 DISABLED_TEXT = "its file disables it, or its heartbeat: nobody takes it over"
-_FORCE_HINT = "to take it as it stands there: hbmgr reload --force"
+_FORCE_HINT = "to accept the file as it is: hbmgr reload --force"
 
 
 @dataclass(frozen=True)

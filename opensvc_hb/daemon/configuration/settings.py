@@ -182,7 +182,7 @@ OPTIONS: tuple[Option, ...] = (
         "protocol",
         _enum_parser(Protocol),
         "native",
-        "The heartbeats' format: openha is the C program's structure, both is a native heartbeat behind "
+        "The heartbeats' format: openha is the C program's structure, both is a native heartbeat after "
         "it, for a cluster with a node that runs the C program; neither holds a lease.",
     ),
     Option(
@@ -306,7 +306,7 @@ OPTIONS: tuple[Option, ...] = (
         "accept_unprotected",
         _parse_names,
         "",
-        "Services that need no ready spare node: the verdict stays green without one.",
+        "Services that need no ready standby node: the verdict stays green without one.",
     ),
     Option(
         "health_warns_of",

@@ -532,7 +532,9 @@ class RequestHandler:
     def _on_split_brain(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "split-brain", "resource": R}`: DRBD has detected a split brain."""
         resource = printable(str(request.get("resource", "")), NAME_MAX)
-        self._journal_command(f"word of a split brain, both copies of {resource} were written to,", client)
+        self._journal_command(
+            f"report of a split brain, both replicas of {resource} were written to,", client
+        )
         reply({"ok": True})
 
     def _journal_command(self, command_text: str, client: PeerCredentials) -> None:

@@ -304,7 +304,7 @@ def _placement_status(state: NodeState, instance: Instance, now: float) -> Optio
     check_failure = failed_check(state, name, nodes[0])
     if check_failure:
         advice = f", where {check_failure}"
-    return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if runs_elsewhere else None
+    return {"id": "", "sentence": f"not on its first node, {nodes[0]}{advice}"} if runs_elsewhere else None
 
 
 def _relation_statuses(state: NodeState, name: str) -> Iterator[st.RelationStatus]:

@@ -137,7 +137,7 @@ class EventFilter:
         peer = outage.source
         if outage.end is not None:
             downtime_s = round(outage.away_s(record.at_s), 1)
-            text = f"{svcname} runs on {node}, taken over from {peer}, away for {downtime_s:.1f} s"
+            text = f"{svcname} runs on {node}, taken over from {peer}, down for {downtime_s:.1f} s"
             return make_event(TAKEOVER_EVENT, record, svcname, text, peer, downtime_s)
         text = f"{node} takes {svcname} over from {peer}"
         if after != "STARTING":

@@ -165,7 +165,7 @@ class ServiceJudge:
 
     def _partial_answers(self, name: str, service: ServiceReport, node: str) -> Iterator[Answer]:
         if self.state.in_standby(node):
-            yield chosen(f"{node} is in standby", f"hbmgr online {node}")
+            yield chosen(f"{node} is in maintenance mode", f"hbmgr online {node}")
         report = self.reports.get(node)
         reported = report.services.get(name) if report is not None else None
         if reported is not None:

@@ -195,7 +195,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         else:
             acks.append(Ack(node, ack_incarnation, ack_sequence, ack_digest, link_acks, *lease_flags))
     if reader.offset != len(raw_bytes):
-        raise MalformedError("bytes are left behind the head")
+        raise MalformedError("bytes are left after the head")
     if lease_bits is not None:
         acquired_bits, unreadable_bits = lease_bits
         for index, ack in enumerate(acks):

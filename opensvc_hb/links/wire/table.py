@@ -184,7 +184,7 @@ def _decode_table(
     except IndexError:
         raise MalformedError("the bytes end too early") from None
     if position != len(plaintext):
-        raise MalformedError("bytes are left behind the table")
+        raise MalformedError("bytes are left after the table")
     note_texts = target_notes.texts_by_service(notes, len(entries))
     numbered = enumerate(zip(entries, note_texts))
     keys = [(*raw, notes.get(position, b""), extras) for position, (raw, extras) in numbered]

@@ -183,5 +183,5 @@ def _decode_notes(note_bytes: bytes, entry_count: int) -> Mapping[int, bytes]:
         earlier_part = notes.get(position, note_bytes[count_at:count_end])
         notes[position] = earlier_part + note_bytes[text_position:flags_position]
     if pos != len(note_bytes):
-        raise MalformedError("bytes are left behind the notes")
+        raise MalformedError("bytes are left after the notes")
     return notes

@@ -145,7 +145,7 @@ class DrbdStatus(NamedTuple):
             return ""
         is_paused = any(volume.replication.startswith("Paused") for volume in syncing)
         verb = "done" if self._compares_blocks else "copied"
-        note = "a copy is under way" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are {verb}"
+        note = "a resync is running" if unsynced is None else f"{10 * int(10 * (1 - unsynced))} % are {verb}"
         return f"{note}, and it is paused: drbdadm resume-sync {self.name}" if is_paused else note
 
     def lacks(self) -> str:
@@ -159,7 +159,7 @@ class DrbdStatus(NamedTuple):
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
-            return "both copies have changed (split brain)"
+            return "both replicas have changed (split brain)"
         if not self.awaits_comparison:
             return ""
         return _DOUBTED if self._compares_blocks else _UNPROVEN

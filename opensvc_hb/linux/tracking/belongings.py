@@ -149,7 +149,7 @@ class Belongings(DeclaredHoldings):
         survivors = escaped_from(self.units)
         if survivors:
             remedy = "end it, and give the unit User= or an ExecStop= that ends it"
-            raise ActionError(f"{survivors[0]} still runs, so a start would make a second copy: {remedy}")
+            raise ActionError(f"{survivors[0]} still runs, so a start would make a second instance: {remedy}")
 
     def note_start(self) -> None:
         """Note that the unit has started: an earlier stop no longer counts, and compose has its files."""

@@ -32,7 +32,7 @@ def headline(findings: Sequence[Finding]) -> str:
 
 def caveat_text(findings: Sequence[Finding]) -> str:
     """Return why not all is well, although none of these findings is an alarm."""
-    texts = [f"{each.subject} is in standby" for each in findings if each.id == "node-in-standby"]
+    texts = [f"{each.subject} is in maintenance mode" for each in findings if each.id == "node-in-standby"]
     entries = [entry for entry in make_entries(findings, "") if entry.roots[0].id != "node-in-standby"]
     rest = [finding for entry in entries for finding in entry.findings]
     doubts = ["not all is known to be well"] if rest else []

@@ -2,7 +2,7 @@
 
 SOURCE_EFFECTS = {
     "agent-screens": "the installed agent shows old statuses, and its failure is not noticed",
-    "catch-up": "a node that was away does not get the files that it has missed",
+    "catch-up": "a node that was offline does not get the files that it has missed",
     "clients": "waiting clients may not learn of a move",
     "comparison": "this node is not checked or compared",
     "copies": "data are copied only every ten minutes",

@@ -92,7 +92,7 @@ def follow(lab: ReadersLab, node: Node, step: Step) -> None:
         lab.wait(lambda: serves(lab.peer_of(node.name)), f"{PAGE} answers")
     if command == "hbmgr drill web --yes":
         assert re.search(
-            r"n1 to n2: away for .+ s\nn2 to n1: away for .+ s\nthis was the first drill", shown
+            r"n1 to n2: down for .+ s\nn2 to n1: down for .+ s\nthis was the first drill", shown
         ), shown
     if command == EXPLAIN:
         assert "taken over from n1 to n2" in shown

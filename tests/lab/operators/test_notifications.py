@@ -56,7 +56,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
         lambda: [event for event in notified(n2) if event["event"] == "takeover"], "n2 tells the takeover"
     )
     assert (done["service"], done["peer"], done["to"]) == ("web", "n1", "STARTED")
-    assert done["text"] == f"web runs on n2, taken over from n1, away for {done['away_s']:.1f} s"
+    assert done["text"] == f"web runs on n2, taken over from n1, down for {done['away_s']:.1f} s"
     assert TIMEOUT_S <= done["away_s"] < 60
     hangs = n2.root / "notified/hangs"
     process = lab.wait(

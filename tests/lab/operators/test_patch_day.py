@@ -44,7 +44,7 @@ def test_rolling_maintenance_raises_no_alarm_and_returns_services_to_preferred_n
         lab.boot(name)
         lab.node(name).start_daemon()
         lab.wait(lambda name=name: lab.node(name).status()["phase"] == "running", "it has booted", 20)
-        assert f"{name} is in standby by root" in lab.node(name).hbmgr("status").out
+        assert f"{name} is in maintenance mode by root" in lab.node(name).hbmgr("status").out
         lab.hold(lambda name=name: [name] not in places(lab).values(), 1.5 * TIMEOUT_S, "nothing returns yet")
         lab.node(name).hbmgr("online").check()
         lab.wait(lambda: places(lab) == home, "each service is on its first node", 30)

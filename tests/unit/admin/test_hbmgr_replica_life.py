@@ -131,9 +131,9 @@ def remove_service(cluster, monkeypatch):
 @pytest.mark.parametrize(
     ("disks", "is_blocked", "warnings"),
     [
-        (("UpToDate", "Inconsistent"), False, ["on n2 is Inconsistent: only n1 has a good copy"]),
-        (("Diskless", "UpToDate"), False, ["on n1 is Diskless: only n2 has a good copy"]),
-        (("UpToDate", "Outdated"), True, ["on n2 is Outdated: only n1 has a good copy"]),
+        (("UpToDate", "Inconsistent"), False, ["on n2 is Inconsistent: only n1 has a good replica"]),
+        (("Diskless", "UpToDate"), False, ["on n1 is Diskless: only n2 has a good replica"]),
+        (("UpToDate", "Outdated"), True, ["on n2 is Outdated: only n1 has a good replica"]),
         (("Consistent", None), False, ["on n1 is Consistent, and no node", "on n2 is down, and no node"]),
         (("UpToDate", "UpToDate"), True, ["on n1 is not connected", "on n2 is not connected"]),
     ],

@@ -53,7 +53,7 @@ def test_config_keywords_decide_which_disks_get_scsi_reservation(site, text, exp
 
 def test_invalid_reservation_keywords_are_refused(site):
     assert complaints(site, VG + "scsireserv = false\nscsi_reserve = true\n") == [
-        "svc.env:7: vg#1.scsi_reserve: is the same as scsireserv, which stands there too: keep one"
+        "svc.env:7: vg#1.scsi_reserve: is the same as scsireserv, which is also set: keep one"
     ]
     assert complaints(site, VG + "scsi_reserve = maybe\n")[0].startswith(
         "svc.env:6: vg#1.scsi_reserve: 'maybe'"
@@ -66,7 +66,7 @@ def test_invalid_reservation_keywords_are_refused(site):
     ]
     assert complaints(site, "[vg#1]\n") == ["svc.env:4: vg#1.vgname: vgname must be set in section vg#1"]
     assert complaints(site, "[vg#1]\nvgname = a\nname = b\n") == [
-        "svc.env:6: vg#1.name: is the same as vgname, which stands there too: keep one"
+        "svc.env:6: vg#1.name: is the same as vgname, which is also set: keep one"
     ]
 
 
@@ -145,7 +145,7 @@ def failing(site, monkeypatch, which):
     def start(resource):
         resource.activated = resource.rid != which
         if resource.rid == which:
-            raise ActionError("/dev/sdb is not reserved for this node alone")
+            raise ActionError("/dev/sdb is not reserved exclusively for this node")
 
     monkeypatch.setattr(driver, "start", start)
     monkeypatch.setattr(driver, "stop", lambda resource: resource.context.info("given back"))
@@ -157,7 +157,7 @@ def test_one_failed_scsi_reservation_aborts_service_start(site, monkeypatch):
     failing(site, monkeypatch, "vg#2pr")
     assert run_action(loader, loader.service("svc"), "start", Options(cluster=True)) == 1
     assert site.log == [
-        "ERROR SVC.VG#2PR /dev/sdb is not reserved for this node alone",
+        "ERROR SVC.VG#2PR /dev/sdb is not reserved exclusively for this node",
         "ERROR SVC 'start' action stopped on execution error",
         "INFO SVC trying to rollback start on vg#1pr",
         "INFO SVC.VG#1PR given back",

@@ -18,7 +18,9 @@ def daemon(here, there, last="", confirmed_dead=False):
 @pytest.mark.parametrize("name", ["web", "web.example.com"])
 def test_manual_start_is_refused_while_service_runs_on_peer(state, name):
     why = SecondStartCheck(daemon("STOPPED", state), name, "start").refusal()
-    remedy = "to move it, there: hbmgr switch web" if state == "STARTED" else "what to do: hbmgr status web"
+    remedy = (
+        "to move it, run there: hbmgr switch web" if state == "STARTED" else "what to do: hbmgr status web"
+    )
     assert why == f"it is {state} on n2, and would run twice; {remedy}"
     assert SecondStartCheck(daemon("FROZEN_STOP", state), name, "startfs").refusal() == why
     assert SecondStartCheck(daemon("STOPPED", state), name, "restart").refusal() == why

@@ -87,7 +87,7 @@ def test_output_folder_created_by_other_user_is_moved_aside(tmp_path, made):
     assert (path.is_dir(), path.is_symlink(), path.stat().st_uid, os.listdir(path)) == (True, False, 0, [])
     aside = notice.rpartition(" ")[2]
     assert os.path.lexists(aside)
-    assert notice.startswith(f"{path} was not root's alone (uid ")
+    assert notice.startswith(f"{path} was not owned only by root (uid ")
     assert mode(tmp_path / aside.split("/")[-2]) == 0o700
 
 

@@ -471,7 +471,7 @@ def test_docker_data_outside_service_file_systems_give_warning(top):
     service.defaults["docker_daemon_args"] = ()
     assert checked(service.first) == (
         "docker_data_dir /nowhere/data is on no file system of this service: "
-        "images and containers stay behind when it moves",
+        "images and containers do not move with it",
     )
     assert checked(service.containers[1]) == ()
     service.resources.append(FileSystem("fs#1", "/nowhere", Status.DOWN))

@@ -77,11 +77,11 @@ def test_unicast_address_missing_on_receiver_gives_note():
     ("facts", "offset", "expected"),
     [
         ("does not exist", 0, "device: /dev/hb does not exist"),
-        (a_disk(size_bytes=10240), 11, "offset: 11 lies behind the end of /dev/hb: offsets 0 to 10 fit"),
+        (a_disk(size_bytes=10240), 11, "offset: 11 lies beyond the end of /dev/hb: offsets 0 to 10 fit"),
         (
             a_disk(size_bytes=512),
             0,
-            "offset: 0 lies behind the end of /dev/hb: not even one heartbeat area fits",
+            "offset: 0 lies beyond the end of /dev/hb: not even one heartbeat area fits",
         ),
         (
             a_disk(in_use_by="mounted on /srv"),

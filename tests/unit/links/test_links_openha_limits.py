@@ -141,10 +141,10 @@ def on_machine(links, protocol, size_bytes=1 << 20, identities=None):
 def test_device_too_small_for_openha_slots_is_refused():
     assert on_machine([slot(1)], Protocol.OPENHA, 20 * 512) == []
     assert on_machine([slot(2)], Protocol.OPENHA, 20 * 512) == [
-        "etc/monitor:1: offset: 2 lies behind the end of /dev/hb: offsets 0 to 1 fit"
+        "etc/monitor:1: offset: 2 lies beyond the end of /dev/hb: offsets 0 to 1 fit"
     ]
     assert on_machine([slot(1)], Protocol.BOTH, 29 * 512) == [
-        "etc/monitor:1: offset: 1 lies behind the end of /dev/hb: offsets 0 to 0 fit"
+        "etc/monitor:1: offset: 1 lies beyond the end of /dev/hb: offsets 0 to 0 fit"
     ]
 
 

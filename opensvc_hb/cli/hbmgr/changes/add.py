@@ -185,9 +185,9 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--unencrypted", "let DRBD use a public network")
     add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; may be repeated")
     add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
-    add_flag(parser, "--move-data", "move its volumes and other data there, too")
+    add_flag(parser, "--move-data", "also move its volumes and other data to the disk")
     add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
-    add_repeated(parser, "--copy", "DIRECTORY", "without a disk: copy it to the other nodes regularly")
+    add_repeated(parser, "--copy", "DIRECTORY", "without a disk: replicate it asynchronously (rsync)")
     add_repeated(parser, "--ip", "ADDRESS", "that moves with it; a provider's as ADDRESS/32")
     add_single(parser, "--ip-command", "COMMAND", "has a provider or DNS send the clients to its node")
     add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
@@ -197,7 +197,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(
         parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
     )
-    add_flag(parser, "--start", "start it, too")
+    add_flag(parser, "--start", "also start the service")
     add_flag(parser, "--sync", "give the other nodes its settings and images, without a question")
     add_plan_options(parser, "agree to the plan, with the start; no question is put")
 

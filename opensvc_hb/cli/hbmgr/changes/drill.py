@@ -79,7 +79,7 @@ def _report_outages(session: Session, name: str, drill_began_s: float) -> None:
 
 
 def _outage_line(outage: Outage) -> str:
-    return f"{outage.source} to {outage.target}: away for {away_text(outage, time.time())}"
+    return f"{outage.source} to {outage.target}: down for {away_text(outage, time.time())}"
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

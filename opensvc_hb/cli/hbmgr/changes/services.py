@@ -94,7 +94,7 @@ def _add_sync_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "services", "SVC", nargs="*")
     add_flag(parser, "--all", "all services")
     add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
-    add_value(parser, "--fetch-from", "NODE", "give the running node what is newer on this spare node")
+    add_value(parser, "--fetch-from", "NODE", "give the active node the newer files of this standby node")
     add_value(parser, "--data-from", "NODE", "whose copied data count, if hbmgr status asks that")
     add_repeated(parser, "--bring-back", "PATH", "bring back each change that was set aside there")
     add_flag(parser, "--dismiss", "end the note about the files that were set aside")

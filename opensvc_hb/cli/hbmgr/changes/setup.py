@@ -179,7 +179,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_repeated(parser, "--card", "NODE=ADDRESS", "a node's BMC (IPMI)")
     add_value(parser, "--card-user", "USER")
     add_file(parser, "--card-password-file")
-    add_flag(parser, "--networks-alone", "no guard: cut off, each node runs the services")
+    add_flag(parser, "--networks-alone", "no fencing: an isolated node runs the services (split brain)")
     add_flag(parser, "--watchdog", "reset a node that hangs; raises the timeout if the device needs that")
     add_value(
         parser,

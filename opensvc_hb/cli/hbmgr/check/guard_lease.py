@@ -129,5 +129,5 @@ def _io_advice(link: Link, late_links: Sequence[str]) -> tuple[str, ...]:
 def _slot_advice(node: str, problem: str) -> str:
     """Return the advice for a slot that is readable but cannot serve as its node's lease."""
     if problem == SlotProblem.NEVER_WRITTEN.value:
-        return f"start the daemon on {node}; if it runs, hbmgr check there tells what it reaches"
+        return f"start the daemon on {node}; if it runs, hbmgr check there shows what it reaches"
     return f"see hbmgr links, and hbmgr check on {node}"

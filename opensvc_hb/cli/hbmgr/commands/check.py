@@ -67,7 +67,7 @@ def _print_screen(options: argparse.Namespace, report: CheckReport, command: str
 
 
 def _add_check_options(parser: argparse.ArgumentParser) -> None:
-    add_flag(parser, "--all", "notes, too, and what would happen in a failure")
+    add_flag(parser, "--all", "also show notes, and the effect of each usual failure")
     add_flag(parser, "--quiet", "only the problems; nothing if there is none")
 
 

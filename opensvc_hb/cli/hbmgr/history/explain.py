@@ -73,7 +73,7 @@ def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
     outage = story.outage
     target = story.outage.target
     (reason, rule) = story.why
-    results = {"STARTED": f"away for {away_text(outage, 0.0)}", "STARTING": "still being started"}
+    results = {"STARTED": f"down for {away_text(outage, 0.0)}", "STARTING": "still being started"}
     verb = "taken over" if outage.is_takeover else "moved"
     if story.state not in results:
         verb = "failed takeover" if outage.is_takeover else "failed move"

@@ -93,7 +93,7 @@ def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -
 
 def _history_rows(history: History, zone: Optional[tzinfo]) -> Iterator[_Row]:
     for at_s, node in history.split_brains:
-        yield _Row(at_s, node, "beside", "it was up on another node, too")
+        yield _Row(at_s, node, "twice", "split brain: it was also up on another node")
     if history.runs:
         first_run = history.runs[0]
         saw_start = first_run.begin.earliest_s == first_run.begin.latest_s
@@ -108,12 +108,12 @@ def _outage_rows(outage: Outage, zone: Optional[tzinfo]) -> Iterator[_Row]:
     text = cause_text(outage, zone)
     if outage.end is not None:
         route = outage.source if outage.source == outage.target else f"{outage.source} -> {outage.target}"
-        yield _Row(outage.end.latest_s, route, f"{away_text(outage, 0.0)} away", text)
+        yield _Row(outage.end.latest_s, route, f"{away_text(outage, 0.0)} down", text)
     elif not outage.failures:
         if outage.resource:
             word = "down"
         elif outage.cause.is_node_loss:
-            word = "away"
+            word = "lost"
         else:
             word = "stopped"
         yield _Row(outage.begin.at_s, outage.source, word, text)

@@ -173,12 +173,12 @@ def _standby_preview(status: NodeStatus, order: PageOrder) -> Preview:
     warnings = move_warnings(status, names)
     if names:
         effects.insert(0, f"These services move to another node, and their clients wait: {', '.join(names)}.")
-        effects.append("If a service cannot move, the standby is called off.")
+        effects.append("If a service cannot move, maintenance mode is cancelled.")
     for name in names:
         warnings += _unready_texts(status, name, status["services"][name]["nodes"])
     if node != status["node"] and status["peers"][node]["liveness"] != "alive":
         warnings.append(f"{node} is not heard. It obeys when it returns; this order takes nothing over.")
-    return Preview(f"Put {node} into standby?", "Standby", effects, warnings)
+    return Preview(f"Put {node} into maintenance mode?", "Standby", effects, warnings)
 
 
 def _online_preview(_status: NodeStatus, order: PageOrder) -> Preview:

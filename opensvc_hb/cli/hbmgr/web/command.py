@@ -232,7 +232,7 @@ def _metrics_text(root: Root) -> str:
 def _add_options(parser: argparse.ArgumentParser) -> None:
     what_help = "on all nodes, with TLS and a password; without this word, serve here until Ctrl-C"
     parser.add_argument("what", nargs="?", choices=("enable", "disable"), help=what_help)
-    add_flag(parser, "--buttons", "let the page switch, retry, dismiss, and set standby and online")
+    add_flag(parser, "--buttons", "let the page switch, retry, dismiss, and set maintenance mode")
     add_flag(parser, "--new-password", "with enable: replace the password")
     add_value(parser, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480; with enable, all addresses)")
     add_file(parser, "--password-file", "needed for an address that others reach")

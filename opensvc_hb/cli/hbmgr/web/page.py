@@ -122,7 +122,7 @@ def _node_heading(document: NodeStatus, node: str, has_buttons: bool) -> str:
     state = document["phase"] if node == document["node"] else peer_text(document["peers"][node])
     css = "" if state in ("running", "alive") else "bad"
     if node in document.get("standby", ()):
-        state = f"in standby, {state}" if css else "in standby"
+        state = f"in maintenance mode, {state}" if css else "in maintenance mode"
         css = "warn"
     service_count = sum(node in runs_on(service) for service in document["services"].values())
     text = with_writer_named(state, document["node"]) if css else f"up, runs {service_count}"

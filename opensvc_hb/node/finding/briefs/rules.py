@@ -104,7 +104,7 @@ RULE_BRIEFS = {
     **dict.fromkeys(
         ("U5", "U6"),
         Brief(
-            "{service} [is|are] stopped on {node}: {peer} is away, but did not stop [it|them] first.",
+            "{service} [is|are] stopped on {node}: {peer} is offline, but did not stop [it|them] first.",
             "[It|They] may still run on {peer}.",
         ),
     ),
@@ -139,13 +139,13 @@ RULE_BRIEFS = {
         "No lease, fence device or reservation prevents that.",
     ),
     "U22": Brief(
-        "{service} [is|are] stopped on {node}: {peer} is silent, and may be running alone.",
+        "{service} [is|are] stopped on {node}: {peer} is silent, and may be running in isolation.",
         "{node} waits until it hears {peer}.",
     ),
     "Y3": Brief(
-        "Only {node} could run {service}, but it is in standby.",
+        "Only {node} could run {service}, but it is in maintenance mode.",
         "Clients are not served.",
-        "To end the standby:",
+        "To end maintenance mode:",
     ),
 }
 

@@ -22,7 +22,7 @@ _PAUSE = (
     "s another node starts its services, and when this one wakes, both run them, "
 )
 _TURN_CASES = (
-    LongCase("fence-announced", _TURN + ". {peer} announces that time; hbmgr check there says why"),
+    LongCase("fence-announced", _TURN + ". {peer} announces that time; hbmgr check there shows why"),
     LongCase(
         "fence-devices",
         _TURN
@@ -147,7 +147,7 @@ ALARMS = {
             "slow-stop",
             "its longest stop took {took_s} s. If the lease expires, a stop must succeed within {limit_s} "
             "s, or this node is reset, because the guardian cannot see the work of {work}. With a timeout of "
-            "{timeout_s} s that stop is in time, unless it hangs on a disk that is away",
+            "{timeout_s} s that stop is in time, unless it hangs on an unreachable disk",
         ),
         LongCase(
             "timeout-long",

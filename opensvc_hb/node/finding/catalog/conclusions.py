@@ -11,7 +11,7 @@ _UNLIKE = (
 )
 _SPARES = "{reasons}<; on {fix_node}:>"
 _NODE_IN_STANDBY = Brief(
-    "{subject} is in standby by {who} since {when}<: {reason}>.", "", "To end the standby:"
+    "{subject} is in maintenance mode by {who} since {when}<: {reason}>.", "", "To end maintenance mode:"
 )
 _NO_SPARE = Brief("No node could take over {service}: {reasons}.")
 
@@ -116,7 +116,7 @@ ALARMS = {
         *check_cases(None, with_sync=None),
     ),
     "node-unlike": Alarm(
-        Level([Severity.UNKNOWN], remark="a spare node differs in a way that may or may not matter"),
+        Level([Severity.UNKNOWN], remark="a standby node differs in a way that may or may not matter"),
         Traits(Urgency.RISK, Basis.COMPARISON, Topic.OTHER, Obstacle.DOUBT, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case("", _UNLIKE, "For {service}, {subject} differs from {peer}: {causes}.", "", ""),
@@ -166,8 +166,8 @@ ALARMS = {
     "unprotected-by-choice": Alarm(
         Level(
             [Severity.CHOSEN],
-            remark="the service is held, or has one node; or a freeze, a standby, `takeover = ask` or an "
-            "anti-affinity rules out each spare node",
+            remark="the service is held, or has one node; or a freeze, maintenance mode, `takeover = ask` "
+            "or an anti-affinity rules out each standby node",
         ),
         Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
@@ -191,13 +191,17 @@ ALARMS = {
         ),
     ),
     "node-in-standby": Alarm(
-        Level([Severity.CHOSEN], remark="a node is in standby"),
+        Level([Severity.CHOSEN], remark="a node is in maintenance mode"),
         Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.CHOICE, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
-        Case("", "{subject} is in standby by {who} on {given_on} at {when}; to end that:", *_NODE_IN_STANDBY),
+        Case(
+            "",
+            "{subject} is in maintenance mode by {who} on {given_on} at {when}; to end that:",
+            *_NODE_IN_STANDBY,
+        ),
         Case(
             "reason",
-            "{subject} is in standby by {who} on {given_on} at {when}: {reason}; to end that:",
+            "{subject} is in maintenance mode by {who} on {given_on} at {when}: {reason}; to end that:",
             *_NODE_IN_STANDBY,
         ),
     ),

@@ -5,7 +5,7 @@ from opensvc_hb.node.finding.severity import ERROR
 from opensvc_hb.node.finding.traits import Basis, Obstacle, Topic, Traits, Urgency
 
 _PEER_MAY_BE_NEWER = Brief(
-    "{node} does not start {service}: {peer} is away, and may have newer data.",
+    "{node} does not start {service}: {peer} is offline, and may have newer data.",
     "The start follows when {peer} is back.",
     "Boot {peer}. If it is lost for good: hbmgr status {name}",
 )
@@ -74,8 +74,8 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "it runs on {subject}, but its only good copy is here, so a reboot here would make it fail; to "
-            "move it to that copy:",
+            "it runs on {subject}, but its only good replica is here, so a reboot here would make it fail; "
+            "to move it to that replica:",
             "{service} [runs|run] on {subject}, but the only good replica is on {node}.",
             "A reboot of {node} would cause an outage.",
             "To move to the good replica:",
@@ -87,7 +87,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "its copies on {here} and {peer} have both changed and stay disconnected (split brain); for "
+            "its replicas on {here} and {peer} have both changed and stay disconnected (split brain); for "
             "the steps that reconnect them:",
             "The replicas of {service} have both changed (split brain).",
             "DRBD replicates nothing until you give one of them up.",
@@ -108,7 +108,7 @@ ALARMS = {
         Case(
             "alone",
             "it does not start here, because {peer} may have newer data: boot {peer}. Only if {peer} is "
-            "off, and all that {peer} wrote alone may be LOST, run here:",
+            "off, and the writes that only {peer} has may be LOST, run here:",
             *_PEER_MAY_BE_NEWER,
         ),
         Case(
@@ -163,7 +163,8 @@ ALARMS = {
         ),
         Case(
             "no-data",
-            "it cannot read or write: {reason}, and no good copy is connected; bring {peer} back, and see:",
+            "it cannot read or write: {reason}, and no good replica is connected; bring {peer} back, "
+            "and see:",
             "{service} cannot read or write: {node} reaches no good replica.",
             "Clients get errors, or wait.",
             "Bring {peer} back. To see DRBD's errors:",
@@ -182,7 +183,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "its writes wait: the copy on {peer} is not connected, and that node is not known to be off; "
+            "its writes wait: the replica on {peer} is not connected, and that node is not known to be off; "
             "repair the networks: hbmgr links; only if you know that {peer} is powered off:",
             "The writes of {service} wait: DRBD on {node} does not reach {peer}.",
             "Clients hang until the network is back.",

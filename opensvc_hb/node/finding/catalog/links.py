@@ -87,9 +87,9 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=True, repeats=(), unplaced=()),
         Case(
             "",
-            "while {subject} is away, the services here are stopped if {device} hangs or fails; to prevent "
-            "that, make sure that {subject} is powered off, and run:",
-            "While {subject} is away, {node} depends on {guard}.",
+            "while {subject} is offline, the services here are stopped if {device} hangs or fails; "
+            "to prevent that, make sure that {subject} is powered off, and run:",
+            "While {subject} is offline, {node} depends on {guard}.",
             "If that fails too, {node} stops its services.",
             "If you know that {subject} is off:",
         ),

@@ -100,7 +100,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=["cannot-start"], unplaced=()),
         Case(
             "",
-            "{subject} cannot start it: {reason}; there:",
+            "{subject} cannot start it: {reason}; on {subject}:",
             "{subject} cannot start {service}: {reason}.",
             "",
             "To see what it lacks:",
@@ -127,7 +127,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=["status-unknown"], unplaced=()),
         Case(
             "",
-            "{subject} does not know whether it runs there, so it does not take it over; there:",
+            "{subject} does not know whether it runs there, so it does not take it over; on {subject}:",
             "{subject} cannot tell whether it runs {service}.",
             "{subject} cannot take over.",
             "To see which check fails:",
@@ -144,7 +144,7 @@ ALARMS = {
             "runs-older",
             "it runs here with an older version of {file} than {subject} had (there {time_there}, here "
             "{time_here}), and {subject} is not heard; boot {subject}, or repeat the change here:",
-            "{node} has an older version of {file} than {subject}, which is away.",
+            "{node} has an older version of {file} than {subject}, which is offline.",
             "{service} [runs|run] without the last change.",
             "Boot {subject}. If that is not possible, repeat the change:",
         ),
@@ -154,12 +154,12 @@ ALARMS = {
         Case(
             "send-and-apply",
             f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_DISCARDS}; "
-            "if the one here is right, there:",
+            "if the one here is right, run there:",
             *_RIGHT_HERE,
         ),
         Case(
             "sync-there",
-            f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_COPIES}; if that is right, there:",
+            f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_COPIES}; if that is right, run there:",
             *_RIGHT_THERE,
         ),
     ),

@@ -27,7 +27,7 @@ _TAKEN_OVER = Brief(
 
 ALARMS = {
     "peer-silent": Alarm(
-        Level([ERROR], remark="not for a node in standby"),
+        Level([ERROR], remark="not for a node in maintenance mode"),
         Traits(Urgency.RISK, Basis.NODE, Topic.ABSENCE, Obstacle.PEER, lasts_s=0),
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
@@ -41,7 +41,7 @@ ALARMS = {
         Case(
             "fence-waits",
             "{subject} is silent on every link: check its power and networks; it is powered off in "
-            "{left_s} s, not earlier ({reason}); there:",
+            "{left_s} s, not earlier ({reason}); run there:",
             "{subject} is silent on every link, and is powered off in {left_s} s.",
             "Its services are taken over after that.",
             "If only its daemon has ended:",
@@ -197,7 +197,7 @@ ALARMS = {
         Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
         Case(
             "",
-            "services may fail to start on {subject}; to see why, there:",
+            "services may fail to start on {subject}; to see why, run there:",
             "{subject} reports a fault of its own.",
             "Services may fail to start on {subject}.",
             "To see the fault:",
@@ -225,7 +225,7 @@ ALARMS = {
         ),
         Case(
             "services",
-            "{subject} has {services}, which this node does not have, and cannot take over; there:",
+            "{subject} has {services}, which this node does not have, and cannot take over; on {subject}:",
             "{node} lacks services that {subject} has: {services}.",
             "It cannot take them over.",
             "To see how to send them:",
@@ -259,10 +259,10 @@ ALARMS = {
         Case(
             "",
             "{subject} was restored from a snapshot or a backup, and has lost at least {lost}, so it starts "
-            "nothing; to make it a spare again:",
+            "nothing; to make it a standby node again:",
             "{subject} was restored from a snapshot or a backup: it has lost at least {lost}.",
             "It starts no service with its old files and data.",
-            "To make it a spare again:",
+            "To make it a standby node again:",
         ),
         Case(
             "no-source",

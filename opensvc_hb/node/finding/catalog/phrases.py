@@ -35,7 +35,7 @@ def check_cases(brief: Optional[Brief], with_sync: Optional[Brief]) -> list[Unio
     cases = (
         ("check", _CHECK, brief),
         ("check-with-fix", _CHECK + ":", brief),
-        ("check-with-sync", _CHECK + "; to copy it from the running node:", with_sync),
+        ("check-with-sync", _CHECK + "; to copy it from the active node:", with_sync),
     )
     return [
         Case(variant, text, *short) if short else LongCase(variant, text) for variant, text, short in cases

@@ -26,7 +26,7 @@ ALARMS = {
         LongCase(
             "etcd-lacks-peer",
             "etcd: {url} has nothing of {subject} ({key}): start its daemon; if that runs, hbmgr check "
-            "there tells which etcd it reaches",
+            "there shows which etcd it reaches",
         ),
         Case("status", "it could not start here: {reason}", *_CANNOT_START),
         Case("status-with-fix", "it could not start here: {reason}:", *_CANNOT_START),
@@ -42,7 +42,7 @@ ALARMS = {
             with_sync=Brief(
                 "{node} cannot start {service}: <{subject}: >{reason}.",
                 "",
-                "To copy it from the running node:",
+                "To copy it from the active node:",
             ),
         ),
         Effect("", "{nodes} cannot start {services}", None, (60, "{node} cannot start {service}.")),

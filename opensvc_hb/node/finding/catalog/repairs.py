@@ -57,7 +57,7 @@ ALARMS = {
         Case("unfinished-change", "{name}: hbmgr {verb} has not finished; to continue it:", *_UNFINISHED),
         LongCase(
             "unguarded-replicas",
-            "{subject}: with networks alone nothing proves that a silent node is off, and its replicated "
+            "{subject}: with only networks, nothing proves that a silent node is off, and its replicated "
             "disks stay there: let an etcd decide (docs/2-setup/witness.md), or have it powered off "
             "(docs/2-setup/fencing.md)",
         ),
@@ -75,7 +75,7 @@ ALARMS = {
             with_sync=Brief(
                 "{node} lacks something for {service}: <{subject}: >{reason}.",
                 "",
-                "To copy it from the running node:",
+                "To copy it from the active node:",
             ),
         ),
     ),

@@ -73,11 +73,11 @@ ALARMS = {
         ),
         Case(
             "standby",
-            "its start failed here< ({detail})>, tried {times}; a node in standby does not try again; to "
-            "end the standby:",
+            "its start failed here< ({detail})>, tried {times}; a node in maintenance mode does not "
+            "try again; to end that mode:",
             "{service} failed to start on {node}<: {detail}>.",
-            "A node in standby does not try again.",
-            "Repair the cause, then end the standby:",
+            "A node in maintenance mode does not try again.",
+            "Repair the cause, then end maintenance mode:",
         ),
     ),
     "start-failed-earlier": Alarm(

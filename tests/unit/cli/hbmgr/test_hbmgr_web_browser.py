@@ -236,7 +236,7 @@ def test_failure_of_an_order_is_shown_after_the_dialog_of_another_one(browser, s
     ask(browser, "[data-button=standby]")
     site.answers.put({"ok": False, "error": "web: its start has failed"})
     wait_for(lambda: browser.value("unseenFailures.length"), "the page knows of the failure")
-    assert browser.text("#order-title") == "Put n1 into standby?"
+    assert browser.text("#order-title") == "Put n1 into maintenance mode?"
     browser.click("#order-close")
     wait_for_text(browser, "#order", "Switch web to n2 web: its start has failed")
     browser.click("#order-close")

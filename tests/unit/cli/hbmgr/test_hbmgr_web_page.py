@@ -90,7 +90,7 @@ def test_page_shows_overall_cluster_health_as_colour_and_text(status, level, hea
 def test_service_row_shows_address_start_time_resources_and_anomalies():
     unusual = service(
         checks={"check#1": "down", "check#2": "up"},
-        placement={"id": "", "sentence": "away from its first node"},
+        placement={"id": "", "sentence": "not on its first node"},
         relations=[{"keyword": "parents", "service": "dns", "holds": False, "text": "it needs dns"}],
     )
     resources = {"ip#1": {"status": "up", "label": "192.0.2.1@eth0"}}

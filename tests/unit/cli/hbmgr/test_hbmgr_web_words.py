@@ -42,7 +42,7 @@ def test_standby_is_the_headline_with_a_local_time_and_the_words_of_its_author(c
     )
     cluster.world.post("n2", StandbyGiven(cluster.world.timeline.next_id(), order))
     cluster.world.run(5)
-    assert "<h1>n2 is in standby</h1>" in cluster.page("n1")
+    assert "<h1>n2 is in maintenance mode</h1>" in cluster.page("n1")
     assert re.search(r"by eve since 2026-06-1\d \d\d:\d\d:03 \S+: fan here", words(cluster, "n1"))
 
 

@@ -166,7 +166,7 @@ def test_compat_removal_keeps_and_reports_modified_file(place, prefix):
     install(place)
     env = prefix / "env.sh"
     env.write_text(env.read_text() + "export MORE=1\n")
-    with pytest.raises(HbError, match="not as hbmgr compat install makes it"):
+    with pytest.raises(HbError, match="differs from what hbmgr compat install writes"):
         install(place)
     kept = remove(place, disable_tree(place))
     assert [line.partition(":")[0] for line in kept] == [str(env), str(prefix)]

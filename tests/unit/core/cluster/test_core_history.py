@@ -233,7 +233,7 @@ def test_resource_restart_appears_in_history_without_move():
     known = histories([[change("n1", 10, "STARTING", "STARTED"), *night]])["web"]
     assert [run.end for run in known.runs] == [None]
     assert history_lines(known, 5, timezone.utc)[-1] == (
-        "2014-06-12 03:02:00  n1  20 s to 30 s away  app#1 was down: restart 1/2"
+        "2014-06-12 03:02:00  n1  20 s to 30 s down  app#1 was down: restart 1/2"
     )
     upgrade = [
         look(200, "upgrading", "app#1 is upgrading", "M18"),
@@ -242,7 +242,7 @@ def test_resource_restart_appears_in_history_without_move():
     ]
     known = histories([[change("n1", 10, "STARTING", "STARTED"), *night, *upgrade]])["web"]
     assert history_lines(known, 5, timezone.utc)[2:] == [
-        "2014-06-12 03:03:52  n1  32 s to 42 s away  app#1 was upgrading"
+        "2014-06-12 03:03:52  n1  32 s to 42 s down  app#1 was upgrading"
     ]
 
 

@@ -68,7 +68,7 @@ def test_turning_service_on_reports_resources_that_stay_down():
     state, effects = ends(state, Avail.MIXED, DEAD)
     assert state.instances["svc1"].state is State.STARTED
     assert reply_code(effects) is ExitCode.FAILED
-    message = f"svc1: on: STARTED on deb1, but {DEAD}: repair it, or there: hbmgr switch svc1"
+    message = f"svc1: on: STARTED on deb1, but {DEAD}: repair it, or run there: hbmgr switch svc1"
     assert text_of(effects) == message
 
 

@@ -243,7 +243,7 @@ def test_giveback_and_status_name_the_check_that_fails_on_the_first_node():
     assert "it stays on deb2, its best node now; on deb1 check#1 fails" in cluster.answer()
     core = cluster.core("deb2")
     sentence = _placement_status(core, core.instances["svc1"], core.step_at)["sentence"]
-    assert sentence == "away from its first node, deb1, where check#1 fails (simulated)"
+    assert sentence == "not on its first node, deb1, where check#1 fails (simulated)"
 
 
 def test_failback_blocked_by_move_limit_raises_no_alarm():

@@ -68,9 +68,9 @@ class Cluster(Play):
 def test_standby_command_from_any_node_moves_services_and_is_idempotent(on):
     cluster = Cluster("deb1 deb2 deb3")
     for _ in range(2):
-        assert cluster.order("deb1", on=on) == "DONE deb1 is in standby until hbmgr online deb1"
+        assert cluster.order("deb1", on=on) == "DONE deb1 is in maintenance mode until hbmgr online deb1"
         assert cluster.places() == ["deb2", "deb2"]
-    assert "deb1 is in standby" in cluster.do("switch svc1 on deb1", "run 1s")
+    assert "deb1 is in maintenance mode" in cluster.do("switch svc1 on deb1", "run 1s")
     for _ in range(2):
         assert cluster.order("deb1", Stage.ONLINE, on) == "DONE deb1 is online"
     assert [cluster.status(node)["standby"] for node in cluster.world.hosts] == [{}] * 3
@@ -105,7 +105,7 @@ def test_standby_that_is_called_off_names_the_service_that_has_moved():
     cluster.do("action svc2 start on deb2 fails")
     answer = cluster.order("deb1")
     assert "was called off: svc2" in answer
-    assert "; already moved away: svc1;" in answer
+    assert "; already moved: svc1;" in answer
     assert cluster.places() == ["deb2", "deb1"]
 
 

@@ -252,11 +252,11 @@ def test_turning_service_on_reports_config_errors_that_prevent_its_start():
 @pytest.mark.parametrize(
     ("verb", "there", "code", "message"),
     [
-        (Verb.OFF, State.STARTED, ExitCode.FAILED, "knows no such word: freeze-stop it there"),
-        (Verb.OFF, State.FROZEN_START, ExitCode.FAILED, "knows no such word: freeze-stop it there"),
-        (Verb.HOLD, State.STARTED, ExitCode.FAILED, "knows no such word: freeze-start it there"),
+        (Verb.OFF, State.STARTED, ExitCode.FAILED, "lacks this command: freeze-stop it there"),
+        (Verb.OFF, State.FROZEN_START, ExitCode.FAILED, "lacks this command: freeze-stop it there"),
+        (Verb.HOLD, State.STARTED, ExitCode.FAILED, "lacks this command: freeze-start it there"),
         (Verb.HOLD, State.FROZEN_START, ExitCode.DONE, "held: "),
-        (Verb.ON, State.FROZEN_START, ExitCode.DONE, "knows no such word: unfreeze it there"),
+        (Verb.ON, State.FROZEN_START, ExitCode.DONE, "lacks this command: unfreeze it there"),
         (Verb.ON, State.STARTED, ExitCode.DONE, "on: STARTED on deb2"),
     ],
 )

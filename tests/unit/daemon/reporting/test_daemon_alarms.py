@@ -154,7 +154,7 @@ def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_n
     begin = f"{THERE} has another version of svc1.env {hint}; if the one here is right"
     assert text == f"{begin}: svcmgr -s svc1 syncnodes --force"
     (text,) = alarm_lines(pair(State.STOPPED, make_entry(State.STARTED, file_digest="xyz")))
-    assert text.endswith("if that is right, there: svcmgr -s svc1 syncnodes --force")
+    assert text.endswith("if that is right, run there: svcmgr -s svc1 syncnodes --force")
 
 
 @pytest.mark.parametrize(
@@ -168,10 +168,10 @@ def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_n
             "has a newer",
             "right: hbmgr sync svc1 --fetch-from THERE && SYNC",
         ),
-        (State.STOPPED, State.STARTED, False, "where it runs, has a newer", "right, there: SYNC"),
+        (State.STOPPED, State.STARTED, False, "where it runs, has a newer", "right, run there: SYNC"),
         (
             *(State.STOPPED, State.STARTED, True, "where it runs, has an older"),
-            "right, there: hbmgr sync svc1 --fetch-from deb1 && SYNC",
+            "right, run there: hbmgr sync svc1 --fetch-from deb1 && SYNC",
         ),
         (State.STOPPED, State.STOPPED, False, "has a newer", "right: hbmgr sync svc1 --from THERE"),
     ],
@@ -198,7 +198,7 @@ def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
 def test_node_that_would_be_unable_to_start_service_warns_in_advance():
     (text,) = alarm_lines(pair(State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START)))
     assert text.startswith(f"{THERE} cannot start it: ")
-    assert text.endswith("there: hbmgr check")
+    assert text.endswith(f"on {THERE}: hbmgr check")
     assert (
         alarm_lines(
             pair(
@@ -212,7 +212,7 @@ def test_node_that_would_be_unable_to_start_service_warns_in_advance():
 def test_unknown_service_status_raises_alarm_on_both_nodes():
     (text,) = alarm_lines(pair(State.STARTED, make_entry(State.UNKNOWN, file_digest="abc")))
     assert text.startswith(f"{THERE} does not know whether it runs there")
-    assert text.endswith("there: svcmgr -s svc1 print status")
+    assert text.endswith(f"on {THERE}: svcmgr -s svc1 print status")
     there = pair(State.UNKNOWN, make_entry(State.STARTED, file_digest="abc"))
     unknown = replace(
         there.instances["svc1"],

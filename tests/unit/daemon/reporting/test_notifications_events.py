@@ -64,7 +64,7 @@ def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done(
     records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
     assert notified(*records) == [
         (TAKEOVER_EVENT, "n2 takes web.example.com over from n1", "n1", None),
-        (TAKEOVER_EVENT, "web.example.com runs on n2, taken over from n1, away for 11.5 s", "n1", 11.5),
+        (TAKEOVER_EVENT, "web.example.com runs on n2, taken over from n1, down for 11.5 s", "n1", 11.5),
     ]
 
 

@@ -51,7 +51,7 @@ ABSENT = (10, "", "web: No such resource\n")
         ),
         (says(disk="Inconsistent", replication="PausedSyncT"), Status.DOWN, "drbdadm resume-sync web"),
         (says(connection="StandAlone", peer="DUnknown"), Status.DOWN, "not connected"),
-        (says("Primary", peer="Diskless"), Status.WARN, "the other node has no good copy"),
+        (says("Primary", peer="Diskless"), Status.WARN, "the other node has no good replica"),
         (ABSENT, Status.DOWN, "hbmgr replica attach web"),
         (ActionError("drbdsetup: not found"), Status.WARN, "not found"),
     ],

@@ -191,10 +191,10 @@ def test_node_with_the_only_good_copy_refuses_to_leave_and_to_stand_by(states):
     state = with_only_copy(*states)
     (reply,) = only(step(state, DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)[1], fx.Reply)
     assert reply.code is ExitCode.REFUSED
-    assert "deb1 has the only good copy" in reply.text
+    assert "deb1 has the only good replica" in reply.text
     (order,) = step(state, StandbyGiven(7, StandbyOrder("deb1", stage=Stage.ENTERING)), NOW)[0].standby
     assert order.stage is Stage.REFUSED
-    assert "deb1 has the only good copy" in order.reason
+    assert "deb1 has the only good replica" in order.reason
     (order,) = step(state, StandbyGiven(7, StandbyOrder("deb1", stage=Stage.FORCED)), NOW)[0].standby
     assert order.is_standby
 

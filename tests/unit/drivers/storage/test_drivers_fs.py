@@ -922,7 +922,7 @@ def test_full_fsck_due_at_next_start_is_predicted(image, says, days, reason):
 def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
     write_ext(image, mounts=9, mounts_max=9)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    assert checked(made)[-1].endswith(f"on one node alone: e2fsck -f {image}")
+    assert checked(made)[-1].endswith(f"on one node only: e2fsck -f {image}")
 
 
 @pytest.mark.parametrize(
