@@ -15,7 +15,7 @@ import json
 import signal
 import subprocess
 from dataclasses import dataclass, replace
-from typing import Any, Callable, Container, Iterator, NamedTuple, Optional, Sequence, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Container, Iterator, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.admin.daemon import give_order
 from opensvc_hb.admin.nodes.request import Request
@@ -27,15 +27,29 @@ from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import StoredPlan, is_plan_running, plan_lock_name, plan_path, stored_plans
 
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate
+
+    from opensvc_hb.admin.nodes.request import Arguments
+
 STEP_ERRORS = (HbError, OSError, subprocess.TimeoutExpired)  # any other exception is a fault of ours
 
 PLAN_VERSION = 1
 _ABORT_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _LOCK_WAIT_S = 2.0  # a reader of the plans holds a lock for a moment
 
-# What a step does, usually a frozen record. It can be repeated, and may return a result for its command.
+# What a step does. It can be repeated, and may return a result for its command.
 Work = Callable[[Session], object]
 Result = TypeVar("Result")
+
+
+def as_work(
+    function: Callable[Concatenate[Session, Arguments], object],
+    *args: Arguments.args,
+    **kwargs: Arguments.kwargs,
+) -> Work:
+    """Return the work of calling a function with the session and these arguments."""
+    return lambda session: function(session, *args, **kwargs)
 
 
 @dataclass(frozen=True)

@@ -6,33 +6,30 @@ command tests the connection.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Iterable, Optional, Sequence
 
-from opensvc_hb.admin.host.firewall import ChangeFirewall, FirewallFacts, Opening, Run
-from opensvc_hb.admin.plan import Impact, Step
+from opensvc_hb.admin.host.firewall import FIREWALLS, FirewallFacts, Opening, Run, change_firewall
+from opensvc_hb.admin.plan import Impact, Step, as_work
 from opensvc_hb.admin.session import Session
 from opensvc_hb.errors import HbError
 
 
-@dataclass(frozen=True)
-class ChangePorts:
-    """The work of changing a machine's firewall."""
-
-    machine: str
-    change: ChangeFirewall
-    run_program: Optional[Run] = None  # the way to a machine that is no node
-
-    def __call__(self, session: Session) -> None:
-        try:
-            if self.run_program is None:
-                session.nodes.send(self.machine, self.change)
-            else:
-                self.change.apply(self.run_program)
-        except HbError as error:
-            verb = "open" if self.change.opened else "close"
-            ports = ports_text([*self.change.opened, *self.change.closed])
-            session.report(f"warning: {error}; on {self.machine}, {verb} {ports} yourself")
+def _change_ports(
+    session: Session,
+    machine: str,
+    firewall: str,
+    opened: tuple[Opening, ...],
+    closed: tuple[Opening, ...],
+    run_program: Optional[Run] = None,  # the way to a machine that is no node
+) -> None:
+    try:
+        if run_program is None:
+            session.nodes.send(machine, change_firewall(firewall, opened, closed))
+        else:
+            FIREWALLS[firewall](run_program).change(opened, closed)
+    except HbError as error:
+        verb = "open" if opened else "close"
+        session.report(f"warning: {error}; on {machine}, {verb} {ports_text([*opened, *closed])} yourself")
 
 
 def opening_steps(
@@ -48,8 +45,8 @@ def opening_steps(
     if not missing:
         return []
     name = firewall.name if firewall.is_active else f"{firewall.name}, which stays disabled"
-    opening = ChangePorts(machine, ChangeFirewall(firewall.name, opened=missing), run_program)
-    closing = ChangePorts(machine, ChangeFirewall(firewall.name, closed=missing), run_program)
+    opening = as_work(_change_ports, machine, firewall.name, missing, (), run_program)
+    closing = as_work(_change_ports, machine, firewall.name, (), missing, run_program)
     return [
         Step(f"on {machine}, open {ports_text(missing)} in {name}", opening, closing, impact=Impact.GRANTS)
     ]
@@ -58,7 +55,7 @@ def opening_steps(
 def closing_steps(node: str, firewall: Optional[FirewallFacts], unwanted: Sequence[Opening]) -> list[Step]:
     if firewall is None or not unwanted:
         return []
-    closing = ChangePorts(node, ChangeFirewall(firewall.name, closed=tuple(unwanted)))
+    closing = as_work(_change_ports, node, firewall.name, (), tuple(unwanted))
     return [Step(f"on {node}, close {ports_text(unwanted)} in {firewall.name}", closing, is_final=True)]
 
 

@@ -9,7 +9,7 @@ from typing import Any, Callable, Mapping
 
 from opensvc_hb import __version__, admin
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.nodes.request import REQUESTS, Request, encoded
+from opensvc_hb.admin.nodes.request import REQUESTS, Request
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client
 from opensvc_hb.admin.plan import STEP_ERRORS, failure_text
 from opensvc_hb.agent.config.names import is_service_name
@@ -38,7 +38,7 @@ def answer_message(root: Root, node: str, message: Mapping[str, Any]) -> dict[st
     if (message.get("addressee") or node) != node:
         return {"error": f"it says that it is {node}: correct its address, or its name in `nodes`"}
     try:
-        return encoded(request.answer(root, node))
+        return request.encode_reply(request.answer(root, node))
     except STEP_ERRORS as error:
         return {"error": failure_text(error)}
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.admin.cluster.requests import DescribeNode
+from opensvc_hb.admin.cluster.requests import describe_node
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.transport import parse_reply
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
@@ -170,7 +170,7 @@ READERS = {
     "the journal of another node": (lambda line, _: decode_record(line), (JournalRecord, type(None)), ()),
     "a request to the daemon": (lambda line, _: read_request(line), (dict, str), ()),
     "a node that says who it is": (of_text(read_facts), (NodeFacts, str), ()),
-    "a node that is set up": (of_text(lambda text: parse_reply("n2", DescribeNode(), text)), dict, Refused),
+    "a node that is set up": (of_text(lambda text: parse_reply("n2", describe_node(), text)), dict, Refused),
     "an installed agent": (of_text(lambda text: parse_status("svc", text)), dict, NoStatus),
     "a fence agent": (of_text(lambda text: parse_metadata("fence_x", text)), object, AgentError),
     "an etcd": (etcd, dict, (OSError, ValueError, TypeError, RecursionError)),

@@ -26,7 +26,7 @@ DETECT_LIMIT_S = 10.0
 
 
 def own_settings(root: Root) -> Settings:
-    """Return the settings of hb.conf, or the defaults if it has errors; `JudgeFiles` reports those."""
+    """Return the settings of hb.conf, or the defaults if it has errors; `find_objections` reports those."""
     try:
         return read_settings(root.hb, root.shares_machine, allows_late=True)
     except HbError:

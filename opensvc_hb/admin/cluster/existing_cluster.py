@@ -17,7 +17,7 @@ from opensvc_hb.admin.cluster.fill import fill_step, stop_step
 from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.judging import judge_files, witness_test
 from opensvc_hb.admin.cluster.requests import (
-    AdmitNode,
+    admit_node,
 )
 from opensvc_hb.admin.cluster.routes import routed_nets
 from opensvc_hb.admin.cluster.running import checked_change, plan_change
@@ -94,7 +94,7 @@ class ExistingCluster:
         steps = [*witness.steps, witness_test(changed)]
         for node, differing in changed.items():
             text = f"write {', '.join(file.name for file in differing)} on {node}, and reload them there"
-            steps.append(Step(text, On(node, AdmitNode(differing)), is_final=True))
+            steps.append(Step(text, On(node, admit_node(differing)), is_final=True))
         self._draft.next_hint = "To test the witness: hbmgr guard test"
         return steps
 
@@ -127,7 +127,7 @@ class ExistingCluster:
         steps = self._configuring_steps(source, destination, absent[destination]) if absent else []
         for node, changed in admitting.items():
             text = f"add {new} to the files of {node}, and reload them there"
-            steps.append(Step(text, On(node, AdmitNode(changed)), is_final=True))
+            steps.append(Step(text, On(node, admit_node(changed)), is_final=True))
             self._draft.next_hint = (
                 f"To let {new} run a service, add it to nodes in its file: docs/4-operate/cluster.md"
             )

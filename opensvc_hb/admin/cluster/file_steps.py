@@ -2,39 +2,34 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Sequence, Union, cast
+from typing import Sequence, cast
 
 from opensvc_hb.admin.cluster.files import (
     File,
 )
 from opensvc_hb.admin.cluster.requests import (
     SetupFacts,
-    TakeFilesBack,
-    WriteFiles,
+    take_files_back,
+    write_cluster_files,
 )
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 
 
-@dataclass(frozen=True)
-class ChangeFiles:
-    """The work of writing the cluster's files on a node, or of taking them back; the result lists them."""
-
-    node: str
-    request: Union[WriteFiles, TakeFilesBack]
-
-    def __call__(self, session: Session) -> None:
-        written = cast(dict[str, Sequence[str]], session.operator.result.setdefault("written", {}))
-        if isinstance(self.request, WriteFiles):
-            written[self.node] = list(session.nodes.send(self.node, self.request).written)
-        else:
-            session.nodes.send(self.node, self.request)
-            written.pop(self.node, None)
+def _written(session: Session) -> dict[str, Sequence[str]]:
+    """Return the names of the files that the command's result lists, by node."""
+    return cast(dict[str, Sequence[str]], session.operator.result.setdefault("written", {}))
 
 
 def write_step(facts: SetupFacts, files: Sequence[File]) -> Step:
     before = tuple(facts.file(file.name) for file in files if file.name in facts.files)
-    write = ChangeFiles(facts.node, WriteFiles(tuple(files), before))
-    take_back = ChangeFiles(facts.node, TakeFilesBack(tuple(files), before))
+
+    def write(session: Session) -> None:
+        names = session.nodes.send(facts.node, write_cluster_files(tuple(files), before))
+        _written(session)[facts.node] = list(names)
+
+    def take_back(session: Session) -> None:
+        session.nodes.send(facts.node, take_files_back(tuple(files), before))
+        _written(session).pop(facts.node, None)
+
     return Step(f"write {', '.join(file.name for file in files)} on {facts.node}", write, take_back)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Mapping, Sequence
 
 from opensvc_hb.admin.cluster.files import File
-from opensvc_hb.admin.cluster.requests import JudgeFiles
+from opensvc_hb.admin.cluster.requests import find_objections
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.plan import Step, as_work
 from opensvc_hb.admin.session import Session
 
 FilesByNode = Mapping[str, Sequence[File]]  # the files to write, by node
@@ -21,7 +20,7 @@ def judge_files(
     errors = []
     warnings = []
     for node, planned in files.items():
-        reply = session.nodes.send(node, JudgeFiles(tuple(planned), queries_etcd))
+        reply = session.nodes.send(node, find_objections(tuple(planned), queries_etcd))
         errors += [f"{node}: {error}" for error in reply.errors]
         warnings += [f"warning: {node}: {warning}" for warning in reply.warnings]
     if errors:
@@ -29,17 +28,12 @@ def judge_files(
     return warnings
 
 
-@dataclass(frozen=True)
-class TryWitness:
-    """The work of having each node log in to the witness, before any node relies on it."""
-
-    files: FilesByNode
-
-    def __call__(self, session: Session) -> None:
-        remedy = "if a firewall is in between, let each node reach that TCP port"
-        for warning in judge_files(session, self.files, last_line=remedy):
-            session.report(warning)
+def _try_witness(session: Session, files: FilesByNode) -> None:
+    """Have each node log in to the witness, before any node relies on it."""
+    remedy = "if a firewall is in between, let each node reach that TCP port"
+    for warning in judge_files(session, files, last_line=remedy):
+        session.report(warning)
 
 
 def witness_test(files: FilesByNode) -> Step:
-    return Step(f"test the witness from {' and '.join(sorted(files))}", TryWitness(files))
+    return Step(f"test the witness from {' and '.join(sorted(files))}", as_work(_try_witness, files))

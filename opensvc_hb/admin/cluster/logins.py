@@ -21,12 +21,13 @@ from pathlib import Path
 from typing import Mapping, Optional
 
 from opensvc_hb.admin.cluster.files import links_in, shared_nets
-from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts, SetupRequest
+from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupFacts
 from opensvc_hb.admin.cluster.routes import route_sources
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.network import ssh_sockets
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok
 from opensvc_hb.admin.nodes.login import Login, as_user, sudo_caller
+from opensvc_hb.admin.nodes.request import setup_request
 from opensvc_hb.admin.plan import Impact, On, Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
@@ -55,7 +56,7 @@ _REPLACE_KEYS = f'cd; umask 077; f=$(realpath {KEYS_FILE}); cat >"$f.new"; sync 
 
 @dataclass(frozen=True)
 class LoginFacts:
-    """The reply to `DescribeLogins`."""
+    """The reply to `describe_logins`."""
 
     user: str  # the user as whom the other nodes are to log in here
     home: str
@@ -67,236 +68,178 @@ class LoginFacts:
     bound_addresses: tuple[str, ...] = ()  # the addresses that the settings of sshd name
 
 
-@dataclass(frozen=True)
-class DescribeLogins(SetupRequest[LoginFacts]):
+@setup_request("login facts")
+def describe_logins(
+    root: Root,
+    node: str,
+    user: str,  # the operator's user
+    peers: tuple[str, ...],
+) -> LoginFacts:
     """Tell how other nodes could log in to a node, and try that node's own logins."""
-
-    verb = "login facts"
-
-    user: str  # the operator's user
-    peers: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> LoginFacts:
-        for program, package in (("sudo", "sudo"), ("sshd", "openssh-server"), ("ssh", "openssh-client")):
-            if shutil.which(program, path=SYSTEM_PATH) is None:
-                raise StepFailed(f"the nodes' logins need {program}: {install_command(package)}")
-        accounts = filter(None, map(_account_with_free_sudo, (OWN_USER, self.user)))
-        account = next(accounts, None)
-        host_keys = [_public_key(path) for path in sorted(HOST_KEYS.glob("ssh_host_*_key.pub"))]
-        sockets = ssh_sockets()
-        return LoginFacts(
-            user=OWN_USER if account is None else account.pw_name,
-            home=OWN_HOME if account is None else account.pw_dir,
-            is_user_ready=account is not None,
-            ports=tuple(dict.fromkeys(port for _, port in sockets)) or (22,),
-            bound_addresses=tuple(address for address, _ in sockets),
-            host_keys=tuple(filter(None, host_keys)),
-            has_key=bool(_public_key(_key_path(root).with_suffix(".pub"))),
-            reached=tuple(peer for peer in self.peers if _login_problem(root, peer) is None),
-        )
+    for program, package in (("sudo", "sudo"), ("sshd", "openssh-server"), ("ssh", "openssh-client")):
+        if shutil.which(program, path=SYSTEM_PATH) is None:
+            raise StepFailed(f"the nodes' logins need {program}: {install_command(package)}")
+    accounts = filter(None, map(_account_with_free_sudo, (OWN_USER, user)))
+    account = next(accounts, None)
+    host_keys = [_public_key(path) for path in sorted(HOST_KEYS.glob("ssh_host_*_key.pub"))]
+    sockets = ssh_sockets()
+    return LoginFacts(
+        user=OWN_USER if account is None else account.pw_name,
+        home=OWN_HOME if account is None else account.pw_dir,
+        is_user_ready=account is not None,
+        ports=tuple(dict.fromkeys(port for _, port in sockets)) or (22,),
+        bound_addresses=tuple(address for address, _ in sockets),
+        host_keys=tuple(filter(None, host_keys)),
+        has_key=bool(_public_key(_key_path(root).with_suffix(".pub"))),
+        reached=tuple(peer for peer in peers if _login_problem(root, peer) is None),
+    )
 
 
-@dataclass(frozen=True)
-class LoginResult:
-    """The reply to `TryLogin`."""
-
-    remedy: Optional[str] = None  # None if the login works
-
-
-@dataclass(frozen=True)
-class TryLogin(SetupRequest[LoginResult]):
+@setup_request("login try", reply_key="remedy")
+def try_login(root: Root, node: str, peer: str) -> Optional[str]:
     """Have a node log in to another one, as its copies and commands will."""
-
-    verb = "login try"
-
-    peer: str
-
-    def answer(self, root: Root, node: str) -> LoginResult:
-        if not NODE_PATTERN.fullmatch(self.peer):
-            raise StepFailed(f"{self.peer!r} is no node's name")
-        return LoginResult(Login(self.peer).needed_remedy())
+    if not NODE_PATTERN.fullmatch(peer):
+        raise StepFailed(f"{peer!r} is no node's name")
+    return Login(peer).needed_remedy()
 
 
 @dataclass(frozen=True)
 class SshServer:
-    """The reply to `FindSshServer`."""
+    """The reply to `find_ssh_server`."""
 
     address: Optional[str] = None
     port: int = 0
 
 
-@dataclass(frozen=True)
-class FindSshServer(SetupRequest[SshServer]):
+@setup_request("login server")
+def find_ssh_server(root: Root, node: str, addresses: tuple[str, ...], ports: tuple[int, ...]) -> SshServer:
     """Return the first of another node's addresses and ports at which an sshd greets this node."""
-
-    verb = "login server"
-
-    addresses: tuple[str, ...]
-    ports: tuple[int, ...]
-
-    def answer(self, root: Root, node: str) -> SshServer:
-        for address, port in product(self.addresses, self.ports):
-            with (
-                contextlib.suppress(OSError),
-                socket.create_connection((address, port), _CONNECT_LIMIT_S) as tcp,
-            ):
-                tcp.settimeout(QUERY_LIMIT_S)
-                if tcp.recv(256).startswith(b"SSH-"):
-                    return SshServer(address, port)
-        return SshServer()
+    for address, port in product(addresses, ports):
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((address, port), _CONNECT_LIMIT_S) as tcp,
+        ):
+            tcp.settimeout(QUERY_LIMIT_S)
+            if tcp.recv(256).startswith(b"SSH-"):
+                return SshServer(address, port)
+    return SshServer()
 
 
-@dataclass(frozen=True)
-class PublicKey:
-    """The reply to `MakeKey`."""
-
-    text: str
-
-
-@dataclass(frozen=True)
-class MakeKey(SetupRequest[PublicKey]):
+@setup_request("login key", reply_key="text")
+def make_key(root: Root, node: str) -> str:
     """Make a node's key, unless it has one."""
-
-    verb = "login key"
-
-    def answer(self, root: Root, node: str) -> PublicKey:
-        path = _key_path(root)
-        if not _public_key(path.with_suffix(".pub")):
-            RemoveKey().answer(root, node)
-            path.parent.mkdir(0o755, parents=True, exist_ok=True)
-            run_ok("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", _comment(node), "-f", str(path))
-            run_ok("sync", str(path), f"{path}.pub", str(path.parent))
-        return PublicKey(_public_key(path.with_suffix(".pub")))
-
-
-@dataclass(frozen=True)
-class RemoveKey(SetupRequest[None]):
-    """Undo `MakeKey`."""
-
-    verb = "login remove key"
-
-    def answer(self, root: Root, node: str) -> None:
-        remove_file(_key_path(root).with_suffix(".pub"))
-        remove_file(_key_path(root))
-
-
-@dataclass(frozen=True)
-class SetOwnUser(SetupRequest[None]):
-    """Create or remove the user of the logins, with its rule for sudo."""
-
-    verb = "login user"
-
-    is_wanted: bool
-
-    def answer(self, root: Root, node: str) -> None:
-        exists = account_of(OWN_USER) is not None
-        if not self.is_wanted:
-            remove_file(SUDO_FILE)
-            if exists:
-                run_ok("userdel", "--force", "--remove", OWN_USER)
-            return
-        if not exists:  # no password fits `*`; sshd may refuse an account with the usual `!`
-            home = ("--create-home", "--home-dir", OWN_HOME)
-            run_ok("useradd", "--system", *home, "--shell", "/bin/sh", "--password", "*", OWN_USER)
-        replace_file(SUDO_FILE, f"{SUDO_RULE}\n".encode(), 0o440)
-
-
-@dataclass(frozen=True)
-class AcceptKey(SetupRequest[None]):
-    """Replace another node's line in a user's authorized_keys."""
-
-    verb = "login accept"
-
-    user: str
-    peer: str
-    line: Optional[str] = None  # None removes the line
-
-    def answer(self, root: Root, node: str) -> None:
-        old_text = self._run_as_user(_READ_KEYS, "")
-        old_lines = old_text.splitlines(keepends=True)
-        text = "".join(line for line in old_lines if line.split()[-1:] != [_comment(self.peer)])
-        if self.line is not None:
-            self._record_user(root, has_line=True)
-            text += "\n" if text and not text.endswith("\n") else ""
-            text += f"{self.line}\n"
-        if not text.startswith(old_text):
-            self._run_as_user(_REPLACE_KEYS, text)
-        elif text != old_text:
-            self._run_as_user(_APPEND_KEYS, text.removeprefix(old_text))
-        if self.line is None:
-            self._record_user(root, has_line=False)
-
-    def _record_user(self, root: Root, has_line: bool) -> None:
-        """The line must be found again at its removal, and a directory service may not list its users."""
-        path = accounts_file(root, self.peer)
-        users = [user for user in text_of(path).splitlines() if user != self.user]
-        if has_line:
-            users.append(self.user)
-        if not users:
-            remove_file(path)
-            return
+    path = _key_path(root)
+    if not _public_key(path.with_suffix(".pub")):
+        remove_key().answer(root, node)
         path.parent.mkdir(0o755, parents=True, exist_ok=True)
-        replace_file(path, "".join(f"{user}\n" for user in users).encode(), 0o644)
-
-    def _run_as_user(self, script: str, input_text: str) -> str:
-        account = account_of(self.user)
-        if account is None:
-            raise StepFailed(f"there is no user {self.user}")
-        result = as_user(account, Program(["sh", "-ec", script], input_text=input_text)).run(QUERY_LIMIT_S)
-        if result.status != 0:
-            reason = remote.reason_of(result.stderr, status=result.status)
-            raise StepFailed(f"{account.pw_dir}/{KEYS_FILE}: {reason}")
-        return result.stdout
+        run_ok("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", _comment(node), "-f", str(path))
+        run_ok("sync", str(path), f"{path}.pub", str(path.parent))
+    return _public_key(path.with_suffix(".pub"))
 
 
-@dataclass(frozen=True)
-class RememberLogin(SetupRequest[None]):
+@setup_request("login remove key")
+def remove_key(root: Root, node: str) -> None:
+    """Undo `make_key`."""
+    remove_file(_key_path(root).with_suffix(".pub"))
+    remove_file(_key_path(root))
+
+
+@setup_request("login user")
+def set_own_user(root: Root, node: str, is_wanted: bool) -> None:
+    """Create or remove the user of the logins, with its rule for sudo."""
+    exists = account_of(OWN_USER) is not None
+    if not is_wanted:
+        remove_file(SUDO_FILE)
+        if exists:
+            run_ok("userdel", "--force", "--remove", OWN_USER)
+        return
+    if not exists:  # no password fits `*`; sshd may refuse an account with the usual `!`
+        home = ("--create-home", "--home-dir", OWN_HOME)
+        run_ok("useradd", "--system", *home, "--shell", "/bin/sh", "--password", "*", OWN_USER)
+    replace_file(SUDO_FILE, f"{SUDO_RULE}\n".encode(), 0o440)
+
+
+@setup_request("login accept")
+def accept_key(
+    root: Root,
+    node: str,
+    user: str,
+    peer: str,
+    line: Optional[str] = None,  # None removes the line
+) -> None:
+    """Replace another node's line in a user's authorized_keys."""
+    old_text = _run_as_user(user, _READ_KEYS, "")
+    old_lines = old_text.splitlines(keepends=True)
+    text = "".join(each for each in old_lines if each.split()[-1:] != [_comment(peer)])
+    if line is not None:
+        _record_user(user, peer, root, has_line=True)
+        text += "\n" if text and not text.endswith("\n") else ""
+        text += f"{line}\n"
+    if not text.startswith(old_text):
+        _run_as_user(user, _REPLACE_KEYS, text)
+    elif text != old_text:
+        _run_as_user(user, _APPEND_KEYS, text.removeprefix(old_text))
+    if line is None:
+        _record_user(user, peer, root, has_line=False)
+
+
+def _record_user(user: str, peer: str, root: Root, has_line: bool) -> None:
+    """The line must be found again at its removal, and a directory service may not list its users."""
+    path = accounts_file(root, peer)
+    users = [each for each in text_of(path).splitlines() if each != user]
+    if has_line:
+        users.append(user)
+    if not users:
+        remove_file(path)
+        return
+    path.parent.mkdir(0o755, parents=True, exist_ok=True)
+    replace_file(path, "".join(f"{each}\n" for each in users).encode(), 0o644)
+
+
+def _run_as_user(user: str, script: str, input_text: str) -> str:
+    account = account_of(user)
+    if account is None:
+        raise StepFailed(f"there is no user {user}")
+    result = as_user(account, Program(["sh", "-ec", script], input_text=input_text)).run(QUERY_LIMIT_S)
+    if result.status != 0:
+        reason = remote.reason_of(result.stderr, status=result.status)
+        raise StepFailed(f"{account.pw_dir}/{KEYS_FILE}: {reason}")
+    return result.stdout
+
+
+@setup_request("login remember")
+def remember_login(
+    root: Root, node: str, peer: str, user: str, server: SshServer, host_keys: tuple[str, ...]
+) -> None:
     """Write how a node logs in to another one, and try that."""
-
-    verb = "login remember"
-
-    peer: str
-    user: str
-    server: SshServer
-    host_keys: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        settings_file, keys_file = _login_files(root, self.peer)
-        settings = {
-            "HostName": self.server.address,
-            "Port": self.server.port,
-            "User": self.user,
-            "IdentityFile": _key_path(root),
-            "IdentitiesOnly": "yes",
-            "HostKeyAlias": self.peer,
-            "UserKnownHostsFile": keys_file,
-            "StrictHostKeyChecking": "yes",
-            "UpdateHostKeys": "no",
-            "LogLevel": "ERROR",
-        }
-        lines = [f"# How this node reaches {self.peer}; each command there runs by sudo. See ssh_config(5)."]
-        lines += [f"{name} {value}" for name, value in settings.items()]
-        replace_file(keys_file, "".join(f"{self.peer} {key}\n" for key in self.host_keys).encode(), 0o644)
-        replace_file(settings_file, "\n".join([*lines, ""]).encode(), 0o644)
-        problem = _login_problem(root, self.peer)
-        if problem is not None:
-            remedy = (
-                f"the log of sshd on {self.peer} has the reason, such as an AllowUsers without {self.user}"
-            )
-            raise StepFailed(f"the login as {self.user} fails ({problem}): {remedy}")
+    settings_file, keys_file = _login_files(root, peer)
+    settings = {
+        "HostName": server.address,
+        "Port": server.port,
+        "User": user,
+        "IdentityFile": _key_path(root),
+        "IdentitiesOnly": "yes",
+        "HostKeyAlias": peer,
+        "UserKnownHostsFile": keys_file,
+        "StrictHostKeyChecking": "yes",
+        "UpdateHostKeys": "no",
+        "LogLevel": "ERROR",
+    }
+    lines = [f"# How this node reaches {peer}; each command there runs by sudo. See ssh_config(5)."]
+    lines += [f"{name} {value}" for name, value in settings.items()]
+    replace_file(keys_file, "".join(f"{peer} {key}\n" for key in host_keys).encode(), 0o644)
+    replace_file(settings_file, "\n".join([*lines, ""]).encode(), 0o644)
+    problem = _login_problem(root, peer)
+    if problem is not None:
+        remedy = f"the log of sshd on {peer} has the reason, such as an AllowUsers without {user}"
+        raise StepFailed(f"the login as {user} fails ({problem}): {remedy}")
 
 
-@dataclass(frozen=True)
-class ForgetLogin(SetupRequest[None]):
-    """Undo `RememberLogin`."""
-
-    verb = "login forget"
-
-    peer: str
-
-    def answer(self, root: Root, node: str) -> None:
-        for path in _login_files(root, self.peer):
-            remove_file(path)
+@setup_request("login forget")
+def forget_login(root: Root, node: str, peer: str) -> None:
+    """Undo `remember_login`."""
+    for path in _login_files(root, peer):
+        remove_file(path)
 
 
 @dataclass(frozen=True)
@@ -312,10 +255,10 @@ class Authorize:
         return f"{self.options} {key} {_comment(self.peer)}"
 
     def __call__(self, session: Session) -> None:
-        key = session.nodes.send(self.peer, MakeKey()).text
+        key = session.nodes.send(self.peer, make_key())
         if not _PUBLIC_KEY.fullmatch(key):
             raise StepFailed(f"{self.peer} has sent no public key")
-        session.nodes.send(self.node, AcceptKey(self.user, self.peer, self.line(key)))
+        session.nodes.send(self.node, accept_key(self.user, self.peer, self.line(key)))
 
 
 def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], monitor: str) -> list[Step]:
@@ -325,7 +268,7 @@ def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], mo
     for node in nodes:
         own_user = caller.pw_name if caller is not None and node == session.node else user
         peers = tuple(peer for peer in nodes if peer != node)
-        facts[node] = session.nodes.send(node, DescribeLogins(own_user, peers))
+        facts[node] = session.nodes.send(node, describe_logins(own_user, peers))
     pairs = [
         (client, server) for client, server in permutations(nodes, 2) if server not in facts[client].reached
     ]
@@ -333,11 +276,11 @@ def login_steps(session: Session, user: str, nodes: Mapping[str, SetupFacts], mo
     for node in nodes:
         if not facts[node].has_key:
             text = f"on {node}, make the ssh key {_key_path(session.root)}, for unattended copies"
-            steps.append(Step(text, On(node, MakeKey()), On(node, RemoveKey())))
+            steps.append(Step(text, On(node, make_key()), On(node, remove_key())))
         if not facts[node].is_user_ready and any(server == node for _, server in pairs):
             text = f"on {node}, create the user {OWN_USER}, and write into {SUDO_FILE}: {SUDO_RULE}"
             steps.append(
-                Step(text, On(node, SetOwnUser(True)), On(node, SetOwnUser(False)), impact=Impact.GRANTS)
+                Step(text, On(node, set_own_user(True)), On(node, set_own_user(False)), impact=Impact.GRANTS)
             )
     for client, server in pairs:
         found = _find_server(session, nodes[client], nodes[server], facts[server], monitor)
@@ -354,7 +297,8 @@ def _find_server(
     addresses = [entry.address for entry in server.addresses if entry.address in listening]
     addresses += [network.there.address for network in shared_nets(client.addresses, server.addresses)]
     addresses += [entry.address for entry in server.addresses if entry.address in facts.bound_addresses]
-    request = FindSshServer(tuple(dict.fromkeys(addresses)), facts.ports)
+    addresses = list(dict.fromkeys(addresses))
+    request = find_ssh_server(tuple(addresses), facts.ports)
     found = session.nodes.send(client.node, request)
     is_limited = server.firewall is not None and bool(set(server.firewall.limited_ports) & set(facts.ports))
     if found.address is None and is_limited:  # an earlier command may have used the connections up
@@ -363,7 +307,7 @@ def _find_server(
             time.sleep(_LIMIT_PERIOD_S)
         found = session.nodes.send(client.node, request)
     if found.address is None:
-        place = f"{' or '.join(request.addresses) or 'any address'}, TCP port {facts.ports[0]}"
+        place = f"{' or '.join(addresses) or 'any address'}, TCP port {facts.ports[0]}"
         remedy = "copies go in both directions, so start its sshd, or open that port"
         raise Refused(f"{client.node} reaches no sshd of {server.node} at {place}: {remedy}")
     return found
@@ -382,12 +326,12 @@ def _pair_steps(
     authorize = Authorize(server, facts.user, node, f'restrict,from="{sources}"')
     addition = f"add to {facts.home}/{KEYS_FILE}: {authorize.line(f'KEY-OF-{node}')}"
     accept_text = f"on {server}, let root of {node} run any command as root, by sudo; {addition}"
-    remember = RememberLogin(server, facts.user, found, facts.host_keys)
+    remember = remember_login(server, facts.user, found, facts.host_keys)
     login = f"{facts.user}@{found.address} with sudo"
     remember_text = f"on {node}, remember the login {login} in {_login_files(root, server)[0]}, and try it"
     return [
-        Step(accept_text, authorize, On(server, AcceptKey(facts.user, node)), impact=Impact.GRANTS),
-        Step(remember_text, On(node, remember), On(node, ForgetLogin(server))),
+        Step(accept_text, authorize, On(server, accept_key(facts.user, node)), impact=Impact.GRANTS),
+        Step(remember_text, On(node, remember), On(node, forget_login(server))),
     ]
 
 

@@ -16,7 +16,7 @@ from typing import Optional
 from opensvc_hb.admin.cluster.files import SECRET_MODE
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.programs import run_ok
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import cluster_nodes
@@ -38,7 +38,7 @@ def set_url(session: Session, url: str) -> None:
     if not is_url(url):
         examples = f"{EXAMPLE} or {_MAIL_EXAMPLE}"
         raise WrongInvocation(f"notify set: give a URL without spaces for each target, such as {examples}")
-    facts = session.nodes.send_to_all(DescribeMessages(url))
+    facts = session.nodes.send_to_all(describe_messages(url))
     steps = []
     for node, found in facts.items():
         if found.has_apprise:
@@ -53,8 +53,8 @@ def set_url(session: Session, url: str) -> None:
         session.report("All nodes have this URL already. To send a test: hbmgr notify test")
         return
     question = "Do this?" if steps else None
-    steps += [Step(f"send a test from {node}", On(node, SendTest(url))) for node in facts]
-    steps += [Step(f"store the URL on {node}", On(node, StoreUrl(url)), is_final=True) for node in lacking]
+    steps += [Step(f"send a test from {node}", On(node, send_test(url))) for node in facts]
+    steps += [Step(f"store the URL on {node}", On(node, store_url(url)), is_final=True) for node in lacking]
     if approve(session, steps, question):
         run_plan(session, Plan(["notify", "set"], [_SUBJECT], steps))
         session.report(
@@ -64,8 +64,8 @@ def set_url(session: Session, url: str) -> None:
 
 
 def _install(node: str, url: str, session: Session) -> None:
-    session.nodes.send(node, InstallApprise())
-    _warn_of_version(session, node, url, session.nodes.send(node, DescribeMessages(url)))
+    session.nodes.send(node, install_apprise())
+    _warn_of_version(session, node, url, session.nodes.send(node, describe_messages(url)))
 
 
 def _warn_of_version(session: Session, node: str, url: str, found: MessageFacts) -> None:
@@ -76,9 +76,9 @@ def _warn_of_version(session: Session, node: str, url: str, found: MessageFacts)
 
 
 def remove_url(session: Session) -> None:
-    facts = session.nodes.send_to_all(DescribeMessages())
+    facts = session.nodes.send_to_all(describe_messages())
     nodes = [node for node, found in facts.items() if not found.is_equal]
-    steps = [Step(f"remove the URL on {node}", On(node, StoreUrl()), is_final=True) for node in nodes]
+    steps = [Step(f"remove the URL on {node}", On(node, store_url()), is_final=True) for node in nodes]
     if not steps:
         mark_finished(session, "notify", _SUBJECT)
         session.report("No node has a URL: nothing to do")
@@ -89,7 +89,7 @@ def remove_url(session: Session) -> None:
 
 @dataclass(frozen=True)
 class MessageFacts:
-    """The reply to `DescribeMessages`."""
+    """The reply to `describe_messages`."""
 
     is_equal: bool
     has_apprise: bool
@@ -98,71 +98,49 @@ class MessageFacts:
     apprise_version: tuple[int, ...] = ()  # () unless it matters for the URL
 
 
-@dataclass(frozen=True)
-class DescribeMessages(Request[MessageFacts]):
+@request("notify look")
+def describe_messages(root: Root, node: str, url: Optional[str] = None) -> MessageFacts:
     """Tell whether a node has this URL, and could send to it."""
-
-    verb = "notify look"
-
-    url: Optional[str] = None
-
-    def answer(self, root: Root, node: str) -> MessageFacts:
-        is_equal = False
-        with contextlib.suppress(HbError):  # a damaged file is replaced
-            is_equal = read_url(root) == self.url
-        can_install = not root.shares_machine and shutil.which("apt-get") is not None
-        has_apprise = apprise.is_installed(os.environ)
-        needs_version = any(map(apprise.is_teams, targets_of(self.url or "")))
-        version = apprise.installed_version(os.environ) if needs_version else ()
-        return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM), version)
+    is_equal = False
+    with contextlib.suppress(HbError):  # a damaged file is replaced
+        is_equal = read_url(root) == url
+    can_install = not root.shares_machine and shutil.which("apt-get") is not None
+    has_apprise = apprise.is_installed(os.environ)
+    needs_version = any(map(apprise.is_teams, targets_of(url or "")))
+    version = apprise.installed_version(os.environ) if needs_version else ()
+    return MessageFacts(is_equal, has_apprise, can_install, install_command(apprise.PROGRAM), version)
 
 
-@dataclass(frozen=True)
-class InstallApprise(Request[None]):
+@request("notify install")
+def install_apprise(root: Root, node: str) -> None:
     """Install Debian's package."""
-
-    verb = "notify install"
-
-    def answer(self, root: Root, node: str) -> None:
-        install = (*_APT, "install", "--no-install-recommends", "--no-remove", apprise.PROGRAM)
-        try:
-            run_ok(*install)
-        except StepFailed:  # a new server has no lists of packages, or old ones
-            run_ok(*_APT, "update")
-            run_ok(*install)
+    install = (*_APT, "install", "--no-install-recommends", "--no-remove", apprise.PROGRAM)
+    try:
+        run_ok(*install)
+    except StepFailed:  # a new server has no lists of packages, or old ones
+        run_ok(*_APT, "update")
+        run_ok(*install)
 
 
-@dataclass(frozen=True)
-class SendTest(Request[None]):
+@request("notify test")
+def send_test(root: Root, node: str, url: str) -> None:
     """Send a message that says what it is."""
-
-    verb = "notify test"
-
-    url: str
-
-    def answer(self, root: Root, node: str) -> None:
-        title = f"{cluster_label({node, *cluster_nodes(root)})} TEST from {node}"
-        body = f"{node} can send the cluster's alarms to you. You need not act."
-        problems = []
-        for url in targets_of(self.url):
-            outcome = apprise.send(url, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
-            if outcome.failure:
-                extent = "has not reached all recipients" if outcome.is_sent else "was not sent"
-                problems.append(f"the test {extent}: {outcome.failure}. {apprise.remedy_for(url)}")
-        if problems:
-            raise StepFailed(f"{'; '.join(problems)}; see docs/4-operate/monitoring.md")
+    title = f"{cluster_label({node, *cluster_nodes(root)})} TEST from {node}"
+    body = f"{node} can send the cluster's alarms to you. You need not act."
+    problems = []
+    for target in targets_of(url):
+        outcome = apprise.send(target, apprise.Message(title, body, apprise.Tone.INFO), os.environ)
+        if outcome.failure:
+            extent = "has not reached all recipients" if outcome.is_sent else "was not sent"
+            problems.append(f"the test {extent}: {outcome.failure}. {apprise.remedy_for(target)}")
+    if problems:
+        raise StepFailed(f"{'; '.join(problems)}; see docs/4-operate/monitoring.md")
 
 
-@dataclass(frozen=True)
-class StoreUrl(Request[None]):
+@request("notify store")
+def store_url(root: Root, node: str, url: Optional[str] = None) -> None:
     """Write the URL's file, or remove it. The daemon notices that by itself."""
-
-    verb = "notify store"
-
-    url: Optional[str] = None
-
-    def answer(self, root: Root, node: str) -> None:
-        if self.url is None:
-            remove_file(url_path(root))
-        else:
-            replace_file(url_path(root), f"{self.url}\n".encode(), SECRET_MODE)
+    if url is None:
+        remove_file(url_path(root))
+    else:
+        replace_file(url_path(root), f"{url}\n".encode(), SECRET_MODE)

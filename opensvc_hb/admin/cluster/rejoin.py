@@ -6,13 +6,18 @@ then do its rules permit a start. With `--keep` it gets nothing, because its bac
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Mapping, Sequence
 
 from opensvc_hb.admin.cluster.fill import fill_node
 from opensvc_hb.admin.cluster.link_wait import await_links
-from opensvc_hb.admin.cluster.requests import DescribeNode, SetupFacts
-from opensvc_hb.admin.cluster.restored import FreezeRemoved, ReadRunTimes, Rejoin, RenewFiles, RunTimes
+from opensvc_hb.admin.cluster.requests import SetupFacts, describe_node
+from opensvc_hb.admin.cluster.restored import (
+    RunTimes,
+    declare_current,
+    freeze_removed,
+    read_run_times,
+    renew_files,
+)
 from opensvc_hb.admin.cluster.service_files import missing_service_steps
 from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES
 from opensvc_hb.admin.errors import Refused
@@ -23,12 +28,13 @@ from opensvc_hb.admin.plan import (
     Step,
     approve,
     as_final,
+    as_work,
     mark_finished,
     run_plan,
     show_steps,
 )
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.requests import ListPlacements
+from opensvc_hb.admin.sync.requests import list_placements
 from opensvc_hb.core.model.run_time import RunTime
 from opensvc_hb.errors import HbError, WrongInvocation
 
@@ -40,11 +46,11 @@ def rejoin(session: Session, node: str, keeps_backup: bool) -> None:
 
 
 def _keep_backup(session: Session, node: str) -> None:
-    if not _is_restored(node, {node: session.nodes.send(node, ReadRunTimes())}):
+    if not _is_restored(node, {node: session.nodes.send(node, read_run_times())}):
         session.report(f"{node} does not count as restored: nothing was changed")
         return
     text = f"let the restored files and data of {node} count; a service that starts there has no later writes"
-    step = Step(text, On(node, Rejoin()), impact=Impact.ERASES)
+    step = Step(text, On(node, declare_current()), impact=Impact.ERASES)
     show_steps(session, [step])
     operator = session.operator
     if session.is_dry_run or (operator.is_interactive and not operator.confirm("Do this?", default=False)):
@@ -77,7 +83,7 @@ def _run_times(session: Session, node: str) -> dict[str, RunTimes]:
     answers = {}
     for name in session.nodes.names:
         try:
-            answers[name] = session.nodes.send(name, ReadRunTimes())
+            answers[name] = session.nodes.send(name, read_run_times())
         except Refused as error:
             if name == node:
                 raise
@@ -98,9 +104,9 @@ class _Rejoining:
         self._session = session.on_nodes([node, *sources])
         self._node = node
         self._sources = sources
-        self._placements = {name: session.nodes.send(name, ListPlacements()) for name in (node, *sources)}
-        self._model = session.nodes.send(sources[0], DescribeNode())
-        self._facts = session.nodes.send(node, DescribeNode())
+        self._placements = {name: session.nodes.send(name, list_placements()) for name in (node, *sources)}
+        self._model = session.nodes.send(sources[0], describe_node())
+        self._facts = session.nodes.send(node, describe_node())
 
     def steps(self, is_restored: bool) -> list[Step]:
         """Return no steps if nothing shows that the node is behind the cluster."""
@@ -111,12 +117,12 @@ class _Rejoining:
         steps += missing_service_steps(self._session, self._node, self._model.members).values()
         for service in self._removed_services():
             text = f"freeze {service} on {self._node}: the other nodes no longer have it"
-            steps.append(Step(text, On(self._node, FreezeRemoved(service))))
+            steps.append(Step(text, On(self._node, freeze_removed(service))))
         if services:
             names = ", ".join(services)
             text = f"give {self._node} the files and copied data of {names}; it keeps its old ones"
-            steps.append(Step(text, _Fill(self._node, services)))
-        return [*steps, Step(f"let {self._node} start services again", On(self._node, Rejoin()))]
+            steps.append(Step(text, as_work(_fill, self._node, services)))
+        return [*steps, Step(f"let {self._node} start services again", On(self._node, declare_current()))]
 
     def _has_old_shared_files(self) -> bool:
         """Tell whether the node has another key or other links than a node that runs services.
@@ -163,8 +169,8 @@ class _Rejoining:
         names = ", ".join(file.name for file in files)
         text = f"give {self._node} the files {names} of {self._model.node}; it keeps its old ones"
         return [
-            Step(text, On(self._node, RenewFiles(files, before))),
-            Step(f"wait until {self._node} is heard", _AwaitLinks(self._model, self._facts)),
+            Step(text, On(self._node, renew_files(files, before))),
+            Step(f"wait until {self._node} is heard", as_work(_await_links, self._model, self._facts)),
         ]
 
     def _removed_services(self) -> list[str]:
@@ -176,26 +182,18 @@ class _Rejoining:
         ]
 
 
-@dataclass(frozen=True)
-class _AwaitLinks:
-    """The work of waiting for a node that has got a new key. It then learns that it was restored."""
-
-    source: SetupFacts
-    node: SetupFacts
-
-    def __call__(self, session: Session) -> None:
-        is_typed_there = session.node == self.node.node
-        await_links(session, *((self.node, self.source) if is_typed_there else (self.source, self.node)))
+def _await_links(session: Session, source: SetupFacts, node: SetupFacts) -> None:
+    """Wait for a node that has got a new key. It then learns that it was restored."""
+    is_typed_there = session.node == node.node
+    await_links(session, *((node, source) if is_typed_there else (source, node)))
 
 
-@dataclass(frozen=True)
-class _Fill:
-    """The work of sending the services' files and data. If a part is left, the node does not rejoin."""
-
-    node: str
-    sources: Mapping[str, str]  # by service
-
-    def __call__(self, session: Session) -> None:
-        left = fill_node(session, self.node, self.sources, has_daemon=True)
-        if left:
-            raise HbError("\n  ".join(["this is left to do:", *left]))
+def _fill(
+    session: Session,
+    node: str,
+    sources: Mapping[str, str],  # by service
+) -> None:
+    """Send the services' files and data. If a part is left, the node does not rejoin."""
+    left = fill_node(session, node, sources, has_daemon=True)
+    if left:
+        raise HbError("\n  ".join(["this is left to do:", *left]))

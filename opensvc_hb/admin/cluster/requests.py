@@ -28,7 +28,7 @@ from opensvc_hb.admin.host.disks import disk_content, probe_disk
 from opensvc_hb.admin.host.firewall import FirewallFacts, own_firewall
 from opensvc_hb.admin.host.network import Address, addresses_here, ssh_sockets
 from opensvc_hb.admin.host.programs import own_program
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, setup_request
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support import remote
 from opensvc_hb.client import DaemonDown, is_locked
@@ -36,6 +36,7 @@ from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.links.cluster_files import valid_links
 from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
@@ -50,16 +51,9 @@ DAEMON_UNIT = "opensvc-hb.service"
 NODE_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
-class SetupRequest(Request[Reply]):
-    """A request of `hbmgr setup`."""
-
-    limit_s = REPLY_TIMEOUT_S
-    needs_same_release = False
-
-
 @dataclass(frozen=True)
 class SetupFacts:
-    """The reply to `DescribeNode`."""
+    """The reply to `describe_node`."""
 
     node: str
     folder: str  # its directory of the cluster's files
@@ -100,140 +94,122 @@ class SetupFacts:
         return sorted(map(str.lower, significant_lines(self.files.get("nodes", ""))))
 
 
-@dataclass(frozen=True)
-class DescribeNode(SetupRequest[SetupFacts]):
+def _screened(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The files must stay exact, so nothing is escaped: what may be shown must be plain."""
+    facts = read_record(SetupFacts, document)
+    if not NODE_PATTERN.fullmatch(facts.node):
+        raise ValueError(f"{facts.node!r} is no node's name")
+    for address in facts.addresses:
+        ipaddress.ip_interface(f"{address.address}/{address.prefix_length:d}")
+        if printable(address.interface).split() != [address.interface]:
+            raise ValueError(f"{address.interface!r} is no interface's name")
+    for name in facts.files:
+        if name not in facts.modes:
+            raise ValueError(f"{name!r} has no mode")
+        _require_safe_file(facts.file(name))
+    texts = [facts.folder, facts.watchdog.identity if facts.watchdog else "", facts.watchdog_use or ""]
+    texts.append(facts.firewall.name if facts.firewall else "")
+    for disk in facts.disks:
+        texts += [*disk.names, disk.content]
+    for text in texts:
+        _require_plain(text)
+    return document
+
+
+@setup_request("look", screen=_screened)
+def describe_node(
+    root: Root,
+    node: str,
+    disks: bool = False,  # True to list the disks, which takes a while
+) -> SetupFacts:
     """Describe a node's files, and what could link it to another one."""
-
-    verb = "look"
-
-    disks: bool = False  # True to list the disks, which takes a while
-
-    def answer(self, root: Root, node: str) -> SetupFacts:
-        require_hash()
-        files = _hb_files(root)
-        settings = own_settings(root)
-        firewall = own_firewall(root)
-        has_limits = firewall is not None and bool(firewall.limited_ports)
-        return SetupFacts(
-            node=node,
-            folder=str(root.hb),
-            addresses=tuple(addresses_here()),
-            disks=tuple(local_disks()) if self.disks else (),
-            files={file.name: file.text for file in files},
-            modes={file.name: file.mode for file in files},
-            runs=is_locked(str(root.lock)),
-            can_start=is_run_by_systemd(root.top),
-            knows=tuple(_known_nodes(root, node)),
-            watchdog=free_watchdog(root, settings),
-            is_virtual=is_virtual_machine(root),
-            watchdog_use=watchdog_use(root, settings),
-            excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
-            firewall=firewall,
-            ssh_ports=tuple(port for _, port in ssh_sockets()) if has_limits else (),
-            names_until_boot=tuple(names_until_boot(HOSTS)),
-        )
-
-    def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The files must stay exact, so nothing is escaped: what may be shown must be plain."""
-        facts = self.read_reply(document)
-        if not NODE_PATTERN.fullmatch(facts.node):
-            raise ValueError(f"{facts.node!r} is no node's name")
-        for address in facts.addresses:
-            ipaddress.ip_interface(f"{address.address}/{address.prefix_length:d}")
-            if printable(address.interface).split() != [address.interface]:
-                raise ValueError(f"{address.interface!r} is no interface's name")
-        for name in facts.files:
-            if name not in facts.modes:
-                raise ValueError(f"{name!r} has no mode")
-            _require_safe_file(facts.file(name))
-        texts = [facts.folder, facts.watchdog.identity if facts.watchdog else "", facts.watchdog_use or ""]
-        texts.append(facts.firewall.name if facts.firewall else "")
-        for disk in facts.disks:
-            texts += [*disk.names, disk.content]
-        for text in texts:
-            _require_plain(text)
-        return document
+    require_hash()
+    files = _hb_files(root)
+    settings = own_settings(root)
+    firewall = own_firewall(root)
+    has_limits = firewall is not None and bool(firewall.limited_ports)
+    return SetupFacts(
+        node=node,
+        folder=str(root.hb),
+        addresses=tuple(addresses_here()),
+        disks=tuple(local_disks()) if disks else (),
+        files={file.name: file.text for file in files},
+        modes={file.name: file.mode for file in files},
+        runs=is_locked(str(root.lock)),
+        can_start=is_run_by_systemd(root.top),
+        knows=tuple(_known_nodes(root, node)),
+        watchdog=free_watchdog(root, settings),
+        is_virtual=is_virtual_machine(root),
+        watchdog_use=watchdog_use(root, settings),
+        excludes_watchdog=settings.reset not in (ResetKind.AUTO, ResetKind.WATCHDOG),
+        firewall=firewall,
+        ssh_ports=tuple(port for _, port in ssh_sockets()) if has_limits else (),
+        names_until_boot=tuple(names_until_boot(HOSTS)),
+    )
 
 
 @dataclass(frozen=True)
 class DiskContent:
-    """The reply to `ReadDisk`."""
+    """The reply to `read_disk`."""
 
     holds: str  # its data, or why it cannot be read; empty if it is free, as other releases read it
     is_unused: bool = False
 
 
-@dataclass(frozen=True)
-class ReadDisk(SetupRequest[DiskContent]):
+@setup_request("holds")
+def read_disk(root: Root, node: str, disk: str) -> DiskContent:
     """Tell whether a heartbeat would damage something on a disk."""
-
-    verb = "holds"
-
-    disk: str
-
-    def answer(self, root: Root, node: str) -> DiskContent:
-        device = device_facts(self.disk)
-        return DiskContent(disk_content(self.disk) or "", not (isinstance(device, str) or device.in_use_by))
+    device = device_facts(disk)
+    return DiskContent(disk_content(disk) or "", not (isinstance(device, str) or device.in_use_by))
 
 
-@dataclass(frozen=True)
-class Marker:
-    """The reply to `ProbeDisk`."""
-
-    is_there: bool
-
-
-@dataclass(frozen=True)
-class ProbeDisk(SetupRequest[Marker]):
+@setup_request("try disk", reply_key="is_there")
+def probe_marker(
+    root: Root,
+    node: str,
+    disk: str,
+    word: str,
+    writes: bool,
+    at: int = 0,  # the number of a block
+) -> bool:
     """Write a marker on a disk, or look for it. The empty word stands for a blank sector."""
-
-    verb = "try disk"
-
-    disk: str
-    word: str
-    writes: bool
-    at: int = 0  # the number of a block
-
-    def answer(self, root: Root, node: str) -> Marker:
-        return Marker(probe_disk(self.disk, self.word, self.writes, self.at))
+    return probe_disk(disk, word, writes, at)
 
 
 @dataclass(frozen=True)
 class Objections:
-    """The reply to `JudgeFiles`."""
+    """The reply to `find_objections`."""
 
     errors: tuple[str, ...]
     warnings: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
-class JudgeFiles(SetupRequest[Objections]):
+@setup_request("judge")
+def find_objections(
+    root: Root,
+    node: str,
+    files: tuple[File, ...] = (),
+    queries_etcd: bool = True,  # False while the etcd is still to be set up
+) -> Objections:
     """Check new files as the daemon would, together with the existing ones."""
+    by_name = {file.name: file for file in (*_hb_files(root), *_safe(files))}
+    with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as temp_dir:
+        staging_root = root.staged_in(Path(temp_dir))
+        for file in by_name.values():
+            path = staging_root.hb / file.name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            # The files name each other by their final paths, so point those at the staging directory.
+            path.write_bytes(file.text.replace(f"{root.hb}/", f"{staging_root.hb}/").encode("latin-1"))
+            path.chmod(file.mode)
+        try:
+            errors, warnings = _setup_objections(root, staging_root, node, queries_etcd)
+        except HbError as error:
+            errors, warnings = error.each_line(), []
 
-    verb = "judge"
+    def with_final_paths(lines: Sequence[str]) -> tuple[str, ...]:
+        return tuple(line.replace(str(staging_root.hb), str(root.hb)) for line in lines)
 
-    files: tuple[File, ...] = ()
-    queries_etcd: bool = True  # False while the etcd is still to be set up
-
-    def answer(self, root: Root, node: str) -> Objections:
-        files = {file.name: file for file in (*_hb_files(root), *_safe(self.files))}
-        with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as temp_dir:
-            staging_root = root.staged_in(Path(temp_dir))
-            for file in files.values():
-                path = staging_root.hb / file.name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                # The files name each other by their final paths, so point those at the staging directory.
-                path.write_bytes(file.text.replace(f"{root.hb}/", f"{staging_root.hb}/").encode("latin-1"))
-                path.chmod(file.mode)
-            try:
-                errors, warnings = _setup_objections(root, staging_root, node, self.queries_etcd)
-            except HbError as error:
-                errors, warnings = error.each_line(), []
-
-        def with_final_paths(lines: Sequence[str]) -> tuple[str, ...]:
-            return tuple(line.replace(str(staging_root.hb), str(root.hb)) for line in lines)
-
-        return Objections(with_final_paths(errors), with_final_paths(warnings))
+    return Objections(with_final_paths(errors), with_final_paths(warnings))
 
 
 def _setup_objections(
@@ -257,119 +233,77 @@ def _setup_objections(
     return obstacles, [finding.line for finding in etcd_findings if finding.is_advisory]
 
 
-@dataclass(frozen=True)
-class WrittenFiles:
-    """The reply to `WriteFiles`."""
-
-    written: tuple[str, ...]
-
-
-@dataclass(frozen=True)
-class WriteFiles(SetupRequest[WrittenFiles]):
+@setup_request("write", reply_key="written")
+def write_cluster_files(
+    root: Root, node: str, files: tuple[File, ...], before: tuple[File, ...] = ()
+) -> tuple[str, ...]:
     """Write files that do not exist yet, or still have the text in `before`."""
-
-    verb = "write"
-
-    files: tuple[File, ...]
-    before: tuple[File, ...] = ()
-
-    def answer(self, root: Root, node: str) -> WrittenFiles:
-        allowed = {(file.name, file.text) for file in _safe((*self.files, *self.before))}
-        for file in _hb_files(root):
-            if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
-                problem = "exists with different content: move it away"
-                raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
-        _write_files(root, self.files)
-        return WrittenFiles(tuple(file.name for file in self.files))
+    allowed = {(file.name, file.text) for file in _safe((*files, *before))}
+    for file in _hb_files(root):
+        if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
+            problem = "exists with different content: move it away"
+            raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
+    _write_files(root, files)
+    return tuple(file.name for file in files)
 
 
-@dataclass(frozen=True)
-class TakeFilesBack(SetupRequest[None]):
+@setup_request("take back")
+def take_files_back(root: Root, node: str, files: tuple[File, ...], before: tuple[File, ...] = ()) -> None:
     """Undo a write in reverse order: `monitor`, which marks a node as set up, goes first."""
-
-    verb = "take back"
-
-    files: tuple[File, ...]
-    before: tuple[File, ...] = ()
-
-    def answer(self, root: Root, node: str) -> None:
-        texts = {file.name: file.text for file in _hb_files(root)}
-        previous = {file.name: file for file in _safe(self.before)}
-        for file in reversed(_safe(self.files)):
-            if texts.get(file.name) != file.text:
-                continue
-            if file.name in previous:
-                _write_files(root, [previous[file.name]])
-            else:
-                remove_file(root.hb / file.name)
+    texts = {file.name: file.text for file in _hb_files(root)}
+    previous = {file.name: file for file in _safe(before)}
+    for file in reversed(_safe(files)):
+        if texts.get(file.name) != file.text:
+            continue
+        if file.name in previous:
+            _write_files(root, [previous[file.name]])
+        else:
+            remove_file(root.hb / file.name)
 
 
-@dataclass(frozen=True)
-class AdmitNode(SetupRequest[None]):
+@setup_request("admit")
+def admit_node(root: Root, node: str, files: tuple[File, ...]) -> None:
     """Replace files, as for a new node, and have the daemon read them; undo that if it refuses."""
-
-    verb = "admit"
-
-    files: tuple[File, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        undoing = TakeFilesBack(self.files, tuple(_hb_files(root)))
-        try:
-            _write_files(root, _safe(self.files))
-            reply = query_daemon(root, {"request": "reload"}, REPLY_TIMEOUT_S)
-            if not (reply["ok"] or reply.get("applied")):  # a service's invalid file does not count
-                raise DaemonRefused(reply)
-        except DaemonDown:
-            pass  # the daemon reads the files when it starts
-        except (HbError, OSError, KeyboardInterrupt):
-            undoing.answer(root, node)
-            raise
+    undoing = take_files_back(files, tuple(_hb_files(root)))
+    try:
+        _write_files(root, _safe(files))
+        reply = query_daemon(root, {"request": "reload"}, REPLY_TIMEOUT_S)
+        if not (reply["ok"] or reply.get("applied")):  # a service's invalid file does not count
+            raise DaemonRefused(reply)
+    except DaemonDown:
+        pass  # the daemon reads the files when it starts
+    except (HbError, OSError, KeyboardInterrupt):
+        undoing.answer(root, node)
+        raise
 
 
 @dataclass(frozen=True)
 class CheckOutput:
-    """The reply to `RunCheck`."""
+    """The reply to `run_check`."""
 
     text: str
     is_right: bool
 
 
-@dataclass(frozen=True)
-class RunCheck(SetupRequest[CheckOutput]):
+@setup_request("check")
+def run_check(root: Root, node: str) -> CheckOutput:
     """Run `hbmgr check`."""
-
-    verb = "check"
-
-    def answer(self, root: Root, node: str) -> CheckOutput:
-        environment = {**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node}
-        check = Program([*own_program("hbmgr"), "check", "--quiet"], environment=environment, stderr=STDOUT)
-        result = check.run(REPLY_TIMEOUT_S)
-        return CheckOutput(result.stdout, result.status == 0)
+    environment = {**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node}
+    check = Program([*own_program("hbmgr"), "check", "--quiet"], environment=environment, stderr=STDOUT)
+    result = check.run(REPLY_TIMEOUT_S)
+    return CheckOutput(result.stdout, result.status == 0)
 
 
-@dataclass(frozen=True)
-class Started:
-    """The reply to `StartDaemon`."""
-
-    started: bool
-
-
-@dataclass(frozen=True)
-class StartDaemon(SetupRequest[Started]):
+@setup_request("start", reply_key="started")
+def start_daemon(root: Root, node: str) -> bool:
     """Start and enable the daemon's unit, if the node runs systemd."""
-
-    verb = "start"
-
-    def answer(self, root: Root, node: str) -> Started:
-        if not is_run_by_systemd(root.top):
-            return Started(False)
-        argv = ["systemctl", "enable", "--now", DAEMON_UNIT]
-        result = Program(argv).run(REPLY_TIMEOUT_S)
-        if result.status != 0:
-            raise Refused(
-                f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.status)}"
-            )
-        return Started(True)
+    if not is_run_by_systemd(root.top):
+        return False
+    argv = ["systemctl", "enable", "--now", DAEMON_UNIT]
+    result = Program(argv).run(REPLY_TIMEOUT_S)
+    if result.status != 0:
+        raise Refused(f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.status)}")
+    return True
 
 
 def _known_nodes(root: Root, node: str) -> list[str]:

@@ -17,17 +17,18 @@ from opensvc_hb.admin.cluster.logins import (
     ACCOUNTS_SUFFIX,
     KEYS_FILE,
     OWN_USER,
-    AcceptKey,
-    ForgetLogin,
-    RemoveKey,
-    SetOwnUser,
+    accept_key,
     account_of,
     accounts_file,
+    forget_login,
+    remove_key,
+    set_own_user,
 )
-from opensvc_hb.admin.cluster.requests import NODE_PATTERN, SetupRequest
+from opensvc_hb.admin.cluster.requests import NODE_PATTERN
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.firewall import FirewallFacts, Purpose, own_firewall
 from opensvc_hb.admin.host.network import addresses_here
+from opensvc_hb.admin.nodes.request import setup_request
 from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.ports import closing_steps
 from opensvc_hb.admin.session import Session
@@ -43,7 +44,7 @@ from opensvc_hb.node.paths import Root
 
 @dataclass(frozen=True)
 class KnownLogins:
-    """The reply to `ListLogins`."""
+    """The reply to `list_logins`."""
 
     peers: tuple[str, ...]  # the nodes to or from which this node has a login
     needed: tuple[str, ...]  # the members of its cluster; none if its daemon cannot run
@@ -51,43 +52,31 @@ class KnownLogins:
     firewall: Optional[FirewallFacts] = None
 
 
-@dataclass(frozen=True)
-class ListLogins(SetupRequest[KnownLogins]):
+@setup_request("login list")
+def list_logins(root: Root, node: str) -> KnownLogins:
     """Tell with which nodes a node has logins."""
-
-    verb = "login list"
-
-    def answer(self, root: Root, node: str) -> KnownLogins:
-        is_member = (root.hb / "key").exists() or is_locked(str(root.lock))
-        members = tuple(cluster_nodes(root)) if is_member else ()
-        addresses = [entry.address for entry in addresses_here()]
-        # A member's interface may be down just now.
-        addresses += [
-            link.address for link in valid_links(bytes_of(root.hb / "monitor")) if link.type.is_unicast
-        ]
-        return KnownLogins(login_peers(root), members, tuple(addresses), own_firewall(root))
+    is_member = (root.hb / "key").exists() or is_locked(str(root.lock))
+    members = tuple(cluster_nodes(root)) if is_member else ()
+    addresses = [entry.address for entry in addresses_here()]
+    # A member's interface may be down just now.
+    addresses += [link.address for link in valid_links(bytes_of(root.hb / "monitor")) if link.type.is_unicast]
+    return KnownLogins(login_peers(root), members, tuple(addresses), own_firewall(root))
 
 
-@dataclass(frozen=True)
-class RevokeLogins(SetupRequest[None]):
+@setup_request("login revoke")
+def remove_logins(root: Root, node: str, peers: tuple[str, ...]) -> None:
     """Remove a node's logins to and from these nodes."""
-
-    verb = "login revoke"
-
-    peers: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        for peer in self.peers:
-            for user in _accepting_users(root, peer):
-                AcceptKey(user, peer).answer(root, node)
-        if set(login_peers(root)) <= set(self.peers):
-            RemoveKey().answer(root, node)
-            SetOwnUser(False).answer(root, node)
-        for peer in self.peers:  # these files go last, so that a repeated command finds the rest
-            ForgetLogin(peer).answer(root, node)
-            remove_file(accounts_file(root, peer))
-        with contextlib.suppress(OSError):  # other logins remain
-            root.logins.rmdir()
+    for peer in peers:
+        for user in _accepting_users(root, peer):
+            accept_key(user, peer).answer(root, node)
+    if set(login_peers(root)) <= set(peers):
+        remove_key().answer(root, node)
+        set_own_user(False).answer(root, node)
+    for peer in peers:  # these files go last, so that a repeated command finds the rest
+        forget_login(peer).answer(root, node)
+        remove_file(accounts_file(root, peer))
+    with contextlib.suppress(OSError):  # other logins remain
+        root.logins.rmdir()
 
 
 def login_peers(root: Root) -> tuple[str, ...]:
@@ -134,7 +123,7 @@ def revoke_logins(session: Session, leaver: str) -> None:
 
 
 def _logins_of(session: Session, node: str, leaver: str) -> KnownLogins:
-    known = session.nodes.send(node, ListLogins())
+    known = session.nodes.send(node, list_logins())
     if leaver in known.needed:
         remedy = "remove the node first, as docs/4-operate/cluster.md describes"
         raise Refused(f"{leaver} is still a member in the files of {node}, and needs its logins: {remedy}")
@@ -144,7 +133,7 @@ def _logins_of(session: Session, node: str, leaver: str) -> KnownLogins:
 def _leaver_steps(session: Session, leaver: str) -> list[Step]:
     """The former node may be dead, and that must not keep its key valid on the others."""
     try:
-        known = session.nodes.send(leaver, ListLogins())
+        known = session.nodes.send(leaver, list_logins())
     except Refused:
         remedy = f"if it still has the package, run there: hbmgr setup --revoke {leaver}"
         session.report(f"warning: {leaver} does not answer, so it keeps its own files; {remedy}")
@@ -169,4 +158,4 @@ def _revoking_steps(node: str, unwanted: Sequence[str], known: KnownLogins) -> l
     text = f"on {node}, remove the logins to and from {' and '.join(peers)}"
     if peers == known.peers:
         text += f", the node's ssh key, and any user {OWN_USER} with its rule for sudo"
-    return [Step(text, On(node, RevokeLogins(peers)), is_final=True)]
+    return [Step(text, On(node, remove_logins(peers)), is_final=True)]

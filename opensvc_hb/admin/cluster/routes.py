@@ -13,14 +13,14 @@ import secrets
 import select
 import socket
 import threading
-from dataclasses import dataclass
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.admin.cluster.files import PORT, SharedNet, shared_nets
-from opensvc_hb.admin.cluster.requests import SetupFacts, SetupRequest
+from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.network import Address, FindRoutes, address_family
-from opensvc_hb.admin.plan import Step
+from opensvc_hb.admin.host.network import Address, address_family, find_routes
+from opensvc_hb.admin.nodes.request import setup_request
+from opensvc_hb.admin.plan import Step, as_work
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.paths import Root
@@ -51,22 +51,19 @@ def route_test_steps(own: SetupFacts, peer: SetupFacts, networks: Sequence[Share
     """Return the tests that `heartbeat_nets` may have left for later."""
     common = shared_nets(own.addresses, peer.addresses)
     return [
-        Step(f"try a heartbeat between {net.here.address} and {net.there.address}", TryRoute(peer.node, net))
+        Step(
+            f"try a heartbeat between {net.here.address} and {net.there.address}",
+            as_work(_try_route, peer.node, net),
+        )
         for net in networks
         if net not in common and _has_active_firewall(own, peer)
     ]
 
 
-@dataclass(frozen=True)
-class TryRoute:
-    """The work of testing a routed network."""
-
-    peer: str
-    network: SharedNet
-
-    def __call__(self, session: Session) -> None:
-        if not _carries_heartbeats(session, self.peer, self.network):
-            raise Refused(f"{_failure_text(self.network)}, or name other interfaces with --networks")
+def _try_route(session: Session, peer: str, network: SharedNet) -> None:
+    """Test a routed network."""
+    if not _carries_heartbeats(session, peer, network):
+        raise Refused(f"{_failure_text(network)}, or name other interfaces with --networks")
 
 
 def _has_active_firewall(*nodes: SetupFacts) -> bool:
@@ -94,41 +91,26 @@ def route_sources(session: Session, sender: SetupFacts, receiver: SetupFacts) ->
     # An address that both nodes have belongs to a local bridge, such as docker's.
     own = {entry.address for entry in sender.addresses}
     targets = tuple(entry.address for entry in receiver.addresses if entry.address not in own)
-    return session.nodes.send(sender.node, FindRoutes(targets)).sources
+    return session.nodes.send(sender.node, find_routes(targets))
 
 
-@dataclass(frozen=True)
-class Answered:
-    """The reply to `TryHeartbeat`."""
-
-    is_answered: bool
-
-
-@dataclass(frozen=True)
-class TryHeartbeat(SetupRequest[Answered]):
+@setup_request("try heartbeat", reply_key="is_answered")
+def try_heartbeat(root: Root, node: str, own: Address, destination: str, word: str) -> bool:
     """Send a word to the node that runs the command, and wait until it comes back."""
+    with _listener(own) as listener:
 
-    verb = "try heartbeat"
+        def has_returned() -> bool:
+            _send(word.encode(), destination)
+            is_readable = select.select([listener], [], [], _REPEAT_S)[0]
+            return bool(is_readable) and listener.recv(_DATAGRAM_BYTES) == word.encode()
 
-    own: Address
-    destination: str
-    word: str
-
-    def answer(self, root: Root, node: str) -> Answered:
-        with _listener(self.own) as listener:
-
-            def has_returned() -> bool:
-                _send(self.word.encode(), self.destination)
-                is_readable = select.select([listener], [], [], _REPEAT_S)[0]
-                return bool(is_readable) and listener.recv(_DATAGRAM_BYTES) == self.word.encode()
-
-            return Answered(wait_until(has_returned, _ANSWER_LIMIT_S, poll_s=_REPEAT_S))
+        return wait_until(has_returned, _ANSWER_LIMIT_S, poll_s=_REPEAT_S)
 
 
 def _carries_heartbeats(session: Session, peer: str, network: SharedNet) -> bool:
     word = secrets.token_hex(16)
     with _answering(network, word.encode()):
-        return session.nodes.send(peer, TryHeartbeat(network.there, network.here.address, word)).is_answered
+        return session.nodes.send(peer, try_heartbeat(network.there, network.here.address, word))
 
 
 def _failure_text(network: SharedNet) -> str:

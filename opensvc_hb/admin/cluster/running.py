@@ -11,7 +11,7 @@ from typing import Mapping, NamedTuple, Sequence
 
 from opensvc_hb.admin.cluster.files import WATCHDOG_FILE, File, links_in
 from opensvc_hb.admin.cluster.judging import judge_files
-from opensvc_hb.admin.cluster.requests import AdmitNode, DescribeNode, SetupFacts
+from opensvc_hb.admin.cluster.requests import SetupFacts, admit_node, describe_node
 from opensvc_hb.admin.cluster.wanted import SetupOptions, names_watchdog
 from opensvc_hb.admin.cluster.watchdog import (
     describe_watchdogs,
@@ -85,7 +85,7 @@ def plan_change(session: Session, nodes: Sequence[SetupFacts], options: SetupOpt
         if changes:
             files[facts.node] = tuple(changes.values())
             text = f"on {facts.node}, {', '.join(changes)}, and reload; no service stops"
-            steps.append(Step(text, On(facts.node, AdmitNode(files[facts.node])), is_final=True))
+            steps.append(Step(text, On(facts.node, admit_node(files[facts.node])), is_final=True))
     steps += retiming_steps(session, new_s)
     return SettingsChange(files, steps)
 
@@ -117,4 +117,4 @@ def _require_set_up(nodes: Sequence[SetupFacts]) -> None:
 
 
 def _describe_members(session: Session) -> list[SetupFacts]:
-    return list(session.nodes.send_to_all(DescribeNode()).values())
+    return list(session.nodes.send_to_all(describe_node()).values())

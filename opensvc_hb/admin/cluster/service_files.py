@@ -12,11 +12,11 @@ import shutil
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar, Mapping, Sequence
+from typing import Sequence
 
-from opensvc_hb.admin.cluster.requests import SetupRequest
 from opensvc_hb.admin.host import installed
-from opensvc_hb.admin.plan import On, Step
+from opensvc_hb.admin.nodes.request import setup_request
+from opensvc_hb.admin.plan import On, Step, as_work
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -34,111 +34,79 @@ _SERVICE_SUFFIXES = (".dir", ".d", ".stonith", *SUFFIXES)  # the service's own f
 
 @dataclass(frozen=True)
 class ServiceList:
-    """The reply to `ListServices`."""
+    """The reply to `list_service_files`."""
 
     all: tuple[str, ...]
     meant: tuple[str, ...]  # the services that the new node may run
     entries: tuple[str, ...]  # all names in the directory of the services' files
 
 
-@dataclass(frozen=True)
-class ListServices(SetupRequest[ServiceList]):
+@setup_request("services", wire_names={"new_node": "for"})
+def list_service_files(
+    root: Root,
+    node: str,
+    new_node: str,
+    nodes: tuple[str, ...],  # all nodes of the cluster
+) -> ServiceList:
     """List a node's services."""
-
-    verb = "services"
-    wire_names: ClassVar[Mapping[str, str]] = {"new_node": "for"}
-
-    new_node: str
-    nodes: tuple[str, ...]  # all nodes of the cluster
-
-    def answer(self, root: Root, node: str) -> ServiceList:
-        names = list_services(root)
-        meant = [name for name in names if self._is_meant(root, node, name)]
-        return ServiceList(tuple(names), tuple(meant), tuple(names_in(root.etc)))
-
-    def _is_meant(self, root: Root, node: str, name: str) -> bool:
-        try:
-            config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, self.nodes)
-            return self.new_node in (*config.nodes, *config.drpnodes)
-        except HbError:  # the file is invalid, so copy it anyway; `hbmgr check` reports the error
-            return True
+    names = list_services(root)
+    meant = [name for name in names if _is_meant(new_node, nodes, root, node, name)]
+    return ServiceList(tuple(names), tuple(meant), tuple(names_in(root.etc)))
 
 
-@dataclass(frozen=True)
-class Archive:
-    """The reply to `PackService`."""
+def _is_meant(new_node: str, nodes: tuple[str, ...], root: Root, node: str, name: str) -> bool:
+    try:
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, nodes)
+        return new_node in (*config.nodes, *config.drpnodes)
+    except HbError:  # the file is invalid, so copy it anyway; `hbmgr check` reports the error
+        return True
 
-    archive: str  # a tar file, in base64
 
-
-@dataclass(frozen=True)
-class PackService(SetupRequest[Archive]):
+@setup_request("pack", reply_key="archive")
+def pack_service(root: Root, node: str, service: str) -> str:
     """Return a service's file and directories."""
-
-    verb = "pack"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Archive:
-        names = [name for name in _service_entries(self.service) if os.path.lexists(root.etc / name)]
-        with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as file:
-            _run_tar("--create", "--file", file.name, "--directory", str(root.etc), "--", *names)
-            return Archive(base64.b64encode(file.read()).decode())
+    names = [name for name in _service_entries(service) if os.path.lexists(root.etc / name)]
+    with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as file:
+        _run_tar("--create", "--file", file.name, "--directory", str(root.etc), "--", *names)
+        return base64.b64encode(file.read()).decode()
 
 
-@dataclass(frozen=True)
-class UnpackService(SetupRequest[None]):
+@setup_request("unpack")
+def unpack_service(root: Root, node: str, service: str, archive: str) -> None:
     """Add the parts of a service that a node lacks; all else in the archive is dropped."""
-
-    verb = "unpack"
-
-    service: str
-    archive: str
-
-    def answer(self, root: Root, node: str) -> None:
-        root.etc.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
-            Path(temp_dir, ".tar").write_bytes(base64.b64decode(self.archive))
-            _run_tar("--extract", "--file", f"{temp_dir}/.tar", "--directory", temp_dir)
-            for name in _service_entries(self.service):
-                if os.path.lexists(Path(temp_dir, name)) and not os.path.lexists(root.etc / name):
-                    Path(temp_dir, name).rename(root.etc / name)
-        installed.make_command_links(root, node, self.service)
+    root.etc.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
+        Path(temp_dir, ".tar").write_bytes(base64.b64decode(archive))
+        _run_tar("--extract", "--file", f"{temp_dir}/.tar", "--directory", temp_dir)
+        for name in _service_entries(service):
+            if os.path.lexists(Path(temp_dir, name)) and not os.path.lexists(root.etc / name):
+                Path(temp_dir, name).rename(root.etc / name)
+    installed.make_command_links(root, node, service)
 
 
-@dataclass(frozen=True)
-class DiscardService(SetupRequest[None]):
-    """Undo `UnpackService`."""
-
-    verb = "discard"
-
-    service: str
-    but: tuple[str, ...]  # the names that were there before
-
-    def answer(self, root: Root, node: str) -> None:
-        name = self.service
-        for entry in (*reversed(_service_entries(name)), name, f"{name}.cluster"):
-            path = root.etc / entry
-            if entry not in self.but and os.path.lexists(path):
-                (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
+@setup_request("discard")
+def discard_service(
+    root: Root,
+    node: str,
+    service: str,
+    but: tuple[str, ...],  # the names that were there before
+) -> None:
+    """Undo `unpack_service`."""
+    for entry in (*reversed(_service_entries(service)), service, f"{service}.cluster"):
+        path = root.etc / entry
+        if entry not in but and os.path.lexists(path):
+            (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
 
 
-@dataclass(frozen=True)
-class SendService:
-    """The work of copying a service's files from one node to another."""
-
-    service: str
-    source: str
-    node: str
-
-    def __call__(self, session: Session) -> None:
-        archive = session.nodes.send(self.source, PackService(self.service)).archive
-        session.nodes.send(self.node, UnpackService(self.service, archive))
+def _send_service(session: Session, service: str, source: str, node: str) -> None:
+    """Copy a service's files from one node to another."""
+    archive = session.nodes.send(source, pack_service(service))
+    session.nodes.send(node, unpack_service(service, archive))
 
 
 def missing_service_steps(session: Session, node: str, member_nodes: Sequence[str]) -> dict[str, Step]:
     """Return a step for each service that a node may run, and whose file it lacks."""
-    lists = session.nodes.send_to_all(ListServices(node, tuple(member_nodes)))
+    lists = session.nodes.send_to_all(list_service_files(node, tuple(member_nodes)))
     sources = {}  # for each service, the first node that has its file
     for source in reversed(lists):
         for svcname in lists[source].meant:
@@ -146,8 +114,8 @@ def missing_service_steps(session: Session, node: str, member_nodes: Sequence[st
     steps = {}
     for svcname in sorted(set(sources) - set(lists[node].all)):
         text = f"send the files of {svcname} from {sources[svcname]} to {node}"
-        discard = On(node, DiscardService(svcname, but=lists[node].entries))
-        steps[svcname] = Step(text, SendService(svcname, sources[svcname], node), discard)
+        discard = On(node, discard_service(svcname, but=lists[node].entries))
+        steps[svcname] = Step(text, as_work(_send_service, svcname, sources[svcname], node), discard)
     return steps
 
 

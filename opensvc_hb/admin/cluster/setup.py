@@ -6,18 +6,17 @@ next setup completes one that was killed, and a rebuilt node gets the files of t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from itertools import permutations
 from typing import Callable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.cluster.existing_cluster import ExistingCluster
 from opensvc_hb.admin.cluster.link_wait import await_links
-from opensvc_hb.admin.cluster.logins import TryLogin, login_steps
+from opensvc_hb.admin.cluster.logins import login_steps, try_login
 from opensvc_hb.admin.cluster.new_cluster import NewCluster
 from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import (
-    RunCheck,
-    StartDaemon,
+    run_check,
+    start_daemon,
 )
 from opensvc_hb.admin.cluster.setup_draft import SetupDraft
 from opensvc_hb.admin.cluster.wanted import (
@@ -26,7 +25,7 @@ from opensvc_hb.admin.cluster.wanted import (
 )
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login, Place, user_of
-from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, results_of, run_plan
+from opensvc_hb.admin.plan import On, Plan, Step, approve, as_work, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import ExitCode, WrongInvocation
@@ -34,25 +33,20 @@ from opensvc_hb.parsing.printable import printable
 
 
 class CheckResult(NamedTuple):
-    """The result of `CheckNodes`."""
+    """The result of `_check_nodes`."""
 
     is_right: bool
 
 
-@dataclass(frozen=True)
-class CheckNodes:
-    """The work of running `hbmgr check` on some nodes."""
-
-    nodes: Sequence[str]
-
-    def __call__(self, session: Session) -> CheckResult:
-        is_right = True
-        for node in self.nodes:
-            reply = session.nodes.send(node, RunCheck())
-            is_right = is_right and reply.is_right
-            if reply.text:
-                session.report(f"{node}# hbmgr check\n{reply.text.rstrip()}")
-        return CheckResult(is_right)
+def _check_nodes(session: Session, nodes: Sequence[str]) -> CheckResult:
+    """Run `hbmgr check` on some nodes."""
+    is_right = True
+    for node in nodes:
+        reply = session.nodes.send(node, run_check())
+        is_right = is_right and reply.is_right
+        if reply.text:
+            session.report(f"{node}# hbmgr check\n{reply.text.rstrip()}")
+    return CheckResult(is_right)
 
 
 class Setup:
@@ -144,7 +138,7 @@ class Setup:
             if (node, other) == (self._session.node, host):
                 continue
             try:
-                remedy = self._session.nodes.send(node, TryLogin(other)).remedy
+                remedy = self._session.nodes.send(node, try_login(other))
             except Refused:
                 remedy = f"see whether this works for root: ssh {other} true"
                 self._report(f"warning: the login of {node} to {other} is untested: on {node}, {remedy}")
@@ -158,12 +152,12 @@ class Setup:
     ) -> list[Step]:
         """Return the starts and the check. If services exist, a check before the start finds no spare."""
         starts = [
-            Step(f"start the daemon on {node}", On(node, StartDaemon()), is_final=True)
+            Step(f"start the daemon on {node}", On(node, start_daemon()), is_final=True)
             for node in nodes_to_start
         ]
         text = f"check {own} and {peer}"
         if is_new_cluster:
-            return [Step(text, CheckNodes((own, peer))), *starts]
+            return [Step(text, as_work(_check_nodes, (own, peer))), *starts]
         check = Step(text, lambda _session: self._name_remaining_work(own, peer))
         if not self._will_have_daemons(own, peer):
             return [*starts, check, *self._draft.fills]  # a fill cannot be undone, so it comes last
@@ -176,7 +170,7 @@ class Setup:
         """A new or replaced node may lack applications and replicas. That is no failure of this command."""
         if self._will_have_daemons(own, peer):
             self._hear_each_other(own, peer)
-        if not CheckNodes((own, peer))(self._session).is_right:
+        if not _check_nodes(self._session, (own, peer)).is_right:
             self._report("A takeover still needs what hbmgr check has named above.")
 
     def _hear_each_other(self, own_node: str, peer: str) -> bool:

@@ -10,8 +10,8 @@ from opensvc_hb.admin.cluster.files import (
     significant_lines,
 )
 from opensvc_hb.admin.cluster.requests import (
-    DescribeNode,
     SetupFacts,
+    describe_node,
 )
 from opensvc_hb.admin.cluster.wanted import (
     SetupOptions,
@@ -39,7 +39,7 @@ class SetupDraft:
 
     def discover(self, host: str, with_disks: bool = False) -> str:
         """Collect the facts of a node; return its name."""
-        facts = self.session.nodes.send(host, DescribeNode(with_disks))
+        facts = self.session.nodes.send(host, describe_node(with_disks))
         if facts.node != self.session.node:
             self.session.nodes.add(facts.node, host)
         self.facts[facts.node] = facts

@@ -7,13 +7,12 @@ blacklist names, and Ubuntu's blacklist names each watchdog.
 from __future__ import annotations
 
 import shutil
-from dataclasses import dataclass
 from pathlib import Path
 
 from opensvc_hb.admin.cluster.files import WATCHDOG_DEVICE
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.guardian.watchdog import Facts, read_facts
 from opensvc_hb.guardian.watchdog_drivers import SOFTDOG_IDENTITY
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
@@ -41,7 +40,7 @@ WantedBy=opensvc-hb.service
 
 
 def needs_softdog(root: Root, device: Facts) -> bool:
-    """Tell whether `LoadSoftdog` would give this node a watchdog that it lacks now, or after a boot."""
+    """Tell whether `load_softdog` would give this node a watchdog that it lacks now, or after a boot."""
     if not is_run_by_systemd(root.top):
         return False
     if not device.exists:
@@ -57,33 +56,23 @@ def _modprobe() -> str:
     return shutil.which("modprobe") or "/sbin/modprobe"
 
 
-@dataclass(frozen=True)
-class LoadSoftdog(Request[None]):
+@request("load softdog", needs_same_release=False)
+def load_softdog(root: Root, node: str) -> None:
     """Load softdog, and have each boot load it before the daemon starts. That does not arm it."""
-
-    verb = "load softdog"
-    needs_same_release = False
-
-    def answer(self, root: Root, node: str) -> None:
-        command = (_modprobe(), *_LOAD_ARGUMENTS)
-        run_ok(*command)
-        if not read_facts(WATCHDOG_DEVICE).exists:
-            raise Refused(f"softdog is loaded, but there is no {WATCHDOG_DEVICE}: see dmesg")
-        text = _UNIT_TEXT.format(device=WATCHDOG_DEVICE, command=" ".join(command))
-        replace_file(root.top / _UNIT_FOLDER / UNIT, text.encode(), 0o644)
-        run_ok("systemctl", "enable", UNIT)
-        run_ok("sync", "--file-system", str(root.top / _UNIT_FOLDER))  # the link must survive a power cut
+    command = (_modprobe(), *_LOAD_ARGUMENTS)
+    run_ok(*command)
+    if not read_facts(WATCHDOG_DEVICE).exists:
+        raise Refused(f"softdog is loaded, but there is no {WATCHDOG_DEVICE}: see dmesg")
+    text = _UNIT_TEXT.format(device=WATCHDOG_DEVICE, command=" ".join(command))
+    replace_file(root.top / _UNIT_FOLDER / UNIT, text.encode(), 0o644)
+    run_ok("systemctl", "enable", UNIT)
+    run_ok("sync", "--file-system", str(root.top / _UNIT_FOLDER))  # the link must survive a power cut
 
 
-@dataclass(frozen=True)
-class ForgetSoftdog(Request[None]):
+@request("forget softdog", needs_same_release=False)
+def forget_softdog(root: Root, node: str) -> None:
     """Have no boot load softdog any more. The loaded module stays, and does nothing until it is opened."""
-
-    verb = "forget softdog"
-    needs_same_release = False
-
-    def answer(self, root: Root, node: str) -> None:
-        path = root.top / _UNIT_FOLDER / UNIT
-        if path.exists():
-            run_ok("systemctl", "disable", UNIT)
-            remove_file(path)
+    path = root.top / _UNIT_FOLDER / UNIT
+    if path.exists():
+        run_ok("systemctl", "disable", UNIT)
+        remove_file(path)

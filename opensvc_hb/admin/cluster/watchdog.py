@@ -10,7 +10,7 @@ from typing import Callable, Iterable, Optional, Sequence
 
 from opensvc_hb.admin.cluster.files import SOFTDOG, WATCHDOG_DEVICE, WantedCluster
 from opensvc_hb.admin.cluster.requests import SetupFacts
-from opensvc_hb.admin.cluster.softdog import ForgetSoftdog, LoadSoftdog
+from opensvc_hb.admin.cluster.softdog import forget_softdog, load_softdog
 from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.guardian.watchdog_drivers import DRIVERS
@@ -87,8 +87,8 @@ def softdog_steps(nodes: Iterable[SetupFacts]) -> list[Step]:
     return [
         Step(
             f"load softdog on {facts.node}, now and at each boot",
-            On(facts.node, LoadSoftdog()),
-            On(facts.node, ForgetSoftdog()),
+            On(facts.node, load_softdog()),
+            On(facts.node, forget_softdog()),
         )
         for facts in nodes
         if facts.watchdog == SOFTDOG

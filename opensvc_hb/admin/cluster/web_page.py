@@ -25,7 +25,7 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.network import address_family, addresses_here
 from opensvc_hb.admin.host.programs import run_ok, stdout_of
 from opensvc_hb.admin.host.units import unit_properties
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request, request
 from opensvc_hb.admin.plan import Impact, On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.errors import ExitCode, WrongInvocation
@@ -90,7 +90,7 @@ class PageState:
 
 @dataclass(frozen=True)
 class PageFacts:
-    """The reply to `DescribePage`."""
+    """The reply to `describe_page`."""
 
     state: PageState
     has_unit: bool
@@ -102,7 +102,7 @@ class PageFacts:
 
 @dataclass(frozen=True)
 class ServedPage:
-    """The reply to `ProbePage`."""
+    """The reply to `probe_page`."""
 
     fingerprint: str
     valid_until: str
@@ -111,21 +111,21 @@ class ServedPage:
 def enable_page(session: Session, wanted: WantedPage) -> ExitCode:
     _check_options(wanted)
     own_files = tuple(filter(None, (wanted.certificate, wanted.certificate_key)))
-    facts, failures = _survey(session, DescribePage(own_files))
+    facts, failures = _survey(session, describe_page(own_files))
     password, number = _choose_password(wanted, facts)
     probes = {}
     steps = []
     for node, found in facts.items():
         _check_node(session, node, found)
         host = wanted.host or ("::" if any(":" in address for address in found.addresses) else _ALL_IPV4)
-        probes[node] = ProbePage(_LOOPBACK_BY_HOST[host], wanted.port)
+        probes[node] = probe_page(_LOOPBACK_BY_HOST[host], wanted.port)
         state = PageState(_options_text(wanted, host, found.folder), password, True, True, number)
         needs_certificate = found.needs_certificate and not wanted.certificate
         if needs_certificate:
-            steps.append(Step(f"make a certificate on {node}", On(node, MakeCertificate())))
+            steps.append(Step(f"make a certificate on {node}", On(node, make_page_certificate())))
         if needs_certificate or state != found.state or not found.has_read_files:
             text = _serving_text(node, wanted, found.state, state)
-            change, undo = On(node, SetPage(state)), On(node, SetPage(found.state))
+            change, undo = On(node, set_page(state)), On(node, set_page(found.state))
             steps.append(Step(text, change, undo, impact=Impact.GRANTS))
             steps.append(Step(f"check that the page of {node} answers", On(node, probes[node])))
     if not steps:
@@ -142,14 +142,14 @@ def enable_page(session: Session, wanted: WantedPage) -> ExitCode:
 
 def disable_page(session: Session) -> ExitCode:
     command = ["web", "disable"]
-    facts, failures = _survey(session, DescribePage())
+    facts, failures = _survey(session, describe_page())
     steps = []
     for node, found in facts.items():
         options = found.state.options if found.state.has_foreign_options else None
         state = replace(found.state, options=options, is_enabled=False, is_active=False)
         if state != found.state:
             text = f"stop the page on {node}, also for later boots"
-            steps.append(Step(text, On(node, SetPage(state)), is_final=True))
+            steps.append(Step(text, On(node, set_page(state)), is_final=True))
     if not steps:
         mark_finished(session, "web", _SUBJECT)
         session.report(f"The page is off already on {' and '.join(facts)}.")
@@ -179,7 +179,7 @@ def _check_node(session: Session, node: str, found: PageFacts) -> None:
         session.report(f"warning: the present readers of {node}'s page will need https and the password")
 
 
-def _survey(session: Session, request: DescribePage) -> tuple[dict[str, PageFacts], dict[str, str]]:
+def _survey(session: Session, request: Request[PageFacts]) -> tuple[dict[str, PageFacts], dict[str, str]]:
     """Return the facts of the nodes that answer, and the error of each other node."""
     facts = {session.node: session.send_here(request)}
     failures = {}
@@ -319,136 +319,121 @@ def _needs_certificate(path: Path) -> bool:
         return True
 
 
-@dataclass(frozen=True)
-class DescribePage(Request[PageFacts]):
+@request("web look", REPLY_TIMEOUT_S)
+def describe_page(
+    root: Root,
+    node: str,
+    own_files: tuple[str, ...] = (),  # the administrator's certificate and key, if they replace ours
+) -> PageFacts:
     """Tell how a node serves the page."""
-
-    verb = "web look"
-    limit_s = REPLY_TIMEOUT_S
-
-    own_files: tuple[str, ...] = ()  # the administrator's certificate and key, if they replace ours
-
-    def answer(self, root: Root, node: str) -> PageFacts:
-        password = _folder(root) / "password"
-        certificate = _folder(root) / "certificate.pem"
-        files = [root.top / _OPTIONS_FILE, password, *(map(Path, self.own_files or [str(certificate)]))]
-        running_s = time.monotonic() - int(_unit_property(root, "ExecMainStartTimestampMonotonic") or 0) / 1e6
-        return PageFacts(
-            state=_read_state(root),
-            has_unit=_unit_property(root, "LoadState") == "loaded",
-            folder=str(_folder(root)),
-            addresses=tuple(entry.address for entry in addresses_here()),
-            needs_certificate=_needs_certificate(certificate),
-            has_read_files=all(_age_s(path) >= running_s for path in files),
-        )
+    password = _folder(root) / "password"
+    certificate = _folder(root) / "certificate.pem"
+    files = [root.top / _OPTIONS_FILE, password, *(map(Path, own_files or [str(certificate)]))]
+    running_s = time.monotonic() - int(_unit_property(root, "ExecMainStartTimestampMonotonic") or 0) / 1e6
+    return PageFacts(
+        state=_read_state(root),
+        has_unit=_unit_property(root, "LoadState") == "loaded",
+        folder=str(_folder(root)),
+        addresses=tuple(entry.address for entry in addresses_here()),
+        needs_certificate=_needs_certificate(certificate),
+        has_read_files=all(_age_s(path) >= running_s for path in files),
+    )
 
 
-@dataclass(frozen=True)
-class MakeCertificate(Request[None]):
+@request("web certificate")
+def make_page_certificate(root: Root, node: str) -> None:
     """Write a self-signed certificate for the node's name and addresses, and its key, into one file."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import ec
 
-    verb = "web certificate"
-
-    def answer(self, root: Root, node: str) -> None:
-        from cryptography import x509
-        from cryptography.hazmat.primitives import hashes, serialization
-        from cryptography.hazmat.primitives.asymmetric import ec
-
-        key = ec.generate_private_key(ec.SECP256R1())
-        subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, f"hbmgr web on {node}"[:64])])
-        addresses = dict.fromkeys([*(entry.address for entry in addresses_here()), "127.0.0.1", "::1"])
-        places: list[x509.GeneralName] = [x509.DNSName(node), x509.DNSName("localhost")]
-        places += [x509.IPAddress(ipaddress.ip_address(address)) for address in addresses]
-        now = datetime.datetime.now(datetime.timezone.utc)
-        certificate = (
-            x509.CertificateBuilder(subject, subject, key.public_key(), x509.random_serial_number())
-            .not_valid_before(now - datetime.timedelta(days=1))
-            .not_valid_after(now + datetime.timedelta(days=CERTIFICATE_DAYS))
-            .add_extension(x509.SubjectAlternativeName(places), critical=False)
-            # A browser that trusts this certificate must not trust what its key signs.
-            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-            .sign(key, hashes.SHA256())
-        )
-        pem = serialization.Encoding.PEM
-        key_bytes = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        _write_secret(root, "certificate.pem", certificate.public_bytes(pem) + key_bytes)
+    key = ec.generate_private_key(ec.SECP256R1())
+    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, f"hbmgr web on {node}"[:64])])
+    addresses = dict.fromkeys([*(entry.address for entry in addresses_here()), "127.0.0.1", "::1"])
+    places: list[x509.GeneralName] = [x509.DNSName(node), x509.DNSName("localhost")]
+    places += [x509.IPAddress(ipaddress.ip_address(address)) for address in addresses]
+    now = datetime.datetime.now(datetime.timezone.utc)
+    certificate = (
+        x509.CertificateBuilder(subject, subject, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now - datetime.timedelta(days=1))
+        .not_valid_after(now + datetime.timedelta(days=CERTIFICATE_DAYS))
+        .add_extension(x509.SubjectAlternativeName(places), critical=False)
+        # A browser that trusts this certificate must not trust what its key signs.
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    pem = serialization.Encoding.PEM
+    key_bytes = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    _write_secret(root, "certificate.pem", certificate.public_bytes(pem) + key_bytes)
 
 
-@dataclass(frozen=True)
-class SetPage(Request[None]):
+@request("web set")
+def set_page(root: Root, node: str, state: PageState) -> None:
     """Give a node a state. The server reads its files only at its start, so it is stopped first."""
-
-    verb = "web set"
-
-    state: PageState
-
-    def answer(self, root: Root, node: str) -> None:
-        state = self.state
-        old_state = _read_state(root)
-        run_ok("systemctl", "stop", UNIT)
-        stdout_of("systemctl", "reset-failed", UNIT)
-        if state.password is None:
-            remove_file(_folder(root) / "password")
-        elif state.password != old_state.password:
-            _write_secret(root, "password", f"{state.password}\n".encode())
-        if state.password_number != old_state.password_number:  # last, or a replaced password could get it
-            _write_secret(root, "password.number", f"{state.password_number}\n".encode())
-        if state.options is None:
-            remove_file(root.top / _OPTIONS_FILE)
-        elif state.options != old_state.options:
-            (root.top / _OPTIONS_FILE).parent.mkdir(exist_ok=True)
-            replace_file(root.top / _OPTIONS_FILE, state.options.encode(), 0o644)
-        if state.is_enabled != old_state.is_enabled:
-            run_ok("systemctl", "enable" if state.is_enabled else "disable", UNIT)
-            run_ok("sync", "--file-system", str(root.top / "etc/systemd"))  # for a power cut
-        if state.is_active:
-            run_ok("systemctl", "start", UNIT)
+    old_state = _read_state(root)
+    run_ok("systemctl", "stop", UNIT)
+    stdout_of("systemctl", "reset-failed", UNIT)
+    if state.password is None:
+        remove_file(_folder(root) / "password")
+    elif state.password != old_state.password:
+        _write_secret(root, "password", f"{state.password}\n".encode())
+    if state.password_number != old_state.password_number:  # last, or a replaced password could get it
+        _write_secret(root, "password.number", f"{state.password_number}\n".encode())
+    if state.options is None:
+        remove_file(root.top / _OPTIONS_FILE)
+    elif state.options != old_state.options:
+        (root.top / _OPTIONS_FILE).parent.mkdir(exist_ok=True)
+        replace_file(root.top / _OPTIONS_FILE, state.options.encode(), 0o644)
+    if state.is_enabled != old_state.is_enabled:
+        run_ok("systemctl", "enable" if state.is_enabled else "disable", UNIT)
+        run_ok("sync", "--file-system", str(root.top / "etc/systemd"))  # for a power cut
+    if state.is_active:
+        run_ok("systemctl", "start", UNIT)
 
 
-@dataclass(frozen=True)
-class ProbePage(Request[ServedPage]):
+@request("web probe")
+def probe_page(
+    root: Root,
+    node: str,
+    host: str,  # a loopback address
+    port: int,
+) -> ServedPage:
     """Wait until the node's page asks for the password by TLS, and describe its certificate."""
+    certificate = b""
+    run_id = _unit_property(root, "InvocationID")
 
-    verb = "web probe"
+    def is_decided() -> bool:
+        nonlocal certificate
+        is_same_run = _unit_property(root, "InvocationID") == run_id
+        if not is_same_run or _unit_property(root, "ActiveState") != "active":
+            return True
+        certificate = _served_certificate(host, port)
+        return bool(certificate)
 
-    host: str  # a loopback address
-    port: int
+    wait_until(is_decided, START_LIMIT_S, 0.3)
+    if not certificate:
+        raise StepFailed(f"its page does not answer: {_last_words(run_id)}")
+    end = _end_of(ssl.DER_cert_to_PEM_cert(certificate).encode())
+    return ServedPage(hashlib.sha256(certificate).hexdigest(), f"{end:%Y-%m-%d}")
 
-    def answer(self, root: Root, node: str) -> ServedPage:
-        certificate = b""
-        run_id = _unit_property(root, "InvocationID")
 
-        def is_decided() -> bool:
-            nonlocal certificate
-            is_same_run = _unit_property(root, "InvocationID") == run_id
-            if not is_same_run or _unit_property(root, "ActiveState") != "active":
-                return True
-            certificate = self._served_certificate()
-            return bool(certificate)
-
-        wait_until(is_decided, START_LIMIT_S, 0.3)
-        if not certificate:
-            raise StepFailed(f"its page does not answer: {_last_words(run_id)}")
-        end = _end_of(ssl.DER_cert_to_PEM_cert(certificate).encode())
-        return ServedPage(hashlib.sha256(certificate).hexdigest(), f"{end:%Y-%m-%d}")
-
-    def _served_certificate(self) -> bytes:
-        """Return the certificate of our server; empty if another program or none has the port."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE  # no secret is sent
-        try:
-            with context.wrap_socket(socket.socket(address_family(self.host))) as connection:
-                connection.settimeout(5.0)
-                connection.connect((self.host, self.port))
-                certificate = connection.getpeercert(binary_form=True) or b""
-                connection.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
-                with http.client.HTTPResponse(connection, method="HEAD") as answer:
-                    answer.begin()
-                    return certificate if answer.getheader("Server", "").strip() == "hbmgr" else b""
-        except (OSError, http.client.HTTPException):
-            return b""
+def _served_certificate(host: str, port: int) -> bytes:
+    """Return the certificate of our server; empty if another program or none has the port."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # no secret is sent
+    try:
+        with context.wrap_socket(socket.socket(address_family(host))) as connection:
+            connection.settimeout(5.0)
+            connection.connect((host, port))
+            certificate = connection.getpeercert(binary_form=True) or b""
+            connection.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
+            with http.client.HTTPResponse(connection, method="HEAD") as answer:
+                answer.begin()
+                return certificate if answer.getheader("Server", "").strip() == "hbmgr" else b""
+    except (OSError, http.client.HTTPException):
+        return b""
 
 
 def _last_words(run_id: str) -> str:

@@ -29,7 +29,7 @@ from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import firewall
 from opensvc_hb.admin.host.firewall import Opening, Purpose
-from opensvc_hb.admin.host.network import FindRoutes
+from opensvc_hb.admin.host.network import find_routes
 from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.plan import Impact, Step
 from opensvc_hb.admin.ports import opening_steps
@@ -203,7 +203,7 @@ def _port_steps(
 ) -> list[Step]:
     wanted = []
     for node in dict.fromkeys(facts.node for facts in nodes):
-        sources = session.nodes.send(node, FindRoutes((address,))).sources
+        sources = session.nodes.send(node, find_routes((address,)))
         wanted += [Opening(Purpose.WITNESS, port, source.address) for source in sources.values()]
     # Behind a router that translates addresses (NAT), the nodes come from that router's address.
     seen = parse_ip(login.client_address())

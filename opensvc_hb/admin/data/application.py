@@ -14,7 +14,7 @@ from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.programs import Commands, run_ok
 from opensvc_hb.admin.kinds.disk import name_warnings
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, of_application_kinds
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.adapters.preflight import config_text_findings
 from opensvc_hb.agent.resource import Occasion, Resource, Severity, Status
@@ -41,140 +41,117 @@ class Judgement:
     bystanders: Bystanders = field(default_factory=Bystanders)
 
 
-@dataclass(frozen=True)
-class JudgeService(Request[Judgement]):
+@request("service judge")
+def judge_service(
+    root: Root,
+    node: str,
+    service: str,
+    text: str,
+    starts: bool = False,  # True on the node that will start the service
+    definition: str = "",  # a virtual machine's XML definition
+    disk: str = "",
+    pending_section: Optional[str] = None,  # a section whose resource the plan's steps will make
+) -> Judgement:
     """Validate a new file, and tell whether its application runs. Changes nothing."""
-
-    verb = "service judge"
-
-    service: str
-    text: str
-    starts: bool = False  # True on the node that will start the service
-    definition: str = ""  # a virtual machine's XML definition
-    disk: str = ""
-    pending_section: Optional[str] = None  # a section whose resource the plan's steps will make
-
-    def answer(self, root: Root, node: str) -> Judgement:
-        service = NewService(root, node, self.service, self.text)
-        if service.agent is not None:
-            errors = list(installed.validation_errors(root, service.agent, service.config))
-            errors += map(str, relation_errors(ServiceIndex(service.loader), service.config))
-            warnings: list[str] = []
-        else:
-            try:
-                require_valid_config(service.loader, service.name, service.path, service.text)
-            except RefusedTextError as refusal:
-                return Judgement(tuple(map(str, refusal.errors)))
-            errors, warnings = self._driver_findings(service)
-            errors += _conflicts(service)
-        errors += of_application_kinds(lambda kind: kind.errors(service, self.starts, self.definition))
-        warnings += of_application_kinds(lambda kind: kind.warnings(service))
-        warnings += name_warnings(self.disk)
-        runs = not (service.agent and errors) and _is_running(service)
-        restarts = of_application_kinds(lambda kind: kind.restart_commands(service)) if runs else []
-        bystanders = find_bystanders(service) if runs else Bystanders()
-        restarts += [("systemctl", "start", unit) for unit in bystanders.units]
-        commands = tuple(map(tuple, restarts))
-        return Judgement(tuple(errors), tuple(warnings), runs, commands, service.loose_triggers(), bystanders)
-
-    def _driver_findings(self, service: NewService) -> tuple[list[str], list[str]]:
-        """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
-        ignored_kinds = of_application_kinds(lambda kind: kind.ignored_findings(service, self.starts))
-        ignored = {finding_kind.value for finding_kind in (*ignored_kinds, FindingKind.PASSED)}
-        # Untracked work, or a tie to another unit, does not prevent a start.
-        undeclared = [finding for finding in _dangers(service) if finding.kind is FindingKind.UNDECLARED]
-        harmless_causes = {finding.cause for finding in (*undeclared, *self._settled_by_add(service))}
-        errors = []
-        warnings = []
-        for finding in config_text_findings(service.loader, service.name, service.path, service.text):
-            finding_kind = finding.facts.get("kind")
-            is_pending = finding.subject.partition(".")[0] == self.pending_section
-            if is_pending or finding_kind == FindingKind.SETTLED_BY_ADD.value:
-                continue
-            if finding.prevents and finding_kind != FindingKind.UNIT_NEED.value:
-                if finding.facts["reason"] not in harmless_causes:
-                    errors.append(finding.line)
-            elif finding_kind not in ignored:
-                warnings.append(finding.line)
-        return errors, [*warnings, *(finding.text for finding in undeclared)]
-
-    def _settled_by_add(self, service: NewService) -> list[DriverFinding]:
-        """Return the findings that the steps of `add` will end on this node."""
-        application = service.application
-        if application is None:
-            return []
-        settled = []
-        keeps_autostart = any(kind.keeps_autostart(application) for kind in APPLICATION_KINDS.values())
-        if not keeps_autostart and (self.starts or _is_running(service)):
-            settled += _dangers(service)
-        if self.definition and not self.starts:  # the application is defined here later
-            settled += application.findings(Occasion.STANDBY)
-        return settled
+    new_service = NewService(root, node, service, text)
+    if new_service.agent is not None:
+        errors = list(installed.validation_errors(root, new_service.agent, new_service.config))
+        errors += map(str, relation_errors(ServiceIndex(new_service.loader), new_service.config))
+        warnings: list[str] = []
+    else:
+        try:
+            require_valid_config(new_service.loader, new_service.name, new_service.path, new_service.text)
+        except RefusedTextError as refusal:
+            return Judgement(tuple(map(str, refusal.errors)))
+        errors, warnings = _driver_findings(starts, definition, pending_section, new_service)
+        errors += _conflicts(new_service)
+    errors += of_application_kinds(lambda kind: kind.errors(new_service, starts, definition))
+    warnings += of_application_kinds(lambda kind: kind.warnings(new_service))
+    warnings += name_warnings(disk)
+    runs = not (new_service.agent and errors) and _is_running(new_service)
+    restarts = of_application_kinds(lambda kind: kind.restart_commands(new_service)) if runs else []
+    bystanders = find_bystanders(new_service) if runs else Bystanders()
+    restarts += [("systemctl", "start", unit) for unit in bystanders.units]
+    commands = tuple(map(tuple, restarts))
+    return Judgement(tuple(errors), tuple(warnings), runs, commands, new_service.loose_triggers(), bystanders)
 
 
-@dataclass(frozen=True)
-class JudgeNewText(Request[Judgement]):
+def _driver_findings(
+    starts: bool, definition: str, pending_section: Optional[str], new_service: NewService
+) -> tuple[list[str], list[str]]:
+    """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
+    ignored_kinds = of_application_kinds(lambda kind: kind.ignored_findings(new_service, starts))
+    ignored = {finding_kind.value for finding_kind in (*ignored_kinds, FindingKind.PASSED)}
+    # Untracked work, or a tie to another unit, does not prevent a start.
+    undeclared = [finding for finding in _dangers(new_service) if finding.kind is FindingKind.UNDECLARED]
+    harmless_causes = {
+        finding.cause for finding in (*undeclared, *_settled_by_add(starts, definition, new_service))
+    }
+    errors = []
+    warnings = []
+    for finding in config_text_findings(
+        new_service.loader, new_service.name, new_service.path, new_service.text
+    ):
+        finding_kind = finding.facts.get("kind")
+        is_pending = finding.subject.partition(".")[0] == pending_section
+        if is_pending or finding_kind == FindingKind.SETTLED_BY_ADD.value:
+            continue
+        if finding.prevents and finding_kind != FindingKind.UNIT_NEED.value:
+            if finding.facts["reason"] not in harmless_causes:
+                errors.append(finding.line)
+        elif finding_kind not in ignored:
+            warnings.append(finding.line)
+    return errors, [*warnings, *(finding.text for finding in undeclared)]
+
+
+def _settled_by_add(starts: bool, definition: str, new_service: NewService) -> list[DriverFinding]:
+    """Return the findings that the steps of `add` will end on this node."""
+    application = new_service.application
+    if application is None:
+        return []
+    settled = []
+    keeps_autostart = any(kind.keeps_autostart(application) for kind in APPLICATION_KINDS.values())
+    if not keeps_autostart and (starts or _is_running(new_service)):
+        settled += _dangers(new_service)
+    if definition and not starts:  # the application is defined here later
+        settled += application.findings(Occasion.STANDBY)
+    return settled
+
+
+@request("service judge change")
+def judge_edited_file(root: Root, node: str, service: str, text: str) -> Judgement:
     """Tell why this node would not take a new text for the file of a service that exists."""
-
-    verb = "service judge change"
-
-    service: str
-    text: str
-
-    def answer(self, root: Root, node: str) -> Judgement:
-        service = NewService(root, node, self.service, self.text)
-        require_valid_config(service.loader, service.name, service.path, service.text)
-        return Judgement(tuple(_conflicts(service)))
+    new_service = NewService(root, node, service, text)
+    require_valid_config(new_service.loader, new_service.name, new_service.path, new_service.text)
+    return Judgement(tuple(_conflicts(new_service)))
 
 
-@dataclass(frozen=True)
-class ProbeAddresses(Request[Judgement]):
+@request("service probe")
+def probe_addresses(root: Root, node: str, service: str, text: str) -> Judgement:
     """Tell whether another machine has one of a new service's addresses."""
-
-    verb = "service probe"
-
-    service: str
-    text: str
-
-    def answer(self, root: Root, node: str) -> Judgement:
-        return Judgement(tuple(NewService(root, node, self.service, self.text).address_conflicts()))
+    return Judgement(tuple(NewService(root, node, service, text).address_conflicts()))
 
 
-@dataclass(frozen=True)
-class StopApplication(Request[None]):
+@request("service stop")
+def stop_application(root: Root, node: str, service: str, text: str) -> None:
     """Stop an application in the way that its service would."""
-
-    verb = "service stop"
-
-    service: str
-    text: str
-
-    def answer(self, root: Root, node: str) -> None:
-        service = NewService(root, node, self.service, self.text)
-        if service.agent is not None:
-            for argv in _stop_commands(service):
-                run_ok(*argv)
-        elif service.service is not None and _is_running(service):
-            _stop_resources(service.service)
-        if _is_running(NewService(root, node, self.service, self.text)):  # drivers cache the status
-            raise StepFailed("the application has not ended yet: repeat this command when it has")
+    new_service = NewService(root, node, service, text)
+    if new_service.agent is not None:
+        for argv in _stop_commands(new_service):
+            run_ok(*argv)
+    elif new_service.service is not None and _is_running(new_service):
+        _stop_resources(new_service.service)
+    if _is_running(NewService(root, node, service, text)):  # drivers cache the status
+        raise StepFailed("the application has not ended yet: repeat this command when it has")
 
 
-@dataclass(frozen=True)
-class RestartApplication(Request[None]):
+@request("service restart")
+def restart_application(root: Root, node: str, service: str, text: str, commands: Commands) -> None:
     """Undo a stop; a start script that was not stopped is not called."""
-
-    verb = "service restart"
-
-    service: str
-    text: str
-    commands: Commands
-
-    def answer(self, root: Root, node: str) -> None:
-        is_running = _is_running(NewService(root, node, self.service, self.text))
-        for argv in self.commands:
-            if not (is_running and argv[0].startswith("/")):
-                run_ok(*argv)
+    is_running = _is_running(NewService(root, node, service, text))
+    for argv in commands:
+        if not (is_running and argv[0].startswith("/")):
+            run_ok(*argv)
 
 
 def _is_running(service: NewService) -> bool:

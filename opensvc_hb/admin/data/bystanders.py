@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
 
 from opensvc_hb.admin.change import Bystanders
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.host.units import tied_units, unit_properties
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.containers.node_engine import engine_folders
 from opensvc_hb.linux.containers.stored_containers import StoredContainer, stored_containers
@@ -34,28 +33,20 @@ def _name_of(stored: StoredContainer) -> str:
     return f"of {stored.container.image} (--rm)" if stored.is_temporary else stored.name
 
 
-@dataclass(frozen=True)
-class RestoreBystanders(Request[Bystanders]):
+@request("service bystanders")
+def restore_bystanders(root: Root, node: str, service: str, stopped: Bystanders) -> Bystanders:
     """Start the units that a stop has taken along; the reply has all that is still down."""
+    for unit in stopped.units:
+        with contextlib.suppress(StepFailed):  # the reply names it
+            run_ok("systemctl", "start", "--", unit)
+    wait_until(lambda: not _missing_containers(stopped), RETURN_LIMIT_S, 1.0)
+    units = [unit for unit in stopped.units if unit_properties("ActiveState", unit).strip() != "active"]
+    return Bystanders(tuple(units), _missing_containers(stopped))
 
-    verb = "service bystanders"
 
-    service: str
-    stopped: Bystanders
-
-    def answer(self, root: Root, node: str) -> Bystanders:
-        for unit in self.stopped.units:
-            with contextlib.suppress(StepFailed):  # the reply names it
-                run_ok("systemctl", "start", "--", unit)
-        wait_until(lambda: not self._missing_containers(), RETURN_LIMIT_S, 1.0)
-        units = [
-            unit for unit in self.stopped.units if unit_properties("ActiveState", unit).strip() != "active"
-        ]
-        return Bystanders(tuple(units), self._missing_containers())
-
-    def _missing_containers(self) -> tuple[str, ...]:
-        if not self.stopped.containers:
-            return ()
-        containers = stored_containers(engine_folders().data)
-        running = {_name_of(stored) for stored in containers if stored.container.is_alive}
-        return tuple(name for name in self.stopped.containers if name not in running)
+def _missing_containers(stopped: Bystanders) -> tuple[str, ...]:
+    if not stopped.containers:
+        return ()
+    containers = stored_containers(engine_folders().data)
+    running = {_name_of(stored) for stored in containers if stored.container.is_alive}
+    return tuple(name for name in stopped.containers if name not in running)

@@ -13,7 +13,7 @@ from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.host.units import units_using
 from opensvc_hb.admin.kinds.table import of_application_kinds
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
 from opensvc_hb.links.host_check import NO_SUCH_DEVICE, device_facts
 from opensvc_hb.linux.managers.unit_groups import units_of
@@ -24,7 +24,7 @@ from opensvc_hb.node.paths import Root
 
 @dataclass(frozen=True)
 class DiskUse:
-    """The reply to `FindDiskUse`."""
+    """The reply to `find_disk_use`."""
 
     mounted: tuple[str, ...]
     in_use_by: str
@@ -43,7 +43,7 @@ class DiskUse:
 
 @dataclass(frozen=True)
 class Contents:
-    """The reply to `MeasureDirectories`."""
+    """The reply to `measure_directories`."""
 
     contents: Mapping[str, DirStats]  # by directory
     users: Mapping[str, str] = field(default_factory=dict)  # the other units that use them, and how
@@ -52,109 +52,93 @@ class Contents:
 
 @dataclass(frozen=True)
 class Renamed:
-    """The reply to `RenameAside`."""
+    """The reply to `rename_directories`."""
 
     renamed: tuple[str, ...] = ()
     hidden: tuple[str, ...] = ()  # the directories that were not renamed, because a disk is mounted there
 
 
-@dataclass(frozen=True)
-class FindDiskUse(Request[DiskUse]):
+@request("service data")
+def find_disk_use(root: Root, node: str, service: str, disk: str) -> DiskUse:
     """Tell who uses a disk. It is not mounted for that, because a second mount would damage it."""
-
-    verb = "service data"
-
-    service: str
-    disk: str
-
-    def answer(self, root: Root, node: str) -> DiskUse:
-        device = device_of(self.disk)
-        mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
-        further = [mount for mount in mounts if mount.root == f"/{META_DIR}{mount.mount_point}"]
-        facts = device_facts(device)
-        if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
-            return DiskUse(mounted=(), in_use_by="", further=())
-        mounted = tuple(mount.mount_point for mount in mounts)
-        by_mount_point = services_by_mount_point(root, node) if mounted else {}
-        untouched = frozenset(mount.mount_point for mount in read_mounts())  # another disk may hang
-        services = {name for path, name in by_mount_point.items() if real_path(path, untouched) in mounted}
-        return DiskUse(
-            mounted=mounted,
-            in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
-            further=tuple(mount.mount_point for mount in further),
-            services=tuple(sorted(services - {self.service})),
-        )
+    device = device_of(disk)
+    mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
+    further = [mount for mount in mounts if mount.root == f"/{META_DIR}{mount.mount_point}"]
+    facts = device_facts(device)
+    if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
+        return DiskUse(mounted=(), in_use_by="", further=())
+    mounted = tuple(mount.mount_point for mount in mounts)
+    by_mount_point = services_by_mount_point(root, node) if mounted else {}
+    untouched = frozenset(mount.mount_point for mount in read_mounts())  # another disk may hang
+    services = {name for path, name in by_mount_point.items() if real_path(path, untouched) in mounted}
+    return DiskUse(
+        mounted=mounted,
+        in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
+        further=tuple(mount.mount_point for mount in further),
+        services=tuple(sorted(services - {service})),
+    )
 
 
-@dataclass(frozen=True)
-class MeasureDirectories(Request[Contents]):
+@request("service contents")
+def measure_directories(
+    root: Root,
+    node: str,
+    service: str,
+    text: str,  # a file with the applications that may use them
+    disk: str,
+    directories: tuple[str, ...],
+    allows_mounts: bool = False,  # True if the directories stay where they are
+) -> Contents:
     """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
-
-    verb = "service contents"
-
-    service: str
-    text: str  # a file with the applications that may use them
-    disk: str
-    directories: tuple[str, ...]
-    allows_mounts: bool = False  # True if the directories stay where they are
-
-    def answer(self, root: Root, node: str) -> Contents:
-        own_mounts = FindDiskUse(self.service, self.disk).answer(root, node).mounted
-        contents = dict.fromkeys(self.directories, DirStats())
-        local_folders = [folder for folder in contents if str(trusted_path(folder)) not in own_mounts]
-        service = NewService(root, node, self.service, self.text)
-        passing_mounts = of_application_kinds(lambda kind: kind.own_mounts(service))
-        for folder in local_folders:
-            for mount in read_mounts():
-                is_inside = is_below(mount.mount_point, [os.path.realpath(folder)])
-                if is_inside and mount.mount_point not in passing_mounts and not self.allows_mounts:
-                    remedy = f"unmount it, or leave out {folder}"
-                    raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
-            contents[folder] = measure(folder)
-        blank = tuple(of_application_kinds(lambda kind: kind.blank_directories(service)))
-        # The processes of a script may live in any unit.
-        if service.scripts or not (service.units or service.has_engine):
-            return Contents(contents, blank=blank)
-        return Contents(contents, units_using(local_folders, units_of(service.all_holdings())), blank)
+    own_mounts = find_disk_use(service, disk).answer(root, node).mounted
+    contents = dict.fromkeys(directories, DirStats())
+    local_folders = [folder for folder in contents if str(trusted_path(folder)) not in own_mounts]
+    new_service = NewService(root, node, service, text)
+    passing_mounts = of_application_kinds(lambda kind: kind.own_mounts(new_service))
+    for folder in local_folders:
+        for mount in read_mounts():
+            is_inside = is_below(mount.mount_point, [os.path.realpath(folder)])
+            if is_inside and mount.mount_point not in passing_mounts and not allows_mounts:
+                remedy = f"unmount it, or leave out {folder}"
+                raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
+        contents[folder] = measure(folder)
+    blank = tuple(of_application_kinds(lambda kind: kind.blank_directories(new_service)))
+    # The processes of a script may live in any unit.
+    if new_service.scripts or not (new_service.units or new_service.has_engine):
+        return Contents(contents, blank=blank)
+    return Contents(contents, units_using(local_folders, units_of(new_service.all_holdings())), blank)
 
 
-@dataclass(frozen=True)
-class RenameAside(Request[Renamed]):
+@request("service set aside")
+def rename_directories(
+    root: Root,
+    node: str,
+    service: str,
+    directories: tuple[str, ...],
+    suffix: str,
+    spares_volumes: bool = False,  # True for copied directories: the first copy sets their files aside
+) -> Renamed:
     """Rename each directory that has files, and put an empty one in its place."""
-
-    verb = "service set aside"
-
-    service: str
-    directories: tuple[str, ...]
-    suffix: str
-    spares_volumes: bool = False  # True for copied directories: the first copy sets their files aside
-
-    def _stays(self, folder: str) -> bool:
-        path = os.path.realpath(folder)
-        return self.spares_volumes and any(is_below(mount.mount_point, [path]) for mount in read_mounts())
-
-    def answer(self, root: Root, node: str) -> Renamed:
-        renamed = [
-            folder
-            for folder in self.directories
-            if not self._stays(folder) and rename_aside(folder, self.suffix)
-        ]
-        if self.spares_volumes:
-            return Renamed(tuple(renamed), ())
-        mounted = [folder for folder in self.directories if mounts_at(read_mounts(), folder)]
-        return Renamed(tuple(renamed), tuple(folder for folder in mounted if folder not in renamed))
+    renamed = [
+        folder
+        for folder in directories
+        if not _stays(spares_volumes, folder) and rename_aside(folder, suffix)
+    ]
+    if spares_volumes:
+        return Renamed(tuple(renamed), ())
+    mounted = [folder for folder in directories if mounts_at(read_mounts(), folder)]
+    return Renamed(tuple(renamed), tuple(folder for folder in mounted if folder not in renamed))
 
 
-@dataclass(frozen=True)
-class RenameBack(Request[None]):
-    """Undo `RenameAside`."""
+def _stays(spares_volumes: bool, folder: str) -> bool:
+    path = os.path.realpath(folder)
+    return spares_volumes and any(is_below(mount.mount_point, [path]) for mount in read_mounts())
 
-    verb = "service put back"
 
-    service: str
-    directories: tuple[str, ...]
-    suffix: str
-
-    def answer(self, root: Root, node: str) -> None:
-        for folder in self.directories:
-            restore_dir(folder, self.suffix)
+@request("service put back")
+def restore_directories(
+    root: Root, node: str, service: str, directories: tuple[str, ...], suffix: str
+) -> None:
+    """Undo `rename_directories`."""
+    for folder in directories:
+        restore_dir(folder, suffix)

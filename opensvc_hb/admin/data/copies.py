@@ -14,7 +14,7 @@ from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.data.disk import DiskSurvey
 from opensvc_hb.admin.data.judging import DataChoice, judge_data, measure_on_nodes
-from opensvc_hb.admin.kinds.copies import RequireCopyTools, database_file, database_text
+from opensvc_hb.admin.kinds.copies import database_file, database_text, require_copy_tools
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.storage.databases import Database
 
@@ -23,7 +23,7 @@ _UNLIMITED_BYTES = 1 << 62
 
 def judge_copies(session: Session, change: ServiceChange) -> DataChoice:
     """Settle that this node's data count; raises Refused. Changes nothing."""
-    session.nodes.send_to_all(RequireCopyTools(change.service))
+    session.nodes.send_to_all(require_copy_tools(change.service))
     database = database_file(change.synced)
     if database is not None:
         session.report(f"warning: {database_text(database)}")

@@ -8,10 +8,10 @@ from typing import Mapping, Optional, Sequence
 from opensvc_hb.admin.change import Rearrangement
 from opensvc_hb.admin.daemon import query_service
 from opensvc_hb.admin.data.disk import DataDisk
-from opensvc_hb.admin.data.maintenance import RequireOff
-from opensvc_hb.admin.data.parts import FindParts
+from opensvc_hb.admin.data.maintenance import require_off
+from opensvc_hb.admin.data.parts import find_parts
 from opensvc_hb.admin.data.paths import disk_directory
-from opensvc_hb.admin.data.service_file import ReadFile
+from opensvc_hb.admin.data.service_file import read_service_file
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.session import Session
@@ -42,7 +42,7 @@ class ExistingService:
         if session.node not in self.service.nodes:
             raise Refused(f"{name} does not run on {session.node}: run this command on one of its nodes")
         self.session = session.on_nodes(self.service.nodes)
-        holders = [parts.mounted_on for parts in self.session.nodes.send_to_all(FindParts(name)).values()]
+        holders = [parts.mounted_on for parts in self.session.nodes.send_to_all(find_parts(name)).values()]
         self.holder = next(filter(None, holders), None)  # the node that has the disks for maintenance
         if self.holder not in (None, *self.session.nodes.names):
             remedy = f"if it has unmounted them, run on each node: svcmgr -s {name} thaw --force"
@@ -51,8 +51,7 @@ class ExistingService:
     @cached_property
     def texts(self) -> Mapping[str, str]:
         """Each node's file."""
-        replies = self.session.nodes.send_to_all(ReadFile(self.name))
-        return {node: reply.text for node, reply in replies.items()}
+        return self.session.nodes.send_to_all(read_service_file(self.name))
 
     @property
     def own_text(self) -> str:
@@ -84,7 +83,7 @@ class ExistingService:
 
     def require_off(self) -> None:
         if self.holder is None:  # otherwise the service was off then, and no node has started it since
-            RequireOff(self.name)(self.session)
+            require_off(self.session, self.name)
 
     def require_started_here(self) -> None:
         node = self.session.node

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Container, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.change import Bystanders, Difference, ServiceChange
-from opensvc_hb.admin.data.application import JudgeNewText, JudgeService
-from opensvc_hb.admin.data.contents import MeasureDirectories
+from opensvc_hb.admin.data.application import judge_edited_file, judge_service
+from opensvc_hb.admin.data.contents import measure_directories
 from opensvc_hb.admin.data.directories import BLANK, DirStats
 from opensvc_hb.admin.data.disk import DiskSurvey
 from opensvc_hb.admin.data.holders import DISK, Holders, total_content
@@ -55,7 +55,7 @@ def judge_applications(session: Session, change: ServiceChange) -> Verdict:
         text = _without_new_binds(change) if starts and not change.is_new_service else change.stopped_text
         disk = change.device if change.is_new_service else ""
         pending = None if change.replica is None else replicated.SECTION
-        request = JudgeService(change.service, text, starts, change.definition, disk, pending)
+        request = judge_service(change.service, text, starts, change.definition, disk, pending)
         judgements[node] = session.nodes.send(node, request)
     restarts = {node: judgement.restarts for node, judgement in judgements.items() if judgement.runs}
     if restarts and session.node not in (*restarts, *change.restarts):
@@ -109,13 +109,13 @@ def judge_new_text(session: Session, change: ServiceChange, texts: Mapping[str, 
             remedy = f"where it is right, run svcmgr -s {change.service} syncnodes --force"
             raise Refused(f"the file of {change.service} differs on {node}: {remedy}")
         if text != change.text:
-            for error in session.nodes.send(node, JudgeNewText(change.service, change.text)).errors:
+            for error in session.nodes.send(node, judge_edited_file(change.service, change.text)).errors:
                 raise Refused(f"{node}: {error}\nnothing was written")
 
 
 def measure_on_nodes(session: Session, change: ServiceChange) -> ContentsByNode:
     """Return each node's files; refuse if a unit uses them that is not stopped for the copy."""
-    request = MeasureDirectories(
+    request = measure_directories(
         change.service,
         change.stopped_text,
         change.device,

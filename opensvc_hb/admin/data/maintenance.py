@@ -8,15 +8,14 @@ commands at the same time one is refused.
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
-from typing import ClassVar, NamedTuple, Optional, Sequence
+from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.daemon import give_order, nodes_running, query_service, reload_daemon
 from opensvc_hb.admin.data.stored import interrupted_changes
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.services import own_file_text
-from opensvc_hb.admin.nodes.request import Request
-from opensvc_hb.admin.plan import InOrder, On, Step, forget_plans
+from opensvc_hb.admin.nodes.request import request
+from opensvc_hb.admin.plan import InOrder, On, Step, as_work, forget_plans
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
@@ -31,50 +30,46 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import states_of
 
 
-@dataclass(frozen=True)
-class ClaimDisks(Request[None]):
+@request("service claim")
+def claim_disks(
+    root: Root,
+    node: str,
+    service: str,
+    holder: str,  # the node that mounts the disks
+) -> None:
     """Freeze a service for the node that is to mount it; refuse if another node uses the disks."""
-
-    verb = "service claim"
-
-    service: str
-    node: str  # the node that mounts the disks
-
-    def answer(self, root: Root, node: str) -> None:
-        name = self.service
-        with service_lock(root, name, LOCK_WAIT_S, "mount"):
-            holder = mount_flag.mounting_node(root, name)
-            if holder and holder != self.node:
-                raise StepFailed(mount_flag.mounted_text(name, holder))
-            if not holder and frozen.service_flag(root, name).exists():
-                raise StepFailed(f"somebody has frozen {name} here: svcmgr -s {name} thaw")
-            if is_started(root, name):
-                raise StepFailed(f"{name} was started here, and not stopped: svcmgr -s {name} --cluster stop")
-            if node != self.node:
-                _require_unused_storage(root, node, name)
-            mount_flag.freeze_for_mount(root, name, self.node)
+    with service_lock(root, service, LOCK_WAIT_S, "mount"):
+        present_holder = mount_flag.mounting_node(root, service)
+        if present_holder and present_holder != holder:
+            raise StepFailed(mount_flag.mounted_text(service, present_holder))
+        if not present_holder and frozen.service_flag(root, service).exists():
+            raise StepFailed(f"somebody has frozen {service} here: svcmgr -s {service} thaw")
+        if is_started(root, service):
+            raise StepFailed(
+                f"{service} was started here, and not stopped: svcmgr -s {service} --cluster stop"
+            )
+        if node != holder:
+            _require_unused_storage(root, node, service)
+        mount_flag.freeze_for_mount(root, service, holder)
 
 
-@dataclass(frozen=True)
-class ReleaseDisks(Request[None]):
-    """Undo `ClaimDisks`; the flag of an operator, or for another node, stays."""
-
-    verb = "service release"
-
-    service: str
-    node: str  # the node that had the disks
-    ends_move: bool = False  # True from the command that has moved the disk's files
-
-    def answer(self, root: Root, node: str) -> None:
-        name = self.service
-        if mount_flag.mounting_node(root, name) == self.node:
-            if not self.ends_move:
-                require_whole_layout(root, node, name)
-            _require_unused_storage(root, node, name)
-            _declare_stopped(root, node, name)
-            frozen.thaw(root, name)
-            reload_daemon(root)  # the daemon must know it before the next `on`
-            forget_plans(root, name, ("mount", "unmount"))
+@request("service release")
+def release_disks(
+    root: Root,
+    node: str,
+    service: str,
+    holder: str,  # the node that had the disks
+    ends_move: bool = False,  # True from the command that has moved the disk's files
+) -> None:
+    """Undo `claim_disks`; the flag of an operator, or for another node, stays."""
+    if mount_flag.mounting_node(root, service) == holder:
+        if not ends_move:
+            require_whole_layout(root, node, service)
+        _require_unused_storage(root, node, service)
+        _declare_stopped(root, node, service)
+        frozen.thaw(root, service)
+        reload_daemon(root)  # the daemon must know it before the next `on`
+        forget_plans(root, service, ("mount", "unmount"))
 
 
 def require_whole_layout(root: Root, node: str, name: str) -> None:
@@ -98,47 +93,36 @@ def _require_unused_storage(root: Root, node: str, name: str) -> None:
                 raise StepFailed(f"{member.rid} is active here ({held}): release it first")
 
 
-@dataclass(frozen=True)
-class MountDisks(Request[None]):
-    """Mount a service's file systems, with their reservations and volume groups."""
-
-    verb = "service mount"
-    action: ClassVar[str] = "startfs"
-
-    service: str
-    mounts: tuple[str, ...] = ()  # the only mount points that are meant; none for all
-
-    def answer(self, root: Root, node: str) -> None:
-        lines: list[str] = []
-        loader = Loader(root, node, write_log=lines.append)
-        service = loader.service(self.service, cluster=True)
-        chosen = [it.rid for it in service.enabled if it.resource.options.get("mnt") in (None, *self.mounts)]
-        rids = tuple(chosen if self.mounts else ())
-        options = Options(cluster=True, ignore_frozen=True, by_hand=True, rids=rids)
-        if run_action(loader, service, self.action, options) != 0:
-            raise StepFailed("\n".join([f"{self.action} has failed:", *map(str.rstrip, lines)]))
+@request("service mount")
+def start_disks(root: Root, node: str, service: str, mounts: tuple[str, ...] = ()) -> None:
+    """Mount these file systems of a service, or all, with their reservations and volume groups."""
+    _act_on_disks(root, node, service, "startfs", mounts)
 
 
-@dataclass(frozen=True)
-class UnmountDisks(MountDisks):
-    """Undo `MountDisks`."""
-
-    verb = "service unmount"
-    action = "stopfs"
+@request("service unmount")
+def stop_disks(root: Root, node: str, service: str) -> None:
+    """Undo `start_disks`."""
+    _act_on_disks(root, node, service, "stopfs", ())
 
 
-@dataclass(frozen=True)
-class RequireOff:
-    """The work of refusing a service that is not off on each node."""
+def _act_on_disks(root: Root, node: str, service: str, action: str, mounts: Sequence[str]) -> None:
+    lines: list[str] = []
+    loader = Loader(root, node, write_log=lines.append)
+    loaded = loader.service(service, cluster=True)
+    chosen = [it.rid for it in loaded.enabled if it.resource.options.get("mnt") in (None, *mounts)]
+    rids = tuple(chosen if mounts else ())
+    options = Options(cluster=True, ignore_frozen=True, by_hand=True, rids=rids)
+    if run_action(loader, loaded, action, options) != 0:
+        raise StepFailed("\n".join([f"{action} has failed:", *map(str.rstrip, lines)]))
 
-    service: str
 
-    def __call__(self, session: Session) -> None:
-        states = states_of(query_service(session.root, self.service))
-        for node in session.nodes.names:
-            state = states.get(node, "UNKNOWN")
-            if state != "FROZEN_STOP":
-                raise Refused(f"{self.service} is {state} on {node}: first run hbmgr off {self.service}")
+def require_off(session: Session, service: str) -> None:
+    """Refuse a service that is not off on each node."""
+    states = states_of(query_service(session.root, service))
+    for node in session.nodes.names:
+        state = states.get(node, "UNKNOWN")
+        if state != "FROZEN_STOP":
+            raise Refused(f"{service} is {state} on {node}: first run hbmgr off {service}")
 
 
 class MaintenanceSteps(NamedTuple):
@@ -150,25 +134,25 @@ class MaintenanceSteps(NamedTuple):
 
     def claim(self) -> Step:
         text = f"keep all nodes from starting {self.service}"
-        claims = [On(node, ClaimDisks(self.service, self.nodes[0])) for node in sorted(self.nodes)]
+        claims = [On(node, claim_disks(self.service, self.nodes[0])) for node in sorted(self.nodes)]
         if self.holder:
             return Step(text, InOrder(claims))
         # Somebody may have typed `on` since the survey.
-        return Step(text, InOrder([*claims, RequireOff(self.service)]), self.release().do)
+        return Step(text, InOrder([*claims, as_work(require_off, self.service)]), self.release().do)
 
     def mount(self) -> Step:
         node = self.nodes[0]
         undo = None if self.holder else self.unmount().do
-        return Step(f"mount its file systems on {node}", On(node, MountDisks(self.service)), undo)
+        return Step(f"mount its file systems on {node}", On(node, start_disks(self.service)), undo)
 
     def unmount(self) -> Step:
         holder = self.holder or self.nodes[0]
         text = f"unmount its file systems on {holder}"
-        return Step(text, On(holder, UnmountDisks(self.service)), is_final=True)
+        return Step(text, On(holder, stop_disks(self.service)), is_final=True)
 
     def release(self, ends_move: bool = False) -> Step:
         """The node with the disks comes first: it refuses while it uses them."""
         holder = self.holder or self.nodes[0]
-        request = ReleaseDisks(self.service, holder, ends_move)
+        request = release_disks(self.service, holder, ends_move)
         releases = [On(node, request) for node in dict.fromkeys((holder, *self.nodes))]
         return Step(f"let the nodes start {self.service} again", InOrder(releases), is_final=True)

@@ -10,11 +10,10 @@ import grp
 import os
 import pwd
 import stat
-from dataclasses import dataclass
 from typing import NamedTuple, Sequence
 
 from opensvc_hb.admin.data.directories import private_directory, trusted_path
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.session import Session
 from opensvc_hb.linux.safe_paths import owner_name, pinned_entry
 from opensvc_hb.node.paths import Root
@@ -31,32 +30,19 @@ class Parent(NamedTuple):
     mode: int
 
 
-@dataclass(frozen=True)
-class MakeParents(Request[None]):
+@request("service parents")
+def make_parents(root: Root, node: str, service: str, parents: tuple[Parent, ...]) -> None:
     """Make each directory that is missing, in this order; one that exists stays as it is."""
-
-    verb = "service parents"
-
-    service: str
-    parents: tuple[Parent, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        for parent in self.parents:
-            if not os.path.lexists(parent.path):
-                _make(parent)
+    for parent in parents:
+        if not os.path.lexists(parent.path):
+            _make(parent)
 
 
-@dataclass(frozen=True)
-class GiveParents:
-    """The work of giving the other nodes the parents of some directories."""
-
-    service: str
-    directories: Sequence[str]
-
-    def __call__(self, session: Session) -> None:
-        request = MakeParents(self.service, parents_of(self.directories))
-        for node in session.nodes.names[1:]:
-            session.nodes.send(node, request)
+def give_parents(session: Session, service: str, directories: Sequence[str]) -> None:
+    """Give the other nodes the parents of some directories."""
+    request = make_parents(service, parents_of(directories))
+    for node in session.nodes.names[1:]:
+        session.nodes.send(node, request)
 
 
 def parents_of(directories: Sequence[str]) -> tuple[Parent, ...]:

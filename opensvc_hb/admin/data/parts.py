@@ -11,7 +11,7 @@ from typing import Iterator, Optional
 from opensvc_hb.admin.host.disks import identity_of
 from opensvc_hb.admin.host.services import own_file_text, service_files, values_in
 from opensvc_hb.admin.kinds.table import DISK_KINDS
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.late_writes import reserves_disks, undecided_sections
@@ -33,7 +33,7 @@ from opensvc_hb.parsing.values import Kind
 
 @dataclass(frozen=True)
 class Parts:
-    """The reply to `FindParts`."""
+    """The reply to `find_parts`."""
 
     exists: bool
     is_loaded: bool
@@ -52,46 +52,38 @@ class Parts:
     has_provider: bool = False  # a command has a provider or DNS send the clients to its node
 
 
-@dataclass(frozen=True)
-class FindParts(Request[Parts]):
+@request("service parts", REPLY_TIMEOUT_S)
+def find_parts(root: Root, node: str, service: str) -> Parts:
     """Tell whether a node has a service, which units it guards, and how its data are mounted."""
-
-    verb = "service parts"
-    limit_s = REPLY_TIMEOUT_S
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Parts:
-        name = self.service
-        drop_ins = DropIns(str(root.run), run)
-        units = sorted(
-            unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
-        )
-        triggers = bound_triggers(units)
-        units = [unit for unit in units if unit not in triggers]
-        services = query_status(root)["services"]
-        hb_names = {key for key, info in services.items() if name in (key, info["service"])}
-        named_by = []
-        for key, info in services.items():
-            if any(relation["service"] in hb_names for relation in info.get("relations", ())):
-                named_by.append(key)
-        return Parts(
-            exists=bool(service_files(root, name)),
-            is_loaded=bool(hb_names),
-            named_by=tuple(named_by),
-            mounts=tuple(_mount_commands(root, node, name)),
-            units=tuple(units),
-            drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
-            mounted_on=mount_flag.mounting_node(root, name) or None,
-            triggers=triggers,
-            disk_sharers=_disk_sharers(root, node, name),
-            own_layers=_own_layers(root, node, name),
-            reserving_text=_reserving_text(root, node, name),
-            has_copies=_has_copies(root, node, name),
-            ran_last=_ran_last(root, node, name),
-            addresses=_values(root, node, name, "ipname"),
-            has_provider="provider" in _values(root, node, name, "type"),
-        )
+    drop_ins = DropIns(str(root.run), run)
+    units = sorted(
+        unit for unit, owner in drop_ins.installed().items() if owner == service and root.top == Path("/")
+    )
+    triggers = bound_triggers(units)
+    units = [unit for unit in units if unit not in triggers]
+    services = query_status(root)["services"]
+    hb_names = {key for key, info in services.items() if service in (key, info["service"])}
+    named_by = []
+    for key, info in services.items():
+        if any(relation["service"] in hb_names for relation in info.get("relations", ())):
+            named_by.append(key)
+    return Parts(
+        exists=bool(service_files(root, service)),
+        is_loaded=bool(hb_names),
+        named_by=tuple(named_by),
+        mounts=tuple(_mount_commands(root, node, service)),
+        units=tuple(units),
+        drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
+        mounted_on=mount_flag.mounting_node(root, service) or None,
+        triggers=triggers,
+        disk_sharers=_disk_sharers(root, node, service),
+        own_layers=_own_layers(root, node, service),
+        reserving_text=_reserving_text(root, node, service),
+        has_copies=_has_copies(root, node, service),
+        ran_last=_ran_last(root, node, service),
+        addresses=_values(root, node, service, "ipname"),
+        has_provider="provider" in _values(root, node, service, "type"),
+    )
 
 
 def _values(root: Root, node: str, name: str, keyword: str) -> tuple[str, ...]:

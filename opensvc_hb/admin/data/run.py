@@ -10,7 +10,7 @@ from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.data.disk import DataDisk
 from opensvc_hb.admin.data.judging import DataChoice
 from opensvc_hb.admin.data.steps import Survey
-from opensvc_hb.admin.data.work import KeepCopies, OldFiles
+from opensvc_hb.admin.data.work import OldFiles, keep_copies
 from opensvc_hb.admin.plan import Plan, results_of, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.daemon_link import compare_nodes
@@ -29,7 +29,7 @@ def run_change(session: Session, plan: Plan, held_disk: Optional[DataDisk] = Non
     with _kept_mounted(held_disk):
         results = run_plan(session, plan)
     for service in plan.subjects:
-        KeepCopies(service)(session)
+        keep_copies(session, service)
     return results
 
 

@@ -15,31 +15,34 @@ from dataclasses import dataclass, field, replace
 from typing import Callable, Collection, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.change import Difference, ServiceChange
-from opensvc_hb.admin.data.application import RestartApplication, StopApplication
-from opensvc_hb.admin.data.contents import RenameAside, RenameBack
+from opensvc_hb.admin.data.application import restart_application, stop_application
+from opensvc_hb.admin.data.contents import rename_directories, restore_directories
 from opensvc_hb.admin.data.disk import DataDisk
 from opensvc_hb.admin.data.holders import content_text, total_content
 from opensvc_hb.admin.data.judging import ContentsByNode, DataChoice
 from opensvc_hb.admin.data.maintenance import MaintenanceSteps
-from opensvc_hb.admin.data.parents import GiveParents
-from opensvc_hb.admin.data.service_file import ApplyFile, RemoveFile, ReplaceFile, WriteFile
-from opensvc_hb.admin.data.work import (
-    CheckGathering,
-    CopyBack,
-    CopyDirectories,
-    DiscardCopies,
-    EraseFileSystem,
-    GatherFiles,
-    JudgeAndCopy,
-    KeepCopies,
-    MakeFileSystem,
-    SetAside,
+from opensvc_hb.admin.data.parents import give_parents
+from opensvc_hb.admin.data.service_file import (
+    apply_service_file,
+    remove_service_file,
+    replace_service_file,
+    write_service_file,
 )
-from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.data.work import (
+    copy_back,
+    copy_directories,
+    erase_file_system,
+    gather_files,
+    judge_and_copy,
+    keep_copies,
+    make_file_system,
+    set_directories_aside,
+)
+from opensvc_hb.admin.host.programs import run_commands
 from opensvc_hb.admin.kinds.base import WantedDisk
-from opensvc_hb.admin.kinds.copies import BeginCopies
+from opensvc_hb.admin.kinds.copies import begin_copies
 from opensvc_hb.admin.kinds.table import of_application_kinds, of_disk_kinds
-from opensvc_hb.admin.plan import GiveOrder, Impact, InOrder, On, Step, as_final
+from opensvc_hb.admin.plan import GiveOrder, Impact, InOrder, On, Step, as_final, as_work
 from opensvc_hb.agent.monitoring.disk_layout import META_DIR
 
 MOVE_REASON = "hbmgr move-data"  # by this reason of the target, a repeated command knows that the service ran
@@ -107,11 +110,11 @@ def _listed_directories(folders: Sequence[str]) -> str:
 
 def _stop_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     """This node comes last, so that its application is away for the shortest time."""
-    stop = StopApplication(change.service, change.stopped_text)
+    stop = stop_application(change.service, change.stopped_text)
     steps = []
     for node in reversed(survey.nodes):
         if node in change.restarts and not survey.is_copied:
-            restart = RestartApplication(change.service, change.stopped_text, change.restarts[node])
+            restart = restart_application(change.service, change.stopped_text, change.restarts[node])
             steps.append(
                 Step(
                     f"stop {change.called} on {node}", On(node, stop), On(node, restart), impact=Impact.STOPS
@@ -124,14 +127,14 @@ def _copy_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     disk = survey.disk
     if disk is not None and survey.unbound:
         text = f"copy {', '.join(survey.unbound)} to {disk.device}"
-        copy = JudgeAndCopy(change, disk, survey.contents, survey.unbound)
-        return [Step(text, copy, DiscardCopies(disk, survey.unbound))]
+        copy = as_work(judge_and_copy, change, disk, survey.contents, survey.unbound)
+        return [Step(text, copy, lambda _session: disk.discard(survey.unbound))]
     if disk is None or survey.choice is None or not survey.choice.copied:
         return []
     copied = survey.choice.copied
     size = content_text(total_content(copied.values()))
     text = f"copy {_listed_directories(list(copied))} to {disk.device} ({size})"
-    return [Step(text, CopyDirectories(disk, copied), DiscardCopies(disk, list(copied)))]
+    return [Step(text, as_work(copy_directories, disk, copied), lambda _session: disk.discard(list(copied)))]
 
 
 def _rename_steps(change: ServiceChange, survey: Survey) -> list[Step]:
@@ -145,8 +148,12 @@ def _renames(change: ServiceChange, by_node: Mapping[str, tuple[str, ...]]) -> l
     for node, folders in by_node.items():
         if folders:
             text = f"on {node}, rename {_listed_directories(folders)} to *{change.suffix}"
-            rename = SetAside(node, RenameAside(change.service, folders, change.suffix, bool(change.synced)))
-            undo = On(node, RenameBack(change.service, folders, change.suffix))
+            rename = as_work(
+                set_directories_aside,
+                node,
+                rename_directories(change.service, folders, change.suffix, bool(change.synced)),
+            )
+            undo = On(node, restore_directories(change.service, folders, change.suffix))
             steps.append(Step(text, rename, undo, impact=Impact.ERASES))
     return steps
 
@@ -156,7 +163,7 @@ def _replace_steps(change: ServiceChange, survey: Survey, nodes: Sequence[str]) 
     for node in nodes:
         text = survey.texts[node]
         if text != change.text:
-            request = ReplaceFile(change.service, text, change.text, change.stacks, _leaving(change))
+            request = replace_service_file(change.service, text, change.text, change.stacks, _leaving(change))
             steps.append(Step(f"write the service's file on {node}", On(node, request), is_final=True))
     return steps
 
@@ -164,8 +171,10 @@ def _replace_steps(change: ServiceChange, survey: Survey, nodes: Sequence[str]) 
 def _apply_steps(change: ServiceChange, survey: Survey, own_step_text: str) -> list[Step]:
     """This node changes its file first, together with the resources of the running service."""
     own_node, *other_nodes = survey.nodes
-    request = ApplyFile(change.service, change.former_text, change.text, change.stacks, _leaving(change))
-    apply = InOrder([KeepCopies(change.service), On(own_node, request)])
+    request = apply_service_file(
+        change.service, change.former_text, change.text, change.stacks, _leaving(change)
+    )
+    apply = InOrder([as_work(keep_copies, change.service), On(own_node, request)])
     return [Step(own_step_text, apply, is_final=True), *_replace_steps(change, survey, other_nodes)]
 
 
@@ -187,21 +196,30 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
     if wanted is not None and not wanted.own.type and wanted.replica is None:
         text = f"make an ext4 on {wanted.name}"
         before_copy.append(
-            Step(text, MakeFileSystem(wanted), EraseFileSystem(wanted.name), impact=Impact.ERASES)
+            Step(
+                text,
+                as_work(make_file_system, wanted),
+                as_work(erase_file_system, wanted.name),
+                impact=Impact.ERASES,
+            )
         )
     before_copy += _stop_steps(change, survey)
     still_running = [node for node in survey.running_nodes if node not in change.restarts]
     before_copy += of_application_kinds(lambda kind: kind.steps(change, survey.nodes, still_running))
     before_copy += _renames(change, survey.replaced)
     if change.synced:
-        make = RunCommands(change.service, (("mkdir", "--parents", "--", *change.synced),))
+        make = run_commands(change.service, (("mkdir", "--parents", "--", *change.synced),))
         text = f"make {_listed_directories(change.synced)} on each node that lacks it"
         works = [On(node, make) for node in survey.nodes]
-        works += [On(node, BeginCopies(change.service, survey.nodes[0])) for node in survey.nodes]
-        before_copy.append(Step(text, InOrder([GiveParents(change.service, change.synced), *works])))
+        works += [On(node, begin_copies(change.service, survey.nodes[0])) for node in survey.nodes]
+        before_copy.append(
+            Step(text, InOrder([as_work(give_parents, change.service, change.synced), *works]))
+        )
     for node in reversed(survey.nodes):
         if survey.texts[node]:  # an interrupted run has written it
-            before_copy.append(Step(f"take the file back on {node}", On(node, RemoveFile(change.service))))
+            before_copy.append(
+                Step(f"take the file back on {node}", On(node, remove_service_file(change.service)))
+            )
     return _Frame(
         before_copy, [*after_copy, *(_write_step(change, survey, node) for node in survey.nodes)], []
     )
@@ -209,8 +227,8 @@ def _new_service_frame(change: ServiceChange, survey: Survey) -> _Frame:
 
 def _write_step(change: ServiceChange, survey: Survey, node: str) -> Step:
     definition = "" if node == survey.nodes[0] else change.definition
-    write = On(node, WriteFile(change.service, change.text, definition, change.stacks))
-    return Step(f"write the service's file on {node}", write, On(node, RemoveFile(change.service)))
+    write = On(node, write_service_file(change.service, change.text, definition, change.stacks))
+    return Step(f"write the service's file on {node}", write, On(node, remove_service_file(change.service)))
 
 
 def _more_applications_frame(change: ServiceChange, survey: Survey) -> _Frame:
@@ -236,16 +254,16 @@ def _more_directories_frame(change: ServiceChange, survey: Survey) -> _Frame:
     if survey.unbound or has_old_layout:
         before_copy.append(maintenance.mount())
     if has_old_layout:
-        before_copy.append(Step(f"check {disk.mount}/{META_DIR}", CheckGathering(disk)))
+        before_copy.append(Step(f"check {disk.mount}/{META_DIR}", lambda _session: disk.check_gathering()))
 
     before_renames = [maintenance.unmount(), *_replace_steps(change, survey, survey.nodes)]
     if layout is not None:
         moved_disk = replace(disk, mount=layout.mount, bound=(*layout.bound.values(), *change.directories))
         text = f"mount the disk on {layout.mount} from now on, and {layout.folder} from there"
-        before_renames.append(Step(text, GatherFiles(moved_disk, layout.folder), is_final=True))
+        before_renames.append(Step(text, as_work(gather_files, moved_disk, layout.folder), is_final=True))
 
     release = maintenance.release(ends_move=True)
-    after_renames = [release._replace(do=InOrder([KeepCopies(name), release.do]))]
+    after_renames = [release._replace(do=InOrder([as_work(keep_copies, name), release.do]))]
     if survey.is_running or survey.was_stopped:
         after_renames.append(Step(f"start {name}", start, is_final=True))
     return _Frame(before_copy, before_renames, after_renames)
@@ -264,5 +282,5 @@ def _leaving_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     steps = _apply_steps(change, survey, f"stop {change.called}, and write the service's file on {node}")
     if survey.disk is not None:
         text = f"copy {', '.join(change.directories)} from {survey.disk.device} back to {node}"
-        steps.append(Step(text, CopyBack(survey.disk, change.directories), is_final=True))
+        steps.append(Step(text, as_work(copy_back, survey.disk, change.directories), is_final=True))
     return steps

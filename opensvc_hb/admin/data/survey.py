@@ -28,7 +28,7 @@ from opensvc_hb.admin.host.units import (
 )
 from opensvc_hb.admin.kinds.base import Companion
 from opensvc_hb.admin.kinds.table import of_application_kinds
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
@@ -52,7 +52,7 @@ _PATH_PROPERTIES = "RequiresMountsFor,ReadWritePaths,BindPaths,WorkingDirectory,
 
 @dataclass(frozen=True)
 class DataReport:
-    """The reply to `FindData`: the data that would not move."""
+    """The reply to `find_data`: the data that would not move."""
 
     places: tuple[DataPlace, ...]
     hints: tuple[DataHint, ...] = ()
@@ -68,17 +68,10 @@ class DataReport:
     open_databases: tuple[str, ...] = ()  # the files of databases that it writes, wherever they lie
 
 
-@dataclass(frozen=True)
-class FindData(Request[DataReport]):
+@request("service places")
+def find_data(root: Root, node: str, service: str, text: str) -> DataReport:
     """Find the data that would not move with a new service."""
-
-    verb = "service places"
-
-    service: str
-    text: str
-
-    def answer(self, root: Root, node: str) -> DataReport:
-        return DataSurvey(NewService(root, node, self.service, self.text)).report()
+    return DataSurvey(NewService(root, node, service, text)).report()
 
 
 def describe_applications(session: Session, change: ServiceChange) -> tuple[str, ...]:

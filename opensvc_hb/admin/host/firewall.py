@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Callable, ClassVar, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.errors import StepFailed
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import setup_request
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.errors import HbError
@@ -228,22 +228,11 @@ def _run_here(argv: Sequence[str]) -> CommandResult:
     return run(argv, LIMIT_S)
 
 
-@dataclass(frozen=True)
-class ChangeFirewall(Request[None]):
+@setup_request("firewall change")
+def change_firewall(
+    root: Root, node: str, firewall: str, opened: tuple[Opening, ...] = (), closed: tuple[Opening, ...] = ()
+) -> None:
     """Open ports, and close some that we have opened."""
-
-    verb = "firewall change"
-    limit_s = REPLY_TIMEOUT_S
-    needs_same_release = False
-
-    firewall: str
-    opened: tuple[Opening, ...] = ()
-    closed: tuple[Opening, ...] = ()
-
-    def answer(self, root: Root, node: str) -> None:
-        if self.firewall not in FIREWALLS or not all(parse_ip(each.source) for each in self.opened):
-            raise StepFailed("this is no rule for ufw or firewalld")
-        self.apply(_run_here)
-
-    def apply(self, run_program: Run) -> None:
-        FIREWALLS[self.firewall](run_program).change(self.opened, self.closed)
+    if firewall not in FIREWALLS or not all(parse_ip(each.source) for each in opened):
+        raise StepFailed("this is no rule for ufw or firewalld")
+    FIREWALLS[firewall](_run_here).change(opened, closed)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import contextlib
 import re
 import socket
-from dataclasses import dataclass
 from typing import Mapping, NamedTuple
 
 from opensvc_hb.admin.host.programs import stdout_of
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import setup_request
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.node.paths import Root
 
@@ -49,30 +48,15 @@ def address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-@dataclass(frozen=True)
-class Routes:
-    """The reply to `FindRoutes`."""
-
-    sources: Mapping[str, Address]  # the node's own address for each target to which it has a route
-
-
-@dataclass(frozen=True)
-class FindRoutes(Request[Routes]):
+@setup_request("routes", reply_key="sources")
+def find_routes(root: Root, node: str, targets: tuple[str, ...]) -> Mapping[str, Address]:
     """Ask the kernel from which address a node would send to others. No packet is sent."""
-
-    verb = "routes"
-    limit_s = REPLY_TIMEOUT_S
-    needs_same_release = False
-
-    targets: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> Routes:
-        own = {entry.address: entry for entry in addresses_here()}
-        sources = {}
-        for target in self.targets:
-            with contextlib.suppress(OSError, KeyError):  # no route, or one from a link-local address
-                sources[target] = own[_source_for(target)]
-        return Routes(sources)
+    own = {entry.address: entry for entry in addresses_here()}
+    sources = {}
+    for target in targets:
+        with contextlib.suppress(OSError, KeyError):  # no route, or one from a link-local address
+            sources[target] = own[_source_for(target)]
+    return sources
 
 
 def _source_for(target: str) -> str:

@@ -6,11 +6,10 @@ import contextlib
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
 from typing import Callable
 
 from opensvc_hb.admin.errors import StepFailed
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.errors import HbError
@@ -58,15 +57,8 @@ def own_program(name: str) -> tuple[str, ...]:
     return sys.executable, "-m", f"opensvc_hb.cli.{name}"
 
 
-@dataclass(frozen=True)
-class RunCommands(Request[None]):
+@request("service run")
+def run_commands(root: Root, node: str, service: str, commands: Commands) -> None:
     """Run commands in their order, up to the first that fails."""
-
-    verb = "service run"
-
-    service: str
-    commands: Commands
-
-    def answer(self, root: Root, node: str) -> None:
-        for argv in self.commands:
-            run_ok(*argv)
+    for argv in commands:
+        run_ok(*argv)

@@ -1,6 +1,6 @@
 """Makes, uses and gives up one node's replica of a new DRBD resource.
 
-Only `MakeReplica` writes to a device that is not ours yet, and it proves first that the device is blank.
+Only `make_replica` writes to a device that is not ours yet, and it proves first that the device is blank.
 Before that write it leaves a claim. The claim says that the replica holds nothing but an unfinished copy, and
 it ends when the node gets the service's file. Without a claim, no request here erases a replica or declares
 it up to date.
@@ -24,7 +24,7 @@ from opensvc_hb.admin.host.disks import device_of
 from opensvc_hb.admin.host.firewall import FirewallFacts, Opening, Purpose, own_firewall
 from opensvc_hb.admin.host.programs import QUERY_LIMIT_S, run_ok, stdout_of
 from opensvc_hb.admin.host.services import configured_values, service_files
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.clock import wait_until
@@ -45,6 +45,7 @@ from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plans_folder
+from opensvc_hb.parsing.printable import escape_document
 from opensvc_hb.parsing.text_file import split_columns
 
 CONNECT_LIMIT_S = 60.0
@@ -134,7 +135,7 @@ def _write_claim(root: Root, service: str, claim: Claim) -> None:
 
 @dataclass(frozen=True)
 class ReplicaFacts:
-    """The reply to `SurveyReplicas`."""
+    """The reply to `survey_replicas`."""
 
     obstacle: Optional[str] = None  # why DRBD cannot be used on the node, with the remedy
     host_name: str = ""
@@ -153,88 +154,82 @@ class ReplicaFacts:
     firewall: Optional[FirewallFacts] = None  # None unless the room was asked for
 
 
-@dataclass(frozen=True)
-class SurveyReplicas(Request[ReplicaFacts]):
+def _screened(document: Mapping[str, object]) -> Mapping[str, object]:
+    """The resource's file must stay exact, and is never shown."""
+    return {**escape_document(document), "text": document.get("text", "")}
+
+
+@request("replica survey", screen=_screened)
+def survey_replicas(
+    root: Root,
+    node: str,
+    service: str,
+    resource: str,
+    named: Optional[str] = None,  # the device or the volume group that the operator has named
+    lists_room: bool = True,
+) -> ReplicaFacts:
     """Tell what a node has for a replicated disk. Changes nothing."""
+    obstacle = _obstacle()
+    if obstacle is not None:
+        return ReplicaFacts(obstacle)
+    dump = _configuration()
+    status = status_of(resource) if _MODULE.exists() else None
+    path = resource_path(root, resource)
+    is_defined = re.search(rf'(?m)^resource\s+"?{re.escape(resource)}"?\s', dump) is not None
+    minors = re.findall(r"(?:/dev/drbd|\bminor\s+)(\d+)", dump)
+    minors += [name[4:] for name in names_in("/sys/block") if re.fullmatch(r"drbd\d+", name)]
+    version = text_of(_MODULE / "version") or stdout_of("modinfo", "--field", "version", "drbd")
+    offers = _offers(resource, named, root, node, dump) if lists_room else []
+    is_detached = is_defined and (status is None or not status.has_disk)
+    return ReplicaFacts(
+        host_name=socket.gethostname(),
+        handler=_hbmgr_path(),
+        has_auto_promote=version.startswith("9"),
+        offers=tuple(offers),
+        used_minors=tuple(map(int, minors)),
+        used_ports=_ports_in(dump),
+        has_resource=is_defined or path.exists() or status is not None,
+        has_claim=_claim_of(root, service) is not None,
+        text=path.read_text() if path.exists() else "",
+        disk_state=status.volumes[0].disk if status is not None and status.volumes else None,
+        needs_bytes=_needs_bytes(resource, status),
+        detached_device=_device_with_replica(resource) if is_detached and lists_room else None,
+        taken_offers=tuple(offer for offer in offers if offer.group is not None and _has_volume(offer)),
+        firewall=own_firewall(root) if lists_room else None,
+    )
 
-    verb = "replica survey"
 
-    service: str
-    resource: str
-    named: Optional[str] = None  # the device or the volume group that the operator has named
-    lists_room: bool = True
-
-    def answer(self, root: Root, node: str) -> ReplicaFacts:
-        obstacle = _obstacle()
-        if obstacle is not None:
-            return ReplicaFacts(obstacle)
-        dump = _configuration()
-        status = status_of(self.resource) if _MODULE.exists() else None
-        path = resource_path(root, self.resource)
-        is_defined = re.search(rf'(?m)^resource\s+"?{re.escape(self.resource)}"?\s', dump) is not None
-        minors = re.findall(r"(?:/dev/drbd|\bminor\s+)(\d+)", dump)
-        minors += [name[4:] for name in names_in("/sys/block") if re.fullmatch(r"drbd\d+", name)]
-        version = text_of(_MODULE / "version") or stdout_of("modinfo", "--field", "version", "drbd")
-        offers = self._offers(root, node, dump) if self.lists_room else []
-        is_detached = is_defined and (status is None or not status.has_disk)
-        return ReplicaFacts(
-            host_name=socket.gethostname(),
-            handler=_hbmgr_path(),
-            has_auto_promote=version.startswith("9"),
-            offers=tuple(offers),
-            used_minors=tuple(map(int, minors)),
-            used_ports=_ports_in(dump),
-            has_resource=is_defined or path.exists() or status is not None,
-            has_claim=_claim_of(root, self.service) is not None,
-            text=path.read_text() if path.exists() else "",
-            disk_state=status.volumes[0].disk if status is not None and status.volumes else None,
-            needs_bytes=_needs_bytes(self.resource, status),
-            detached_device=_device_with_replica(self.resource) if is_detached and self.lists_room else None,
-            taken_offers=tuple(offer for offer in offers if offer.group is not None and _has_volume(offer)),
-            firewall=own_firewall(root) if self.lists_room else None,
-        )
-
-    def screened(self, document: Mapping[str, object]) -> Mapping[str, object]:
-        """The resource's file must stay exact, and is never shown."""
-        return {**super().screened(document), "text": document.get("text", "")}
-
-    def _offers(self, root: Root, node: str, dump: str) -> list[Backing]:
-        claimed = _claimed_devices(root, node, dump, self.resource)
-        if self.named is not None and self.named.startswith("/"):
-            _require_lasting(self.named)
-            _require_blank(self.named, claimed)
-            return [blank_devices.backing_of(self.named)]
-        groups = blank_devices.free_groups(
-            self.resource, set(configured_values(root, node, "vgname", "name"))
-        )
-        if self.named is None:
-            return [*blank_devices.blank_devices(claimed), *groups]
-        if self.named not in (backing.group for backing in groups):
-            problem = f"{self.named} is no local volume group with free space"
-            raise StepFailed(f"{problem}, or it lies on a loop device: see vgs and pvs")
-        return [backing for backing in groups if backing.group == self.named]
+def _offers(resource: str, named: Optional[str], root: Root, node: str, dump: str) -> list[Backing]:
+    claimed = _claimed_devices(root, node, dump, resource)
+    if named is not None and named.startswith("/"):
+        _require_lasting(named)
+        _require_blank(named, claimed)
+        return [blank_devices.backing_of(named)]
+    groups = blank_devices.free_groups(resource, set(configured_values(root, node, "vgname", "name")))
+    if named is None:
+        return [*blank_devices.blank_devices(claimed), *groups]
+    if named not in (backing.group for backing in groups):
+        problem = f"{named} is no local volume group with free space"
+        raise StepFailed(f"{problem}, or it lies on a loop device: see vgs and pvs")
+    return [backing for backing in groups if backing.group == named]
 
 
 @dataclass(frozen=True)
 class ReplicaPorts:
-    """The reply to `ListReplicaPorts`."""
+    """The reply to `list_replica_ports`."""
 
     firewall: Optional[FirewallFacts] = None
     unused: tuple[Opening, ...] = ()  # what `add` has opened for resources that are gone
 
 
-@dataclass(frozen=True)
-class ListReplicaPorts(Request[ReplicaPorts]):
+@request("replica ports")
+def list_replica_ports(root: Root, node: str) -> ReplicaPorts:
     """Tell which of the ports that `add` has opened no resource needs any more."""
-
-    verb = "replica ports"
-
-    def answer(self, root: Root, node: str) -> ReplicaPorts:
-        firewall = own_firewall(root)
-        opened = [each for each in firewall.own if each.purpose is Purpose.DRBD] if firewall else []
-        has_tools = shutil.which("drbdadm", path=SYSTEM_PATH) is not None
-        used_ports = _ports_in(_configuration()) if opened and has_tools else ()
-        return ReplicaPorts(firewall, tuple(each for each in opened if each.port not in used_ports))
+    firewall = own_firewall(root)
+    opened = [each for each in firewall.own if each.purpose is Purpose.DRBD] if firewall else []
+    has_tools = shutil.which("drbdadm", path=SYSTEM_PATH) is not None
+    used_ports = _ports_in(_configuration()) if opened and has_tools else ()
+    return ReplicaPorts(firewall, tuple(each for each in opened if each.port not in used_ports))
 
 
 def _ports_in(dump: str) -> tuple[int, ...]:
@@ -308,46 +303,41 @@ def _needs_bytes(resource: str, status: Optional[DrbdStatus]) -> int:
     return min(backing, replicated + replicated // 32768 + blank_devices.MIB) if replicated else backing
 
 
-@dataclass(frozen=True)
-class MakeReplica(Request[None]):
+@request("replica make")
+def make_replica(
+    root: Root,
+    node: str,
+    service: str,
+    claim: Claim,
+    is_replacement: bool = False,  # True if the service exists; DRBD then fills it from the other replica
+) -> None:
     """Turn a blank device, or a new volume, into a replica without data, and have it connect."""
-
-    verb = "replica make"
-
-    service: str
-    claim: Claim
-    is_replacement: bool = False  # True if the service exists; DRBD then fills the replica from the other one
-
-    def answer(self, root: Root, node: str) -> None:
-        resource = self.claim.resource
-        backing = self.claim.backing
-        path = resource_path(root, resource)
-        run_ok("modprobe", "drbd")
-        status = status_of(resource)
-        if self.is_replacement and status is not None and status.has_disk:
-            raise StepFailed(f"this node has a replica of {resource} already")
-        if not self.is_replacement and (status is not None or path.exists()):
-            raise StepFailed(f"DRBD has a resource {resource} already")
-        if backing.group is None:
-            _require_blank(backing.path, _claimed_devices(root, node, _configuration(), resource))
-        elif _has_volume(backing):
-            remedy = "if the nodes share its group, use --disk; if it is blank, name it with --replicate"
-            raise StepFailed(f"{backing.path} exists already: {remedy}")
-        if not self.is_replacement:
-            _write_claim(root, self.service, self.claim)
-        if backing.group is not None:
-            size = ("--size", f"{backing.size_bytes // blank_devices.MIB}m")
-            run_ok(
-                "lvcreate", "--yes", *size, "--name", resource, "--addtag", _tag(self.claim), backing.group
-            )
-            blank_devices.erase_ends(
-                backing.path
-            )  # its extents may have belonged to a volume that was removed
-        replace_file(path, self.claim.text.encode(), 0o600)
-        run_ok("drbdadm", "create-md", resource)  # without --force, DRBD also refuses data that it knows
-        ReplicaHistory(resource, str(root.var), str(root.run), run).forget()
-        run_ok("systemctl", "enable", "--now", f"drbd@{resource}.target")
-        run_ok("drbdadm", "adjust", resource)
+    resource = claim.resource
+    backing = claim.backing
+    path = resource_path(root, resource)
+    run_ok("modprobe", "drbd")
+    status = status_of(resource)
+    if is_replacement and status is not None and status.has_disk:
+        raise StepFailed(f"this node has a replica of {resource} already")
+    if not is_replacement and (status is not None or path.exists()):
+        raise StepFailed(f"DRBD has a resource {resource} already")
+    if backing.group is None:
+        _require_blank(backing.path, _claimed_devices(root, node, _configuration(), resource))
+    elif _has_volume(backing):
+        remedy = "if the nodes share its group, use --disk; if it is blank, name it with --replicate"
+        raise StepFailed(f"{backing.path} exists already: {remedy}")
+    if not is_replacement:
+        _write_claim(root, service, claim)
+    if backing.group is not None:
+        size = ("--size", f"{backing.size_bytes // blank_devices.MIB}m")
+        run_ok("lvcreate", "--yes", *size, "--name", resource, "--addtag", _tag(claim), backing.group)
+        # Its extents may have belonged to a volume that was removed.
+        blank_devices.erase_ends(backing.path)
+    replace_file(path, claim.text.encode(), 0o600)
+    run_ok("drbdadm", "create-md", resource)  # without --force, DRBD also refuses data that it knows
+    ReplicaHistory(resource, str(root.var), str(root.run), run).forget()
+    run_ok("systemctl", "enable", "--now", f"drbd@{resource}.target")
+    run_ok("drbdadm", "adjust", resource)
 
 
 def _tag(claim: Claim) -> str:
@@ -363,122 +353,87 @@ def _has_volume(backing: Backing, selection: str = "") -> bool:
     return bool(result.stdout.strip())
 
 
-@dataclass(frozen=True)
-class DiscardReplica(Request[None]):
-    """Undo `MakeReplica`. Without a claim, nothing is done."""
-
-    verb = "replica discard"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> None:
-        claim = _claim_of(root, self.service)
-        if claim is None:
-            return
-        path = resource_path(root, claim.resource)
-        if path.exists():  # it is written before the device is
-            run_ok("systemctl", "disable", "--now", f"drbd@{claim.resource}.target")
-            if _MODULE.exists() and status_of(claim.resource) is not None:
-                run_ok("drbdadm", "down", claim.resource)
-            if claim.backing.group is None:
-                self._erase(claim)
-            remove_file(path)
-        if claim.backing.group is not None and _has_volume(claim.backing, f" && lv_tags={{{_tag(claim)}}}"):
-            run_ok("lvremove", "--yes", claim.backing.path)
-        end_claim(root, self.service)
-
-    def _erase(self, claim: Claim) -> None:
-        """After a boot, the name may stand for another device: only one with DRBD's metadata is erased."""
-        device = claim.backing.path
-        if _has_metadata(device) and blank_devices.backing_of(device) == claim.backing:
-            blank_devices.erase_ends(device)
+@request("replica discard")
+def discard_replica(root: Root, node: str, service: str) -> None:
+    """Undo `make_replica`. Without a claim, nothing is done."""
+    claim = _claim_of(root, service)
+    if claim is None:
+        return
+    path = resource_path(root, claim.resource)
+    if path.exists():  # it is written before the device is
+        run_ok("systemctl", "disable", "--now", f"drbd@{claim.resource}.target")
+        if _MODULE.exists() and status_of(claim.resource) is not None:
+            run_ok("drbdadm", "down", claim.resource)
+        if claim.backing.group is None:
+            _erase(claim)
+        remove_file(path)
+    if claim.backing.group is not None and _has_volume(claim.backing, f" && lv_tags={{{_tag(claim)}}}"):
+        run_ok("lvremove", "--yes", claim.backing.path)
+    end_claim(root, service)
 
 
-@dataclass(frozen=True)
-class RenewClaim(Request[None]):
+def _erase(claim: Claim) -> None:
+    """After a boot, the name may stand for another device: only one with DRBD's metadata is erased."""
+    device = claim.backing.path
+    if _has_metadata(device) and blank_devices.backing_of(device) == claim.backing:
+        blank_devices.erase_ends(device)
+
+
+@request("replica claim")
+def renew_claim(root: Root, node: str, service: str, claim: Claim) -> None:
     """Restore the claim of this run, after the service's file was written and taken back without a start."""
-
-    verb = "replica claim"
-
-    service: str
-    claim: Claim
-
-    def answer(self, root: Root, node: str) -> None:
-        if text_of(resource_path(root, self.claim.resource)) == self.claim.text.strip():
-            _write_claim(root, self.service, self.claim)
+    if text_of(resource_path(root, claim.resource)) == claim.text.strip():
+        _write_claim(root, service, claim)
 
 
-@dataclass(frozen=True)
-class BeginFirstCopy(Request[None]):
+@request("replica begin")
+def begin_first_copy(root: Root, node: str, service: str, port: int) -> None:
     """Declare two new replicas equal, and make this one primary.
 
     A new file system reads only what it has written, so the blank room is not copied.
     """
+    claim = _claim_of(root, service)
+    if claim is None:
+        raise StepFailed("this command has made no replica here")
 
-    verb = "replica begin"
+    def states() -> set[str]:
+        status = status_of(claim.resource)
+        if status is None or not status.is_connected or status.volumes[0].peer_state == DISK_UNKNOWN:
+            return set()
+        return {status.volumes[0].disk, status.volumes[0].peer_state}
 
-    service: str
-    port: int
-
-    def answer(self, root: Root, node: str) -> None:
-        claim = _claim_of(root, self.service)
-        if claim is None:
-            raise StepFailed("this command has made no replica here")
-
-        def states() -> set[str]:
-            status = status_of(claim.resource)
-            if status is None or not status.is_connected or status.volumes[0].peer_state == DISK_UNKNOWN:
-                return set()
-            return {status.volumes[0].disk, status.volumes[0].peer_state}
-
-        if not wait_until(lambda: bool(states()), CONNECT_LIMIT_S, 0.5):
-            raise StepFailed(f"the replicas do not connect: open TCP port {self.port} between the nodes")
-        if states() != {_NEW_DISK}:
-            raise StepFailed(
-                f"a replica of {claim.resource} is not new, so none is overwritten: see drbdadm status"
-            )
-        try:
-            run_ok("drbdadm", "new-current-uuid", "--clear-bitmap", f"{claim.resource}/0")
-        except StepFailed:  # drbdadm gives up after 5 s, while the kernel goes on clearing a large bitmap
-            if not wait_until(lambda: states() == {UP_TO_DATE}, CONNECT_LIMIT_S, 0.5):
-                raise
-        SetRole(self.service, claim.resource, "primary").answer(root, node)
+    if not wait_until(lambda: bool(states()), CONNECT_LIMIT_S, 0.5):
+        raise StepFailed(f"the replicas do not connect: open TCP port {port} between the nodes")
+    if states() != {_NEW_DISK}:
+        raise StepFailed(
+            f"a replica of {claim.resource} is not new, so none is overwritten: see drbdadm status"
+        )
+    try:
+        run_ok("drbdadm", "new-current-uuid", "--clear-bitmap", f"{claim.resource}/0")
+    except StepFailed:  # drbdadm gives up after 5 s, while the kernel goes on clearing a large bitmap
+        if not wait_until(lambda: states() == {UP_TO_DATE}, CONNECT_LIMIT_S, 0.5):
+            raise
+    set_role(service, claim.resource, "primary").answer(root, node)
 
 
-@dataclass(frozen=True)
-class SetRole(Request[None]):
+@request("replica role")
+def set_role(root: Root, node: str, service: str, resource: str, role: str) -> None:
     """Make a node's replica primary or secondary, without force."""
-
-    verb = "replica role"
-
-    service: str
-    resource: str
-    role: str
-
-    def answer(self, root: Root, node: str) -> None:
-        argv = ("drbdadm", self.role, self.resource)
-        # DRBD refuses while udev has the device open, or during another change of its state.
-        if not wait_until(lambda: run(argv, QUERY_LIMIT_S).status == 0, _STATE_CHANGE_LIMIT_S, 0.5):
-            run_ok(*argv)
+    argv = ("drbdadm", role, resource)
+    # DRBD refuses while udev has the device open, or during another change of its state.
+    if not wait_until(lambda: run(argv, QUERY_LIMIT_S).status == 0, _STATE_CHANGE_LIMIT_S, 0.5):
+        run_ok(*argv)
 
 
-@dataclass(frozen=True)
-class WriteResource(Request[None]):
+@request("replica file")
+def write_resource(root: Root, node: str, service: str, resource: str, text: str) -> None:
     """Replace the file of a resource in which only the other node's device has changed."""
-
-    verb = "replica file"
-
-    service: str
-    resource: str
-    text: str = field(repr=False)
-
-    def answer(self, root: Root, node: str) -> None:
-        replace_file(resource_path(root, self.resource), self.text.encode(), 0o600)
+    replace_file(resource_path(root, resource), text.encode(), 0o600)
 
 
 @dataclass(frozen=True)
 class CopyProgress:
-    """The reply to `ReadProgress`."""
+    """The reply to `read_progress`."""
 
     is_complete: bool
     is_connected: bool
@@ -486,20 +441,13 @@ class CopyProgress:
     disk_state: Optional[str] = None  # that of the node's own replica; None if the kernel lacks the resource
 
 
-@dataclass(frozen=True)
-class ReadProgress(Request[CopyProgress]):
+@request("replica progress")
+def read_progress(root: Root, node: str, service: str, resource: str) -> CopyProgress:
     """Tell how far the replicas are equal."""
-
-    verb = "replica progress"
-
-    service: str
-    resource: str
-
-    def answer(self, root: Root, node: str) -> CopyProgress:
-        status = status_of(self.resource)
-        if status is None or not status.volumes:
-            return CopyProgress(is_complete=False, is_connected=False, share=0.0)
-        volume = status.volumes[0]
-        share = 0.0 if volume.unsynced is None else 1.0 - volume.unsynced
-        is_connected = status.is_connected and DISKLESS not in (volume.disk, volume.peer_state)
-        return CopyProgress(volume.disk == volume.peer_state == UP_TO_DATE, is_connected, share, volume.disk)
+    status = status_of(resource)
+    if status is None or not status.volumes:
+        return CopyProgress(is_complete=False, is_connected=False, share=0.0)
+    volume = status.volumes[0]
+    share = 0.0 if volume.unsynced is None else 1.0 - volume.unsynced
+    is_connected = status.is_connected and DISKLESS not in (volume.disk, volume.peer_state)
+    return CopyProgress(volume.disk == volume.peer_state == UP_TO_DATE, is_connected, share, volume.disk)

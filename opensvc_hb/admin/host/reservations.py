@@ -10,7 +10,7 @@ from typing import Any, Iterable, Iterator, Optional, Sequence
 from opensvc_hb.admin.host.disks import device_of
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import service_configs, values_in
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
@@ -22,7 +22,7 @@ from opensvc_hb.node.paths import Root
 
 @dataclass(frozen=True)
 class ProtectionFacts:
-    """The reply to `SurveyProtection`."""
+    """The reply to `survey_protection`."""
 
     guard: Optional[str] = None  # what protects the disks without a reservation
     obstacle: Optional[str] = None  # why this node cannot reserve them, or must not
@@ -32,27 +32,25 @@ class ProtectionFacts:
     is_in_use: bool = False
 
 
-@dataclass(frozen=True)
-class SurveyProtection(Request[ProtectionFacts]):
+@request("service protection")
+def survey_protection(
+    root: Root,
+    node: str,
+    service: str,
+    text: str,  # the service's file, with `scsireserv`
+) -> ProtectionFacts:
     """Tell what protects a service's disks, and whether a trial may begin. Changes nothing."""
-
-    verb = "service protection"
-
-    service: str
-    text: str  # the service's file, with `scsireserv`
-
-    def answer(self, root: Root, node: str) -> ProtectionFacts:
-        service = NewService(root, node, self.service, self.text)
-        guard = None
-        try:
-            files = read_cluster_files(root, node, check_host=False)
-            guard = write_guard(files, set(service.config.nodes) - {node})
-            driver, devices = _reservable(service)
-            survey = driver.survey(devices)
-            obstacle = next(_other_uses(service, files, devices), None)
-        except HbError as error:
-            return ProtectionFacts(guard, str(error).splitlines()[0])
-        return ProtectionFacts(guard, obstacle, driver.key, survey.keys, survey.is_reserved, survey.is_in_use)
+    new_service = NewService(root, node, service, text)
+    guard = None
+    try:
+        files = read_cluster_files(root, node, check_host=False)
+        guard = write_guard(files, set(new_service.config.nodes) - {node})
+        driver, devices = _reservable(new_service)
+        survey = driver.survey(devices)
+        obstacle = next(_other_uses(new_service, files, devices), None)
+    except HbError as error:
+        return ProtectionFacts(guard, str(error).splitlines()[0])
+    return ProtectionFacts(guard, obstacle, driver.key, survey.keys, survey.is_reserved, survey.is_in_use)
 
 
 class TrialStep(enum.Enum):
@@ -67,41 +65,32 @@ class TrialStep(enum.Enum):
     CLEAR = enum.auto()
 
 
-@dataclass(frozen=True)
-class TrialAnswer:
-    """The reply to `DoTrialStep`."""
-
-    problem: Optional[str] = None
-
-
-@dataclass(frozen=True)
-class DoTrialStep(Request[TrialAnswer]):
+@request("service reservation")
+def do_trial_step(
+    root: Root,
+    node: str,
+    service: str,
+    text: str,  # the service's file, with `scsireserv`
+    step: TrialStep,
+    keys: tuple[int, ...] = (),  # those of all nodes in the trial
+) -> Optional[str]:
     """Do one step. A disk's refusal is an answer, unlike a node that cannot be reached."""
-
-    verb = "service reservation"
-
-    service: str
-    text: str  # the service's file, with `scsireserv`
-    step: TrialStep
-    keys: tuple[int, ...] = ()  # those of all nodes in the trial
-
-    def answer(self, root: Root, node: str) -> TrialAnswer:
-        try:
-            driver, devices = _reservable(NewService(root, node, self.service, self.text))
-            trial = driver.trial(devices, self.keys)
-            work_by_step = {
-                TrialStep.REGISTER: trial.register,
-                TrialStep.RESERVE: trial.reserve,
-                TrialStep.PREEMPT_AND_ABORT: partial(trial.preempt, with_abort=True),
-                TrialStep.PREEMPT: partial(trial.preempt, with_abort=False),
-                TrialStep.WRITE: trial.require_refused_write,
-                TrialStep.RELEASE: trial.release,
-                TrialStep.CLEAR: trial.clear,
-            }
-            work_by_step[self.step]()
-        except ActionError as error:
-            return TrialAnswer(str(error))
-        return TrialAnswer()
+    try:
+        driver, devices = _reservable(NewService(root, node, service, text))
+        trial = driver.trial(devices, keys)
+        work_by_step = {
+            TrialStep.REGISTER: trial.register,
+            TrialStep.RESERVE: trial.reserve,
+            TrialStep.PREEMPT_AND_ABORT: partial(trial.preempt, with_abort=True),
+            TrialStep.PREEMPT: partial(trial.preempt, with_abort=False),
+            TrialStep.WRITE: trial.require_refused_write,
+            TrialStep.RELEASE: trial.release,
+            TrialStep.CLEAR: trial.clear,
+        }
+        work_by_step[step]()
+    except ActionError as error:
+        return str(error)
+    return None
 
 
 def _reservable(service: NewService) -> tuple[Any, list[str]]:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import stdout_of
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.agent.config.sync_schedule import source_mark_name
 from opensvc_hb.linux.kernel_files import is_run_by_systemd
@@ -64,37 +63,23 @@ def database_text(path: str) -> str:
     return f"{path} belongs to a database, and a copy of its files while it runs may be unusable"
 
 
-@dataclass(frozen=True)
-class RequireCopyTools(Request[None]):
+@request("service copy tools")
+def require_copy_tools(root: Root, node: str, service: str) -> None:
     """Refuse unless a node can send and receive scheduled copies."""
-
-    verb = "service copy tools"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> None:
-        if shutil.which("rsync") is None:
-            raise StepFailed(f"asynchronous replication needs rsync: {install_command('rsync')}")
-        if is_run_by_systemd(root.top) and not stdout_of("systemctl", "is-active", TIMER):
-            raise StepFailed(f"asynchronous replication needs its timer: systemctl enable --now {TIMER}")
+    if shutil.which("rsync") is None:
+        raise StepFailed(f"asynchronous replication needs rsync: {install_command('rsync')}")
+    if is_run_by_systemd(root.top) and not stdout_of("systemctl", "is-active", TIMER):
+        raise StepFailed(f"asynchronous replication needs its timer: systemctl enable --now {TIMER}")
 
 
-@dataclass(frozen=True)
-class BeginCopies(Request[None]):
+@request("service begin copies")
+def begin_copies(root: Root, node: str, service: str, source: str) -> None:
     """Forget the copies of an earlier service of that name, and note whose data count."""
-
-    verb = "service begin copies"
-
-    service: str
-    source: str
-
-    def answer(self, root: Root, node: str) -> None:
-        name = self.service
-        for pattern in (f"{name}!*", f"*/{name}!*", f"*/{name}.sync.*", f"*/{name}.last-copy"):
-            for path in (root.var / "sync").glob(pattern):
-                if not path.is_dir():
-                    remove_file(path)
-        if node == self.source:
-            mark = root.var / source_mark_name(name)
-            mark.parent.mkdir(parents=True, exist_ok=True)
-            mark.touch()
+    for pattern in (f"{service}!*", f"*/{service}!*", f"*/{service}.sync.*", f"*/{service}.last-copy"):
+        for path in (root.var / "sync").glob(pattern):
+            if not path.is_dir():
+                remove_file(path)
+    if node == source:
+        mark = root.var / source_mark_name(service)
+        mark.parent.mkdir(parents=True, exist_ok=True)
+        mark.touch()

@@ -14,11 +14,11 @@ from opensvc_hb.admin.host.firewall import Opening, Purpose
 from opensvc_hb.admin.host.replicas import (
     CONNECT_LIMIT_S,
     Claim,
-    MakeReplica,
-    ReadProgress,
     ReplicaFacts,
-    SurveyReplicas,
-    WriteResource,
+    make_replica,
+    read_progress,
+    survey_replicas,
+    write_resource,
 )
 from opensvc_hb.admin.host.resource_file import endpoint_of, with_device
 from opensvc_hb.admin.kinds.replica_room import NamedRoom, choose_room, making_text
@@ -33,7 +33,7 @@ POLL_S = 2.0
 
 def replacement_steps(session: Session, service: str, resource: str, rooms: Sequence[str]) -> list[Step]:
     """Return the steps that give a node without a replica a new one; raises Refused."""
-    facts = session.nodes.send_to_all(SurveyReplicas(service, resource, lists_room=False))
+    facts = session.nodes.send_to_all(survey_replicas(service, resource, lists_room=False))
     for node, found in facts.items():
         if found.obstacle:
             raise Refused(f"{node}: {found.obstacle}")
@@ -46,7 +46,7 @@ def replacement_steps(session: Session, service: str, resource: str, rooms: Sequ
     source = facts[sources[0]]
     node = lacking[0]
     named = NamedRoom(rooms, session.nodes.names)
-    found = session.nodes.send(node, SurveyReplicas(service, resource, named.name(node)))
+    found = session.nodes.send(node, survey_replicas(service, resource, named.name(node)))
     if found.detached_device is not None and named.name(node) is None:
         raise Refused(
             f"{node} still has its replica on {found.detached_device}. If that disk works, run on {node}: "
@@ -60,8 +60,8 @@ def replacement_steps(session: Session, service: str, resource: str, rooms: Sequ
     text = with_device(source.text, facts[node].host_name, room.path)
     if text is None:
         raise Refused(f"/etc/drbd.d/{resource}.res has no simple section for {node}: see docs/3-run/drbd.md")
-    write = On(sources[0], WriteResource(service, resource, text))
-    make = On(node, MakeReplica(service, Claim(resource, room, text), is_replacement=True))
+    write = On(sources[0], write_resource(service, resource, text))
+    make = On(node, make_replica(service, Claim(resource, room, text), is_replacement=True))
     own_end = endpoint_of(text, found.host_name)
     other_end = endpoint_of(text, source.host_name)
     openings = [Opening(Purpose.DRBD, own_end[1], other_end[0])] if own_end and other_end else []
@@ -95,7 +95,7 @@ def _free_offers(node: str, resource: str, facts: ReplicaFacts) -> list[Backing]
 
 def await_copy(session: Session, service: str, resource: str) -> bool:
     """Show the progress until both replicas are whole; tell whether they are. Ctrl-C only ends the wait."""
-    request = ReadProgress(service, resource)
+    request = read_progress(service, resource)
     progress = session.send_here(request)
     if not progress.is_complete:
         session.report(f"{service} is protected when both nodes have all data. Ctrl-C ends only this display")

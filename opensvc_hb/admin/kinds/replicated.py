@@ -3,28 +3,27 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
 from itertools import permutations
 from typing import Optional, Sequence
 
 from opensvc_hb.admin.host.firewall import Opening, Purpose
-from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.host.programs import run_commands
 from opensvc_hb.admin.host.replicas import (
-    BeginFirstCopy,
     Claim,
-    DiscardReplica,
-    MakeReplica,
-    ReadProgress,
-    RenewClaim,
     Replica,
-    SetRole,
+    begin_first_copy,
+    discard_replica,
+    make_replica,
+    read_progress,
+    renew_claim,
+    set_role,
 )
 from opensvc_hb.admin.host.resource_file import times_text
 from opensvc_hb.admin.kinds.base import StorageKind, WantedDisk
 from opensvc_hb.admin.kinds.replica_copy import await_copy, replacement_steps
 from opensvc_hb.admin.kinds.replica_room import making_text
-from opensvc_hb.admin.kinds.replica_settings import Adjust, ReleaseResource
-from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work
+from opensvc_hb.admin.kinds.replica_settings import adjust_resource, release_resource
+from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work, as_work
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.admin.session import Session
@@ -56,7 +55,7 @@ class ReplicatedDisk(StorageKind):
         steps = [
             Step(
                 f"on {node}, take back the unfinished replica of an earlier run",
-                On(node, DiscardReplica(service)),
+                On(node, discard_replica(service)),
             )
             for node in disk.unfinished_nodes
         ]
@@ -65,10 +64,10 @@ class ReplicatedDisk(StorageKind):
             steps += opening_steps(node, replica.ends[node].firewall, [opening])
         for node, claim in _claims(disk, replica).items():
             text = f"{making_text(node, claim.backing)}, as /etc/drbd.d/{replica.resource}.res describes it"
-            make = On(node, MakeReplica(service, claim))
-            steps.append(Step(text, make, On(node, DiscardReplica(service)), impact=Impact.ERASES))
+            make = On(node, make_replica(service, claim))
+            steps.append(Step(text, make, On(node, discard_replica(service)), impact=Impact.ERASES))
         place = f"{replica.ends[other_node].address}, TCP port {replica.port}"
-        begin = On(own_node, BeginFirstCopy(service, replica.port))
+        begin = On(own_node, begin_first_copy(service, replica.port))
         # If the other node went first, DRBD would hold the writes of this primary.
         steps.append(
             Step(
@@ -78,14 +77,16 @@ class ReplicatedDisk(StorageKind):
             )
         )
         mkfs = ("mkfs.ext4", "-q", "-E", "nodiscard", "-L", service[:16], replica.device)
-        steps.append(Step(f"make an ext4 on {replica.device}", On(own_node, RunCommands(service, (mkfs,)))))
+        steps.append(Step(f"make an ext4 on {replica.device}", On(own_node, run_commands(service, (mkfs,)))))
         return steps
 
     def steps_after_copy(self, disk: WantedDisk, is_mounted: bool) -> list[Step]:
         replica = disk.replica
         if replica is None:
             return []
-        claims = [On(node, RenewClaim(disk.service, claim)) for node, claim in _claims(disk, replica).items()]
+        claims = [
+            On(node, renew_claim(disk.service, claim)) for node, claim in _claims(disk, replica).items()
+        ]
         undo = InOrder([*claims, _role(disk, replica, "primary")])
         return [Step(f"leave {replica.device} to the cluster", _role(disk, replica, "secondary"), undo)]
 
@@ -111,43 +112,37 @@ class ReplicatedDisk(StorageKind):
     def removal_steps(self, service: str, node: str, layer: str) -> list[Step]:
         text = f"on {node}, let DRBD's resource {layer} work without the cluster, and without fencing"
         work: list[Work] = [
-            WarnOfReplica(node, service, layer),
-            Adjust(node, ReleaseResource(service, layer)),
+            as_work(_warn_of_replica, node, service, layer),
+            as_work(adjust_resource, node, release_resource(service, layer)),
         ]
         return [Step(text, InOrder(work))]
 
 
-@dataclass(frozen=True)
-class WarnOfReplica:
-    """The work of saying that a node's replica may lack data: without the service, no alarm says so."""
+def _warn_of_replica(session: Session, node: str, service: str, resource: str) -> None:
+    """Say that a node's replica may lack data: without the service, no alarm says so."""
+    try:
+        problem = _replica_problem(session, node, service, resource)
+    except HbError as error:
+        problem = f"was not checked ({error}): see drbdadm status"
+    if problem is not None:
+        session.report(f"warning: the replica of {resource} on {node} {problem}")
 
-    node: str
-    service: str
-    resource: str
 
-    def __call__(self, session: Session) -> None:
-        try:
-            problem = self._problem(session)
-        except HbError as error:
-            problem = f"was not checked ({error}): see drbdadm status"
-        if problem is not None:
-            session.report(f"warning: the replica of {self.resource} on {self.node} {problem}")
-
-    def _problem(self, session: Session) -> Optional[str]:
-        replies = session.nodes.send_to_all(ReadProgress(self.service, self.resource))
-        own = replies[self.node]
-        good_nodes = [node for node, reply in replies.items() if reply.disk_state == UP_TO_DATE]
-        if self.node in good_nodes:
-            is_apart = len(good_nodes) > 1 and not own.is_connected
-            return "is not connected, and may differ from the other: see drbdadm status" if is_apart else None
-        state = own.disk_state or "down"
-        if not good_nodes:
-            return f"is {state}, and no node is known to have a good replica: see drbdadm status"
-        return f"is {state}: only {good_nodes[0]} has a good replica. Keep its disk, and use the data there"
+def _replica_problem(session: Session, node: str, service: str, resource: str) -> Optional[str]:
+    replies = session.nodes.send_to_all(read_progress(service, resource))
+    own = replies[node]
+    good_nodes = [name for name, reply in replies.items() if reply.disk_state == UP_TO_DATE]
+    if node in good_nodes:
+        is_apart = len(good_nodes) > 1 and not own.is_connected
+        return "is not connected, and may differ from the other: see drbdadm status" if is_apart else None
+    state = own.disk_state or "down"
+    if not good_nodes:
+        return f"is {state}, and no node is known to have a good replica: see drbdadm status"
+    return f"is {state}: only {good_nodes[0]} has a good replica. Keep its disk, and use the data there"
 
 
 def _role(disk: WantedDisk, replica: Replica, role: str) -> On:
-    return On(next(iter(replica.ends)), SetRole(disk.service, replica.resource, role))
+    return On(next(iter(replica.ends)), set_role(disk.service, replica.resource, role))
 
 
 def _claims(disk: WantedDisk, replica: Replica) -> dict[str, Claim]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from itertools import chain
 from typing import Callable, Iterable, Mapping, TypeVar
 
@@ -24,7 +23,7 @@ from opensvc_hb.admin.kinds.replicated import ReplicatedDisk
 from opensvc_hb.admin.kinds.script import ScriptKind
 from opensvc_hb.admin.kinds.unit import UnitKind
 from opensvc_hb.admin.kinds.volume_group import VolumeGroup
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.links.host_check import device_facts
@@ -88,18 +87,10 @@ def disk_facts(root: Root, node: str, name: str, service: str) -> DiskFacts:
     return facts
 
 
-@dataclass(frozen=True)
-class DescribeDisk(Request[DiskFacts]):
+@request("service disk", REPLY_TIMEOUT_S)
+def describe_disk(root: Root, node: str, service: str, disk: str) -> DiskFacts:
     """Tell how a node sees the disk of a new service."""
-
-    verb = "service disk"
-    limit_s = REPLY_TIMEOUT_S
-
-    service: str
-    disk: str
-
-    def answer(self, root: Root, node: str) -> DiskFacts:
-        return disk_facts(root, node, self.disk, self.service)
+    return disk_facts(root, node, disk, service)
 
 
 def free_disks(root: Root, node: str) -> dict[str, DiskFacts]:

@@ -9,7 +9,7 @@ from typing import Container, Sequence
 from opensvc_hb.admin.change import ServiceChange
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.new_service import NewService
-from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.host.programs import run_commands
 from opensvc_hb.admin.host.units import running_units, unit_properties
 from opensvc_hb.admin.kinds.base import SEQUENCE_KEYWORDS, ApplicationKind, Position
 from opensvc_hb.admin.plan import InOrder, On, Step
@@ -64,11 +64,11 @@ class UnitKind(ApplicationKind):
         if not triggers:
             return []
         binding = [
-            On(node, RunCommands(change.service, binding_commands(triggers, node in still_running)))
+            On(node, run_commands(change.service, binding_commands(triggers, node in still_running)))
             for node in nodes
         ]
         undoing = [
-            On(node, RunCommands(change.service, undoing_commands(found)))
+            On(node, run_commands(change.service, undoing_commands(found)))
             for node, found in change.triggers.items()
         ]
         names = " and ".join(sorted({trigger.name for trigger in triggers}))

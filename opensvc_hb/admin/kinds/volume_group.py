@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Iterator, Mapping, Optional
 
 from opensvc_hb.admin.host.disks import device_of, identity_of
-from opensvc_hb.admin.host.programs import RunCommands
+from opensvc_hb.admin.host.programs import run_commands
 from opensvc_hb.admin.host.services import service_configs, values_in
 from opensvc_hb.admin.kinds.base import DiskFacts, GroupFacts, StorageKind, WantedDisk
 from opensvc_hb.admin.plan import On, Step
@@ -108,7 +108,7 @@ def _deactivation(disk: WantedDisk, node: str, group: str) -> Step:
 
 def _switch_off(text: str, disk: WantedDisk, node: str, option: str, group: str) -> Step:
     def set_to(value: str) -> On:
-        return On(node, RunCommands(disk.service, (("vgchange", option, value, group),)))
+        return On(node, run_commands(disk.service, (("vgchange", option, value, group),)))
 
     return Step(text, set_to("n"), set_to("y"))
 

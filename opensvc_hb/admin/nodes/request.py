@@ -1,13 +1,22 @@
-"""Defines a request to a node: a record with the fields that it needs, and the method that answers it.
+"""Declares the functions that a command can have any node run. Each of them can be repeated.
 
-On the wire it is a JSON object with its verb under `do`. Other releases read and send these objects too. So a
-verb and the names of its fields never change, and a new field needs a default.
+    @request("service file")
+    def read_service_file(root: Root, node: str, service: str) -> str: ...
+
+    text = session.nodes.send("n2", read_service_file("web"))
+
+The call only makes a `Request`. The node that gets it runs the function, with its own root and name.
+
+On the wire a request is a JSON object with its verb under `do`. Other releases read and send those of
+`hbmgr setup` too. So their verbs and the names of their parameters never change. A new one needs a default.
 """
 
 from __future__ import annotations
 
+import inspect
 import json
-from typing import Any, ClassVar, Generic, Mapping, TypeVar, cast, get_type_hints
+from dataclasses import dataclass, field, is_dataclass
+from typing import TYPE_CHECKING, Any, Callable, Generic, Mapping, TypeVar, cast, get_type_hints
 
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
@@ -15,51 +24,102 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import escape_document
 
 Reply = TypeVar("Reply")
+Document = Mapping[str, Any]  # a JSON object
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec  # Python 3.9 lacks them; mypy brings them along
+
+    Arguments = ParamSpec("Arguments")
 
 REPLY_TIMEOUT_S = 120.0
-REQUESTS: dict[str, type[Request[Any]]] = {}  # those of the imported modules, by verb
+REQUESTS: dict[str, RequestKind] = {}  # those of the imported modules, by verb
 
 
-class Request(Generic[Reply]):
-    """The base of all requests, which are frozen dataclasses. Each of them can be repeated."""
+@dataclass
+class RequestKind:
+    """The decorator of a request's function. That function raises HbError and OSError."""
 
-    verb: ClassVar[str]
-    limit_s: ClassVar[float] = COMMAND_LIMIT_S  # how long another node may take
+    verb: str
+    limit_s: float = COMMAND_LIMIT_S  # how long another node may take
     # The work on services changes with each release, and a node of another one would skip parts of it.
-    needs_same_release: ClassVar[bool] = True
-    wire_names: ClassVar[Mapping[str, str]] = {}  # by field, the keys that cannot be names in Python
+    needs_same_release: bool = True
+    reply_key: str = "value"  # the key of a reply that is no record
+    wire_names: Mapping[str, str] = field(default_factory=dict)  # by parameter, keys that Python reserves
+    screen: Callable[[Document], Document] = escape_document  # makes a reply fit for a terminal
+    function: Callable[..., Any] = field(init=False)
 
-    def __init_subclass__(cls) -> None:
-        super().__init_subclass__()
-        if "verb" in vars(cls):
-            assert cls.verb not in REQUESTS, f"two requests have the verb {cls.verb}"
-            REQUESTS[cls.verb] = cls
+    def __call__(
+        self, function: Callable[Concatenate[Root, str, Arguments], Reply]
+    ) -> Callable[Arguments, Request[Reply]]:
+        assert self.verb not in REQUESTS, f"two requests have the verb {self.verb}"
+        REQUESTS[self.verb] = self
+        self.function = function
+
+        def make_request(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Request[Reply]:
+            given = dict(zip(self._parameters, args), **kwargs)
+            defaults = {name: parameter.default for name, parameter in self._parameters.items()}
+            return Request(self, {**defaults, **given})
+
+        return make_request
+
+    @property
+    def _parameters(self) -> Mapping[str, inspect.Parameter]:
+        """Those after the root and the node."""
+        return dict(list(inspect.signature(self.function).parameters.items())[2:])
+
+    def of_message(self, message: Document) -> Request[Any]:
+        """Decode a message; raises ValueError."""
+        types = get_type_hints(self.function)
+        arguments = {}
+        for name, parameter in self._parameters.items():
+            key = self.wire_names.get(name, name)
+            is_omitted = message.get(key) is None and parameter.default is not parameter.empty
+            arguments[name] = parameter.default if is_omitted else _read_value(types[name], message, key)
+        return Request(self, arguments)
+
+
+request = RequestKind
+
+
+def setup_request(verb: str, **options: Any) -> RequestKind:
+    """Declare a request of `hbmgr setup`, which a node of another release answers too."""
+    return RequestKind(verb, REPLY_TIMEOUT_S, needs_same_release=False, **options)
+
+
+@dataclass(frozen=True)
+class Request(Generic[Reply]):
+    """A call of a request's function that no node has made yet."""
+
+    kind: RequestKind
+    arguments: Mapping[str, Any] = field(repr=False)  # some are secrets
 
     def answer(self, root: Root, node: str) -> Reply:
-        """Do the work on the node that has got the request; raises HbError and OSError."""
-        raise NotImplementedError
+        """Do the work on the node that has got the request."""
+        return cast(Reply, self.kind.function(root, node, **self.arguments))
 
     def as_message(self) -> dict[str, Any]:
-        fields = {self.wire_names.get(name, name): value for name, value in encoded(self).items()}
-        return {"do": self.verb, **fields}
+        arguments = {self.kind.wire_names.get(name, name): value for name, value in self.arguments.items()}
+        return {"do": self.kind.verb, **_encoded(arguments)}
 
-    @classmethod
-    def of_message(cls, message: Mapping[str, Any]) -> Request[Reply]:
-        """Decode a message; raises ValueError."""
-        field_names = {key: name for name, key in cls.wire_names.items()}
-        fields = {field_names.get(key, key): value for key, value in message.items() if value is not None}
-        return read_record(cls, fields)
+    def encode_reply(self, reply: Reply) -> dict[str, Any]:
+        return _encoded(reply if is_dataclass(reply) else {self.kind.reply_key: reply})
 
-    def read_reply(self, document: Mapping[str, Any]) -> Reply:
-        """Decode a reply as the type that `answer` returns; raises ValueError."""
-        reply_type = get_type_hints(type(self).answer)["return"]
-        return cast(Reply, None if reply_type is type(None) else read_record(reply_type, encoded(document)))
-
-    def screened(self, document: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return another node's reply as it may be shown on a terminal; raises ValueError."""
-        return dict(escape_document(document))
+    def read_reply(self, document: Document) -> Reply:
+        """Decode a reply as the type that the function returns; raises ValueError."""
+        reply_type: Any = get_type_hints(self.kind.function)["return"]
+        if reply_type is type(None):
+            return cast(Reply, None)
+        if hasattr(reply_type, "__dataclass_fields__"):
+            return cast(Reply, read_record(reply_type, _encoded(document)))
+        return cast(Reply, _read_value(reply_type, _encoded(document), self.kind.reply_key))
 
 
-def encoded(record: object) -> dict[str, Any]:
-    """Return a record as a JSON object; None becomes an empty one."""
-    return dict(json.loads(json.dumps(record, default=to_json_value)) or {})
+def _read_value(value_type: Any, document: Document, key: str) -> Any:
+    try:
+        return read_record(value_type, document.get(key))
+    except ValueError as error:
+        raise ValueError(f"{key}: {error}") from None
+
+
+def _encoded(record: object) -> dict[str, Any]:
+    return dict(json.loads(json.dumps(record, default=to_json_value)))

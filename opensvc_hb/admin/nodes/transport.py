@@ -52,10 +52,10 @@ class _SshClient:
     def __call__(self, request: Request[Any]) -> Mapping[str, Any]:
         host = self.login.host
         message = request.as_message()
-        if request.needs_same_release:  # `setup` may know a node only by its address
+        if request.kind.needs_same_release:  # `setup` may know a node only by its address
             message["addressee"] = self._node
             message["caller"] = sudo_user()
-        result = self._send(json.dumps(message), request.limit_s)
+        result = self._send(json.dumps(message), request.kind.limit_s)
         self._answered_at = boottime()
         json_lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
         if result.status == 0 and json_lines:
@@ -79,12 +79,12 @@ def parse_reply(host: str, request: Request[Any], line: str) -> Mapping[str, Any
     """Parse another node's answer; raises Refused if it is an error, or no valid answer."""
     try:
         reply = read_record(cast(Any, Mapping[str, Any]), json.loads(line))
-        if request.needs_same_release and reply.get("version") != __version__:
+        if request.kind.needs_same_release and reply.get("version") != __version__:
             _require_same_version(Login(host))
             raise Refused(f"{host} has an older release of opensvc-hb: upgrade it first")
         if reply.get("error"):
             raise Refused(f"{host}: {sanitize(str(reply['error']))}")
-        return request.screened(reply)
+        return request.kind.screen(reply)
     except (ValueError, RecursionError) as error:
         raise Refused(f"{host}: what it answers is not of hbmgr setup: {printable(str(error))}") from None
 
@@ -127,7 +127,7 @@ class Nodes:
         try:
             return request.read_reply(document)
         except ValueError as error:
-            problem = f"its answer to '{request.verb}' cannot be read ({printable(str(error))})"
+            problem = f"its answer to '{request.kind.verb}' cannot be read ({printable(str(error))})"
             raise Refused(f"{node}: {problem}: install the same release on all nodes") from None
 
     def send_to_all(self, request: Request[Reply]) -> dict[str, Reply]:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import os
 import shutil
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Container, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.change import Bystanders, ServiceChange, new_suffix
 from opensvc_hb.admin.daemon import is_at_rest, nodes_running, wait_for_first_reports
-from opensvc_hb.admin.data.application import ProbeAddresses
-from opensvc_hb.admin.data.bystanders import RestoreBystanders
-from opensvc_hb.admin.data.contents import FindDiskUse
+from opensvc_hb.admin.data.application import probe_addresses
+from opensvc_hb.admin.data.bystanders import restore_bystanders
+from opensvc_hb.admin.data.contents import find_disk_use
 from opensvc_hb.admin.data.copies import judge_copies, replaced_directories
 from opensvc_hb.admin.data.directories import BLANK, DirStats
 from opensvc_hb.admin.data.disk import DataDisk, DiskSurvey, unmount_leftover_disk
@@ -29,11 +29,11 @@ from opensvc_hb.admin.data.run import data_lock, report_differences, report_old_
 from opensvc_hb.admin.data.steps import Survey, change_steps
 from opensvc_hb.admin.data.stored import continued_change
 from opensvc_hb.admin.data.survey import describe_applications
-from opensvc_hb.admin.data.work import KeepCopies
+from opensvc_hb.admin.data.work import keep_copies
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import own_program
-from opensvc_hb.admin.host.reservations import DoTrialStep, TrialStep
+from opensvc_hb.admin.host.reservations import TrialStep, do_trial_step
 from opensvc_hb.admin.host.services import service_files
 from opensvc_hb.admin.kinds.base import StorageKind
 from opensvc_hb.admin.kinds.copies import LOSS_TEXT
@@ -46,6 +46,7 @@ from opensvc_hb.admin.plan import (
     Step,
     StepsFailed,
     approve,
+    as_work,
     mark_finished,
     results_of,
     run_plan,
@@ -65,8 +66,8 @@ from opensvc_hb.admin.services.protection_choice import (
     risk_steps,
 )
 from opensvc_hb.admin.services.reservation_trial import (
-    DiskStep,
     config_of,
+    do_disk_step,
     end_killed_trial,
     with_reservations,
 )
@@ -126,19 +127,13 @@ def _repair_storage(session: Session, wanted: WantedService) -> bool:
     return False
 
 
-@dataclass(frozen=True)
-class StartNewService:
-    """The work of a service's first start."""
-
-    service: str
-
-    def __call__(self, session: Session) -> None:
-        KeepCopies(self.service)(session)
-        wait_for_first_reports(session.root, self.service)
-        GiveOrder("on", self.service, "hbmgr add")(session)
-        # Until each node has all data of the disk, a sync is refused.
-        if not _layers_to_fill(session, self.service):
-            sync_to_peers(session, self.service)
+def start_new_service(session: Session, service: str) -> None:
+    keep_copies(session, service)
+    wait_for_first_reports(session.root, service)
+    GiveOrder("on", service, "hbmgr add")(session)
+    # Until each node has all data of the disk, a sync is refused.
+    if not _layers_to_fill(session, service):
+        sync_to_peers(session, service)
 
 
 def sync_to_peers(session: Session, service: str) -> None:
@@ -192,7 +187,7 @@ class AddCommand:
             steps = self._with_protection(change, steps)
         # Start even if the service runs elsewhere: a node that gets the file late has the service frozen.
         if will_start and (not nodes_running(session.root, name) or steps):
-            steps.append(Step(f"start {name}", StartNewService(name), is_final=True))
+            steps.append(Step(f"start {name}", as_work(start_new_service, name), is_final=True))
         if will_start:
             steps += _bystander_steps(change)
         if steps or earlier:
@@ -239,8 +234,8 @@ class AddCommand:
         # A start refuses a disk that is mounted without its reservation.
         node = self._session.node
         text = with_reservations(self._cluster, name, change.text)
-        reserve = DiskStep(node, DoTrialStep(name, text, TrialStep.RESERVE))
-        release = DiskStep(node, DoTrialStep(name, text, TrialStep.RELEASE))
+        reserve = as_work(do_disk_step, node, do_trial_step(name, text, TrialStep.RESERVE))
+        release = as_work(do_disk_step, node, do_trial_step(name, text, TrialStep.RELEASE))
         return [Step(f"reserve {change.device} for {node}", reserve, release), *steps]
 
     def _is_meant(self, change: ServiceChange) -> bool:
@@ -423,7 +418,7 @@ class AddCommand:
         if is_final_check:
             for line in verdict.warnings:
                 session.report(line)
-            errors = errors or session.send_here(ProbeAddresses(self._name, change.text)).errors
+            errors = errors or session.send_here(probe_addresses(self._name, change.text)).errors
         elif errors and not verdict.has_own_errors and self._supply_missing(change):
             return self._judge(change, is_final_check)
         if errors:
@@ -457,7 +452,7 @@ class AddCommand:
     def _require_unused_disk(self, device: str, mount_point: str) -> None:
         """Refuse each use of the disk, except its mounts at their places on this node."""
         conflicts: list[str] = []
-        for node, use in self._session.nodes.send_to_all(FindDiskUse(self._name, device)).items():
+        for node, use in self._session.nodes.send_to_all(find_disk_use(self._name, device)).items():
             is_here = node == self._session.node
             if is_here and os.path.realpath(mount_point) in use.mounted:
                 self._mounted = [mount_point, os.path.realpath(mount_point), *use.further]
@@ -487,7 +482,7 @@ def _bystander_steps(change: ServiceChange) -> list[Step]:
             else "check that the containers run again"
         )
         steps.append(
-            Step(f"on {node}, {text}", On(node, RestoreBystanders(change.service, stopped)), is_final=True)
+            Step(f"on {node}, {text}", On(node, restore_bystanders(change.service, stopped)), is_final=True)
         )
     return steps
 

@@ -7,7 +7,7 @@ import re
 from functools import partial
 from typing import Any, Mapping, Optional, Sequence
 
-from opensvc_hb.admin.host.network import FindRoutes
+from opensvc_hb.admin.host.network import find_routes
 from opensvc_hb.admin.service_text import sections_of
 from opensvc_hb.admin.services.node_facts import NodeFacts, interfaces_of
 from opensvc_hb.admin.session import Session
@@ -82,7 +82,7 @@ class AddressPlacer:
         if stated:
             return stated
         if (node, address) not in self._by_route:
-            source = self._session.nodes.send(node, FindRoutes((address,))).sources.get(address)
+            source = self._session.nodes.send(node, find_routes((address,))).get(address)
             if source is None:
                 raise ValueError(f"{node} has no route to {address}: add --kw {section}.ipdev=INTERFACE")
             self._by_route[node, address] = source.interface

@@ -10,9 +10,9 @@ from functools import partial
 from typing import Callable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.admin.change import ServiceChange
-from opensvc_hb.admin.data.application import ProbeAddresses
+from opensvc_hb.admin.data.application import probe_addresses
 from opensvc_hb.admin.data.choice import likely_places, places_text
-from opensvc_hb.admin.data.contents import FindDiskUse
+from opensvc_hb.admin.data.contents import find_disk_use
 from opensvc_hb.admin.data.directories import measure
 from opensvc_hb.admin.data.judging import judge_applications, measure_on_nodes
 from opensvc_hb.admin.data.survey import DataReport
@@ -24,7 +24,7 @@ from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
 from opensvc_hb.admin.service_text import SIDE_KEYWORDS, sections_of
 from opensvc_hb.admin.services.addresses import command_warnings
 from opensvc_hb.admin.services.draft import ServiceDraft
-from opensvc_hb.admin.services.gateway_check import PingGateway
+from opensvc_hb.admin.services.gateway_check import ping_gateway
 from opensvc_hb.admin.services.node_facts import shared_networks
 from opensvc_hb.admin.services.wanted import AddQuestions, Programs, WantedService
 from opensvc_hb.admin.session import Session
@@ -183,7 +183,7 @@ class Dialogue:
         draft.placer.netmasks.clear()  # those of a refused answer
         draft.interfaces()  # it finds the routed addresses
         if addresses and not draft.placer.netmasks:  # a routed one is probed when its provider is known
-            conflicts = self._session.send_here(ProbeAddresses(draft.name, draft.render())).errors
+            conflicts = self._session.send_here(probe_addresses(draft.name, draft.render())).errors
             if conflicts:
                 raise Refused("\n".join(conflicts))
 
@@ -238,7 +238,7 @@ class Dialogue:
         for network in sorted(networks) if len(draft.node_facts) > 1 else ():
             commands = {}
             for node, interface in network:
-                check = self._session.nodes.send(node, PingGateway(draft.name, interface)).check
+                check = self._session.nodes.send(node, ping_gateway(draft.name, interface))
                 if check is None:
                     break
                 commands[node] = check
@@ -344,7 +344,7 @@ class Dialogue:
             return
         draft.require_usable_disk()
         conflicts = []
-        for node, use in self._session.nodes.send_to_all(FindDiskUse(draft.name, disk)).items():
+        for node, use in self._session.nodes.send_to_all(find_disk_use(draft.name, disk)).items():
             may_stay_mounted = node == self._session.node and not use.services  # the next answer decides
             conflicts += use.conflicts(node, disk, use.mounted if may_stay_mounted else ())
         if conflicts:

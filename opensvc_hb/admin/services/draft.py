@@ -8,7 +8,7 @@ import secrets
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.admin.data.paths import disk_directory, parse_mounts
-from opensvc_hb.admin.data.survey import DataReport, FindData
+from opensvc_hb.admin.data.survey import DataReport, find_data
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.host.services import services_by_mount_point
@@ -20,7 +20,7 @@ from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, provider_lines
 from opensvc_hb.admin.services.gateway_check import with_gateway_checks
 from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
-from opensvc_hb.admin.services.node_facts import NodeFacts, SurveyNode
+from opensvc_hb.admin.services.node_facts import NodeFacts, survey_node
 from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
 from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
@@ -116,7 +116,7 @@ class ServiceDraft:
         """Ask each node what it has."""
         further = tuple(self.programs[1:])
         disk = self.disk if self.replica is None else ""
-        request = SurveyNode(self.name, self.kind.option, self.program, further, disk, list_programs)
+        request = survey_node(self.name, self.kind.option, self.program, further, disk, list_programs)
         self.node_facts = self._session.nodes.send_to_all(request)
         agent_by_node = {node: facts.dialect or "embedded" for node, facts in self.node_facts.items()}
         if len(set(agent_by_node.values())) > 1:
@@ -182,7 +182,7 @@ class ServiceDraft:
                 raise Refused(f"{problem}: add --mkfs for an ext4, or make another one yourself")
 
     def data_report(self) -> DataReport:
-        return self._session.send_here(FindData(self.name, self.render()))
+        return self._session.send_here(find_data(self.name, self.render()))
 
     @property
     def existing_settings(self) -> tuple[dict[str, str], str]:

@@ -11,13 +11,14 @@ from typing import NamedTuple, Optional, Sequence
 from opensvc_hb.admin.daemon import give_order, query_service, service_status
 from opensvc_hb.admin.data.application import Judgement
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.admin.plan import (
     InOrder,
     Plan,
     Step,
     StepsFailed,
     approve,
+    as_work,
     mark_finished,
     results_of,
     run_plan,
@@ -54,18 +55,11 @@ _RESOURCE_DOWN_RULE = "O9"  # a resource is down, and no monitor restarts it
 Ports = Sequence[Sequence[str]]  # pairs of TCP port and IP address
 
 
-@dataclass(frozen=True)
-class FindObstacles(Request[Judgement]):
+@request("service obstacles", REPLY_TIMEOUT_S)
+def find_obstacles(root: Root, node: str, service: str) -> Judgement:
     """Tell why the start of a service would fail on a node."""
-
-    verb = "service obstacles"
-    limit_s = REPLY_TIMEOUT_S
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Judgement:
-        findings = round_findings(Loader(root, node), self.service)
-        return Judgement(tuple(finding.line for finding in findings if finding.prevents))
+    findings = round_findings(Loader(root, node), service)
+    return Judgement(tuple(finding.line for finding in findings if finding.prevents))
 
 
 @dataclass(frozen=True)
@@ -137,24 +131,20 @@ class Move:
         return True
 
 
-@dataclass(frozen=True)
-class AwaitRest:
-    """The work of waiting for a move that was interrupted or has failed, because the daemons carry on."""
+def _await_rest(session: Session, members: Sequence[str]) -> None:
+    """Wait for a move that was interrupted or has failed, because the daemons carry on."""
 
-    members: Sequence[str]
+    def services() -> list[ServiceStatus]:
+        status = query_status(session.root)
+        return [service_status(status, name) for name in members]
 
-    def __call__(self, session: Session) -> None:
-        def services() -> list[ServiceStatus]:
-            status = query_status(session.root)
-            return [service_status(status, name) for name in self.members]
+    def await_actions() -> None:
+        wait_until(lambda: not any(map(move_outcome.is_under_way, services())), COMMAND_LIMIT_S, POLL_S)
 
-        def await_actions() -> None:
-            wait_until(lambda: not any(map(move_outcome.is_under_way, services())), COMMAND_LIMIT_S, POLL_S)
-
-        await_actions()
-        # A start may follow a stop.
-        wait_until(lambda: all(map(move_outcome.is_started, services())), RETURN_LIMIT_S, POLL_S)
-        await_actions()
+    await_actions()
+    # A start may follow a stop.
+    wait_until(lambda: all(map(move_outcome.is_started, services())), RETURN_LIMIT_S, POLL_S)
+    await_actions()
 
 
 def run_drill(session: Session, name: str) -> Optional[Drill]:
@@ -208,7 +198,9 @@ def _drill_steps(move: Move, home: str) -> list[Step]:
     back = replace(move, left=move.node, node=home, stay_s=0.0)
     return [
         Step(
-            f"move {move.service} from {home} to {move.node}", move, InOrder([AwaitRest(move.members), back])
+            f"move {move.service} from {home} to {move.node}",
+            move,
+            InOrder([as_work(_await_rest, move.members), back]),
         ),
         Step(f"move it back to {home}", back),
     ]
@@ -270,7 +262,7 @@ def _check_target(session: Session, target: str, svcname: str) -> Ports:
     comparison = compare_nodes(session.root)
     errors = [text for name, node, text in comparison.get("errors", ()) if (name, node) == (svcname, target)]
     try:
-        errors += session.nodes.send(target, FindObstacles(svcname)).errors
+        errors += session.nodes.send(target, find_obstacles(svcname)).errors
     except Refused as refusal:  # a drill needs no ssh
         session.report(
             f"{target} was not asked what a start there would lack, see hbmgr check there: {refusal}"

@@ -5,10 +5,9 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections import Counter
-from dataclasses import dataclass
 from typing import Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.run_tool import run
@@ -22,24 +21,10 @@ SECTION = "check#gateway"
 TIMEOUT_S = 10  # ping gives up earlier; the rest is for a node that is too busy to start it
 
 
-@dataclass(frozen=True)
-class Gateway:
-    """The reply to `PingGateway`."""
-
-    check: Optional[str] = None  # the command that the gateway has answered
-
-
-@dataclass(frozen=True)
-class PingGateway(Request[Gateway]):
+@request("service gateway")
+def ping_gateway(root: Root, node: str, service: str, interface: str) -> Optional[str]:
     """Tell whether the gateway of an interface answers a node."""
-
-    verb = "service gateway"
-
-    service: str
-    interface: str
-
-    def answer(self, root: Root, node: str) -> Gateway:
-        return Gateway(passing_check(self.interface))
+    return passing_check(interface)
 
 
 def passing_check(interface: str) -> Optional[str]:

@@ -26,7 +26,7 @@ from opensvc_hb.admin.data.judging import (
 from opensvc_hb.admin.data.run import report_differences, report_old_files, run_change
 from opensvc_hb.admin.data.steps import Survey, change_steps
 from opensvc_hb.admin.data.stored import continued_change, interrupted_changes, is_under_way
-from opensvc_hb.admin.data.survey import FindData, describe_applications
+from opensvc_hb.admin.data.survey import describe_applications, find_data
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
@@ -158,7 +158,7 @@ class JoinCommand:
             raise Refused(f"{self._name} has no file system on a disk: leave out --mount")
         if disk is not None:
             change = replace(change, text=with_directories(change.text, disk.mount, named))
-        report = self._session.send_here(FindData(self._name, change.stopped_text))
+        report = self._session.send_here(find_data(self._name, change.stopped_text))
         chooser = DataChooser(
             self._session.operator, disk.device if disk else "", True, self._wanted.move_data
         )

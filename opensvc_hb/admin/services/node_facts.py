@@ -20,7 +20,7 @@ from opensvc_hb.admin.kinds.table import (
     free_disks,
     unmanaged_programs,
 )
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.agent.service.change import require_unused_name
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.installed_agent import Driver, choose_agent
@@ -31,7 +31,7 @@ _STOP_LIMIT_MAX_S = 3600.0
 
 @dataclass(frozen=True)
 class NodeFacts:
-    """The reply to `SurveyNode`."""
+    """The reply to `survey_node`."""
 
     addresses: tuple[Address, ...]
     file: str = ""  # the text of the service's file; "" if the node has none
@@ -48,53 +48,50 @@ class NodeFacts:
     missing_units: tuple[str, ...] = ()  # the requested applications that this node lacks
 
 
-@dataclass(frozen=True)
-class SurveyNode(Request[NodeFacts]):
+@request("service look", REPLY_TIMEOUT_S)
+def survey_node(
+    root: Root,
+    node: str,
+    service: str,
+    kind: str = "",  # a key of `APPLICATION_KINDS`
+    program: str = "",
+    units: tuple[str, ...] = (),  # the further applications of that kind
+    disk: str = "",
+    programs: bool = False,  # True to list the applications and the disks that a service could have
+) -> NodeFacts:
     """Describe a node, and what it has of an application and a disk. Changes nothing."""
-
-    verb = "service look"
-    limit_s = REPLY_TIMEOUT_S
-
-    service: str
-    kind: str = ""  # a key of `APPLICATION_KINDS`
-    program: str = ""
-    units: tuple[str, ...] = ()  # the further applications of that kind
-    disk: str = ""
-    programs: bool = False  # True to list the applications and the disks that a service could have
-
-    def answer(self, root: Root, node: str) -> NodeFacts:
-        loader = Loader(root, node)
-        has_file = bool(service_files(root, self.service))
-        if not has_file:
-            require_unused_name(loader, self.service)
-        agent = choose_agent(root)
-        if agent.driver is Driver.NONE:
-            raise StepFailed(f"no agent would run the service: {agent.reason}; see docs/2-setup/agents.md")
-        kind = APPLICATION_KINDS.get(self.kind, NO_APPLICATION)
-        names = (self.program, *self.units)
-        for name in names:
-            kind.require_movable(name)
-        disk = disk_facts(root, node, self.disk, self.service) if self.disk else DiskFacts()
-        former = former_service(root, node, self.program) or FormerService()
-        known = {} if has_file else kind.existing(self.program)
-        if not Path(self.program).exists():  # its file is on the unmounted data disk
-            known.update(former.keywords)
-        is_same_disk = identity_of(former.disk) == identity_of(self.disk)
-        return NodeFacts(
-            addresses=tuple(addresses_here()),
-            file=own_file_text(root, self.service),
-            environment=loader.node_configuration.environment,
-            is_environment_set=loader.node_configuration.is_environment_set,
-            dialect=installed.dialect(agent.active) if agent.active is not None else "",
-            former=former if former.disk and not is_same_disk else None,
-            former_mount=former.mount if is_same_disk else "",
-            programs=unmanaged_programs(root, node) if self.programs else {},
-            disks=free_disks(root, node) if self.programs else {},
-            known=known,
-            stops_within_s=min(sum(map(kind.stop_limit_s, names)), _STOP_LIMIT_MAX_S),
-            disk=disk,
-            missing_units=() if agent.active else tuple(filter(kind.is_missing, names)),
-        )
+    loader = Loader(root, node)
+    has_file = bool(service_files(root, service))
+    if not has_file:
+        require_unused_name(loader, service)
+    agent = choose_agent(root)
+    if agent.driver is Driver.NONE:
+        raise StepFailed(f"no agent would run the service: {agent.reason}; see docs/2-setup/agents.md")
+    application_kind = APPLICATION_KINDS.get(kind, NO_APPLICATION)
+    names = (program, *units)
+    for name in names:
+        application_kind.require_movable(name)
+    found_disk = disk_facts(root, node, disk, service) if disk else DiskFacts()
+    former = former_service(root, node, program) or FormerService()
+    known = {} if has_file else application_kind.existing(program)
+    if not Path(program).exists():  # its file is on the unmounted data disk
+        known.update(former.keywords)
+    is_same_disk = identity_of(former.disk) == identity_of(disk)
+    return NodeFacts(
+        addresses=tuple(addresses_here()),
+        file=own_file_text(root, service),
+        environment=loader.node_configuration.environment,
+        is_environment_set=loader.node_configuration.is_environment_set,
+        dialect=installed.dialect(agent.active) if agent.active is not None else "",
+        former=former if former.disk and not is_same_disk else None,
+        former_mount=former.mount if is_same_disk else "",
+        programs=unmanaged_programs(root, node) if programs else {},
+        disks=free_disks(root, node) if programs else {},
+        known=known,
+        stops_within_s=min(sum(map(application_kind.stop_limit_s, names)), _STOP_LIMIT_MAX_S),
+        disk=found_disk,
+        missing_units=() if agent.active else tuple(filter(application_kind.is_missing, names)),
+    )
 
 
 def interfaces_of(

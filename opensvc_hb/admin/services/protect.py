@@ -5,15 +5,15 @@ The running node learns the outcome last, and only then reserves: a node without
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from functools import partial
 from typing import Any, Optional, Sequence
 
 from opensvc_hb.admin.daemon import is_started, nodes_running, reload_daemon
 from opensvc_hb.admin.data.run import data_lock
-from opensvc_hb.admin.data.service_file import ReadFile
+from opensvc_hb.admin.data.service_file import read_service_file
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.services import own_file_text, service_files
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.services.protection_choice import (
@@ -79,7 +79,7 @@ def protect_service(session: Session, name: str, accepts_risk: bool) -> None:
 
 def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> tuple[list[Step], str]:
     """Return the missing steps, and what holds after them; `session` has only the service's nodes."""
-    texts = {node: reply.text for node, reply in session.nodes.send_to_all(ReadFile(name)).items()}
+    texts = session.nodes.send_to_all(read_service_file(name))
     for node, text in texts.items():
         if not text:
             raise Refused(f"{node} has no file of {name}: first run hbmgr sync {name}")
@@ -88,7 +88,7 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
     config = config_of(cluster, name, texts[source])
     agent = choose_agent(session.root).active
     is_ours = agent is None or agent.keeps_status  # earlier agents reserve by themselves
-    outcomes = {node: reply.outcome for node, reply in session.nodes.send_to_all(ReadOutcome(name)).items()}
+    outcomes = session.nodes.send_to_all(read_trial_outcome(name))
     is_undecided = bool(undecided_sections(config))
     reserving_outcome = next((outcome for outcome in outcomes.values() if outcome in RESERVING), None)
     is_reserved = False
@@ -108,7 +108,7 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
         protection = choose_protection(cluster, name, texts[source], running_nodes)
     if protection.is_missing:
         if is_started(session.root, name) and not session.is_dry_run:  # the daemons need not try again
-            session.nodes.send_to_all(WriteProtection(name, (), outcome=protection.outcome))
+            session.nodes.send_to_all(write_protection(name, (), outcome=protection.outcome))
         raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
 
     config = config_of(cluster, name, with_keywords(texts[source], protection.keyword_lines))
@@ -120,9 +120,7 @@ def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> 
         must_reserve = node in running_nodes and is_ours and reserves
         has_lines = set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
         if not has_lines or outcome not in (None, outcomes[node]) or (must_reserve and not is_reserved):
-            steps.append(
-                _write_step(node, WriteProtection(name, () if has_lines else lines, must_reserve, outcome))
-            )
+            steps.append(_write_step(node, name, () if has_lines else lines, must_reserve, outcome))
     if reserves:
         return steps, "its disk is reserved for the node that runs it"
     if accepts_late_writes(config):
@@ -146,94 +144,78 @@ def _protection_lines(config: ResolvedConfig) -> tuple[str, ...]:
 
 def record_step(nodes: Sequence[str], name: str, outcome: TrialOutcome) -> Step:
     """Return the step that gives the nodes the outcome for a service whose file they do not have yet."""
-    record = InOrder([On(node, RecordOutcome(name, outcome)) for node in nodes])
-    forget = InOrder([On(node, RecordOutcome(name)) for node in nodes])
+    record = InOrder([On(node, record_outcome(name, outcome)) for node in nodes])
+    forget = InOrder([On(node, record_outcome(name)) for node in nodes])
     return Step(f"record the disk as {outcome.value}", record, forget)
 
 
-def _write_step(node: str, request: WriteProtection) -> Step:
-    parts = [f"write {' '.join(request.keyword_lines)}"] if request.keyword_lines else []
-    parts += [f"record the disk as {request.outcome.value}"] if request.outcome else []
+def _write_step(
+    node: str, name: str, lines: tuple[str, ...], must_reserve: bool, outcome: Optional[TrialOutcome]
+) -> Step:
+    parts = [f"write {' '.join(lines)}"] if lines else []
+    parts += [f"record the disk as {outcome.value}"] if outcome else []
     text = f"{' and '.join(parts)} on {node}"
-    if request.must_reserve:
+    if must_reserve:
         text += ", and reserve the disk there"
-    return Step(text, On(node, request), is_final=True)
+    return Step(text, On(node, write_protection(name, lines, must_reserve, outcome)), is_final=True)
 
 
-@dataclass(frozen=True)
-class KnownOutcome:
-    """The reply to `ReadOutcome`."""
-
-    outcome: Optional[TrialOutcome] = None
-
-
-@dataclass(frozen=True)
-class ReadOutcome(Request[KnownOutcome]):
+@request("service trial outcome")
+def read_trial_outcome(root: Root, node: str, service: str) -> Optional[TrialOutcome]:
     """Tell what a node knows of an earlier trial."""
-
-    verb = "service trial outcome"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> KnownOutcome:
-        return KnownOutcome(read_outcome(root, self.service))
+    return read_outcome(root, service)
 
 
-@dataclass(frozen=True)
-class RecordOutcome(Request[None]):
+@request("service trial record")
+def record_outcome(root: Root, node: str, service: str, outcome: Optional[TrialOutcome] = None) -> None:
     """Store the outcome of a trial, or forget it."""
-
-    verb = "service trial record"
-
-    service: str
-    outcome: Optional[TrialOutcome] = None
-
-    def answer(self, root: Root, node: str) -> None:
-        if self.outcome is None:
-            forget_outcome(root, self.service)
-        else:
-            write_outcome(root, self.service, self.outcome)
+    if outcome is None:
+        forget_outcome(root, service)
+    else:
+        write_outcome(root, service, outcome)
 
 
-@dataclass(frozen=True)
-class WriteProtection(Request[None]):
+@request("service protect")
+def write_protection(
+    root: Root,
+    node: str,
+    service: str,
+    keyword_lines: tuple[str, ...],
+    must_reserve: bool = False,
+    outcome: Optional[TrialOutcome] = None,
+) -> None:
     """Record a trial's outcome, add lines to a service's file, and reserve its disks if it runs here."""
+    loader = Loader(root, node, write_log=lambda _lines: None)
+    with service_lock(root, service, LOCK_WAIT_S, "prstart"):
+        if outcome is not None:
+            write_outcome(root, service, outcome)
+        if keyword_lines and choose_agent(root).active is not None:
+            path = service_files(root, service)[0]
+            text = _edited(keyword_lines, own_file_text(root, service))
+            replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
+        elif keyword_lines:
+            change_file(loader, service, partial(_edited, keyword_lines))
+        if must_reserve:
+            _reserve(
+                service,
+                keyword_lines,
+                loader if choose_agent(root).active is None else agents_loader(root, node),
+            )
+    reload_daemon(root)
 
-    verb = "service protect"
 
-    service: str
-    keyword_lines: tuple[str, ...]
-    must_reserve: bool = False
-    outcome: Optional[TrialOutcome] = None
+def _edited(keyword_lines: tuple[str, ...], text: str) -> str:
+    return with_keywords(text, keyword_lines)
 
-    def answer(self, root: Root, node: str) -> None:
-        name = self.service
-        loader = Loader(root, node, write_log=lambda _lines: None)
-        with service_lock(root, name, LOCK_WAIT_S, "prstart"):
-            if self.outcome is not None:
-                write_outcome(root, name, self.outcome)
-            if self.keyword_lines and choose_agent(root).active is not None:
-                path = service_files(root, name)[0]
-                text = self._edited(own_file_text(root, name))
-                replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
-            elif self.keyword_lines:
-                change_file(loader, name, self._edited)
-            if self.must_reserve:
-                self._reserve(loader if choose_agent(root).active is None else agents_loader(root, node))
-        reload_daemon(root)
 
-    def _edited(self, text: str) -> str:
-        return with_keywords(text, self.keyword_lines)
-
-    def _reserve(self, loader: Loader) -> None:
-        name = self.service
-        # Only these lines count as applied from now on; the file may have other changes since the start.
-        started_file = saved_config.find(loader.root, name)
-        if started_file is not None:
-            replace_file(started_file, self._edited(text_file.read(started_file)).encode(), 0o600)
-        reservations: list[Any] = [member.resource for member in loader.service(name).reservations]
-        for reservation in reservations:
-            reservation.restore()
-            if reservation.status() not in (Status.UP, Status.NA):
-                raise StepFailed(f"the disk is not reserved: {'; '.join(reservation.messages)}")
-        loader.ask_daemon({"request": "reserved", "service": name, "reason": "hbmgr protect"})
+def _reserve(service: str, keyword_lines: tuple[str, ...], loader: Loader) -> None:
+    # Only these lines count as applied from now on; the file may have other changes since the start.
+    started_file = saved_config.find(loader.root, service)
+    if started_file is not None:
+        replace_file(started_file, _edited(keyword_lines, text_file.read(started_file)).encode(), 0o600)
+    reservations: list[Any] = [member.resource for member in loader.service(service).reservations]
+    for reservation in reservations:
+        reservation.restore()
+        if reservation.status() not in (Status.UP, Status.NA):
+            raise StepFailed(f"the disk is not reserved: {'; '.join(reservation.messages)}")
+    loader.ask_daemon({"request": "reserved", "service": service, "reason": "hbmgr protect"})

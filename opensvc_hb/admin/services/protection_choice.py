@@ -5,14 +5,13 @@ Otherwise the operator chooses. Nobody accepts the risk on the operator's behalf
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import NamedTuple, Sequence
 
 from opensvc_hb.admin.cluster.discovery import is_virtual_machine
 from opensvc_hb.admin.cluster.running import timeout_steps
 from opensvc_hb.admin.daemon import reload_daemon
 from opensvc_hb.admin.errors import Refused, StepFailed
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.admin.services.reservation_trial import Trial, config_of, with_reservations
 from opensvc_hb.admin.session import Session
@@ -102,8 +101,7 @@ def accepted_risk(session: Session) -> Protection:
 
 def risk_steps(cluster: Session, service: str) -> list[Step]:
     """Return the steps after which an ordinary pause of a virtual machine causes no takeover."""
-    machines = cluster.nodes.send_to_all(DescribeMachine(service)).values()
-    if not any(machine.is_virtual for machine in machines):
+    if not any(cluster.nodes.send_to_all(can_be_paused(service)).values()):
         return []
     links = read_cluster_files(cluster.root, cluster.node, check_host=False).links
     return timeout_steps(cluster, max(RISK_TIMEOUT_S, *(link.timeout_s for link in links)))
@@ -111,44 +109,25 @@ def risk_steps(cluster: Session, service: str) -> list[Step]:
 
 def manual_takeover_steps(cluster: Session, service: str) -> list[Step]:
     return [
-        Step(f"set takeover = ask on {node}", On(node, SetManualTakeover(service)), is_final=True)
+        Step(f"set takeover = ask on {node}", On(node, set_manual_takeover(service)), is_final=True)
         for node in cluster.nodes.names
     ]
 
 
-@dataclass(frozen=True)
-class Machine:
-    """The reply to `DescribeMachine`."""
-
-    is_virtual: bool
-
-
-@dataclass(frozen=True)
-class DescribeMachine(Request[Machine]):
+@request("service machine")
+def can_be_paused(root: Root, node: str, service: str) -> bool:
     """Tell whether a hypervisor can pause a node."""
-
-    verb = "service machine"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Machine:
-        return Machine(is_virtual_machine(root))
+    return is_virtual_machine(root)
 
 
-@dataclass(frozen=True)
-class SetManualTakeover(Request[None]):
+@request("service manual takeover")
+def set_manual_takeover(root: Root, node: str, service: str) -> None:
     """Set `takeover = ask`. A file of its own keeps hb.conf as the package has it."""
-
-    verb = "service manual takeover"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> None:
-        path = root.hb / "conf.d/takeover.conf"
-        path.parent.mkdir(exist_ok=True)
-        text = text_file.read(path) if path.exists() else "# A shared disk has no other protection.\n"
-        replace_file(path, set_value(text, "hb", "takeover", "ask", may_add_section=True).encode(), 0o644)
-        settings = read_cluster_files(root, node, check_host=False).settings
-        if settings.policies.takeover is not TakeoverPolicy.ASK:
-            raise StepFailed(f"a later file of {path.parent} sets takeover too: remove that line")
-        reload_daemon(root)
+    path = root.hb / "conf.d/takeover.conf"
+    path.parent.mkdir(exist_ok=True)
+    text = text_file.read(path) if path.exists() else "# A shared disk has no other protection.\n"
+    replace_file(path, set_value(text, "hb", "takeover", "ask", may_add_section=True).encode(), 0o644)
+    settings = read_cluster_files(root, node, check_host=False).settings
+    if settings.policies.takeover is not TakeoverPolicy.ASK:
+        raise StepFailed(f"a later file of {path.parent} sets takeover too: remove that line")
+    reload_daemon(root)

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import socket
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Iterator, Mapping, Sequence
 
-from opensvc_hb.admin.daemon import give_order, nodes_running
+from opensvc_hb.admin.daemon import give_order
 from opensvc_hb.admin.data.disk import copies_file
-from opensvc_hb.admin.data.parts import FindParts, Parts
+from opensvc_hb.admin.data.parts import Parts, find_parts
 from opensvc_hb.admin.data.run import data_lock, run_change
-from opensvc_hb.admin.data.service_file import RemoveFile
+from opensvc_hb.admin.data.service_file import remove_service_file
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.replicas import ListReplicaPorts
+from opensvc_hb.admin.host.replicas import list_replica_ports
 from opensvc_hb.admin.kinds.compose import RESTART_LINE
 from opensvc_hb.admin.kinds.table import DISK_KINDS
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
-from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, forget_plans, run_plan
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
+from opensvc_hb.admin.plan import InOrder, On, Plan, Step, approve, as_final, as_work, forget_plans, run_plan
 from opensvc_hb.admin.ports import closing_steps
-from opensvc_hb.admin.services.reservation_trial import RemoveKeys, end_killed_trial
+from opensvc_hb.admin.services.reservation_trial import end_killed_trial, remove_keys
 from opensvc_hb.admin.services.way_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
@@ -38,85 +38,38 @@ from opensvc_hb.node.paths import Root
 _UNCHANGED_TEXT = "nothing was stopped or removed"
 
 
-@dataclass(frozen=True)
-class Placed:
-    """The reply to an order."""
-
-    node: str = ""  # the node that runs the service now; empty for none
-
-
-@dataclass(frozen=True)
-class TurnOff(Request[Placed]):
+@request("service off")
+def turn_off(root: Root, node: str, service: str) -> None:
     """Have a node's daemon stop a service wherever it runs."""
-
-    verb = "service off"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Placed:
-        give_order(root, "off", self.service, "hbmgr remove")
-        return Placed("".join(nodes_running(root, self.service)[:1]))
+    give_order(root, "off", service, "hbmgr remove")
 
 
-@dataclass(frozen=True)
-class FoundAddress:
-    """The reply to `FindAddress`."""
-
-    is_here: bool
-
-
-@dataclass(frozen=True)
-class FindAddress(Request[FoundAddress]):
+@request("service address", REPLY_TIMEOUT_S)
+def find_address(root: Root, node: str, address: str) -> bool:
     """Tell whether a node has an address, or that of a host name."""
-
-    verb = "service address"
-    limit_s = REPLY_TIMEOUT_S
-
-    address: str
-
-    def answer(self, root: Root, node: str) -> FoundAddress:
-        wanted = {parse_ip(str(found[4][0])) for found in socket.getaddrinfo(self.address, None)}
-        return FoundAddress(any(entry.address in wanted for entry in read_network().addresses))
+    wanted = {parse_ip(str(found[4][0])) for found in socket.getaddrinfo(address, None)}
+    return any(entry.address in wanted for entry in read_network().addresses)
 
 
-@dataclass(frozen=True)
-class RequireMounts(Request[None]):
+@request("service require mounts")
+def require_mounts(
+    root: Root, node: str, service: str, units: tuple[str, ...], mounts: tuple[str, ...]
+) -> None:
     """Let units start only while some directories are mounted: a boot would start them on empty ones."""
-
-    verb = "service require mounts"
-
-    service: str
-    units: tuple[str, ...]
-    mounts: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        DropIns(str(root.run), run).require_mounts(self.units, self.mounts)
+    DropIns(str(root.run), run).require_mounts(units, mounts)
 
 
-@dataclass(frozen=True)
-class BlockOldCopy(Request[None]):
+@request("service block copy")
+def block_old_copy(root: Root, node: str, service: str, units: tuple[str, ...]) -> None:
     """Keep units from starting on this node: a boot would start them on a copy that nothing renews."""
-
-    verb = "service block copy"
-
-    service: str
-    units: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> None:
-        DropIns(str(root.run), run).block_old_copy(self.units)
+    DropIns(str(root.run), run).block_old_copy(units)
 
 
-@dataclass(frozen=True)
-class ForgetPlans(Request[None]):
+@request("service forget")
+def forget_service_plans(root: Root, node: str, service: str) -> None:
     """Delete what interrupted commands have noted about a service."""
-
-    verb = "service forget"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> None:
-        forget_plans(root, self.service)
-        remove_file(copies_file(root, self.service))
+    forget_plans(root, service)
+    remove_file(copies_file(root, service))
 
 
 def remove_service(session: Session, name: str, leaves_data: bool = False) -> None:
@@ -127,7 +80,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
     if not is_service_name(name):
         raise BadNameError(name)
     try:
-        replies = session.nodes.send_to_all(FindParts(name))
+        replies = session.nodes.send_to_all(find_parts(name))
     except HbError as error:
         raise Refused(f"{error}\n{_UNCHANGED_TEXT}") from error
     end_killed_trial(session, name)
@@ -138,7 +91,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
         return
     if not by_node:
         if not session.is_dry_run:
-            session.nodes.send_to_all(ForgetPlans(name))
+            session.nodes.send_to_all(forget_service_plans(name))
         _close_unused_ports(session, name)
         return
     _require_no_dependents(name, replies)
@@ -176,7 +129,7 @@ def remove_service(session: Session, name: str, leaves_data: bool = False) -> No
 def _close_unused_ports(session: Session, name: str) -> None:
     """DRBD goes on replicating a removed service's disk, so its port stays open until that ends."""
     steps = []
-    for node, ports in session.nodes.send_to_all(ListReplicaPorts()).items():
+    for node, ports in session.nodes.send_to_all(list_replica_ports()).items():
         steps += closing_steps(node, ports.firewall, ports.unused)
     if not steps:
         session.report(f"no node has the service {name}: nothing to do")
@@ -212,23 +165,27 @@ def removal_steps(name: str, by_node: Mapping[str, Parts]) -> list[Step]:
     steps = []
     loaded_node = next((node for node, parts in by_node.items() if parts.is_loaded), None)
     if loaded_node is not None:
-        steps.append(Step(f"stop {name} wherever it runs", On(loaded_node, TurnOff(name))))
+        steps.append(Step(f"stop {name} wherever it runs", On(loaded_node, turn_off(name))))
     reserving_text = next(filter(None, (parts.reserving_text for parts in by_node.values())), None)
     if reserving_text is not None:
-        steps.append(Step("remove the nodes' keys from its disks", RemoveKeys(name, reserving_text)))
+        steps.append(
+            Step("remove the nodes' keys from its disks", as_work(remove_keys, name, reserving_text))
+        )
     for node, parts in by_node.items():
         if parts.units and parts.mounts:
             text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
-            request = RequireMounts(name, parts.units, tuple(path for _, path in parts.mounts))
+            request = require_mounts(name, parts.units, tuple(path for _, path in parts.mounts))
             steps.append(Step(text, On(node, request)))
     for node, parts in _with_old_copies(by_node).items():
         text = f"on {node}, keep {', '.join(parts.units)} from starting on its copy of the data"
-        steps.append(Step(text, On(node, BlockOldCopy(name, parts.units))))
+        steps.append(Step(text, On(node, block_old_copy(name, parts.units))))
     for node, parts in by_node.items():
         for kind, layer in parts.own_layers:
             steps += DISK_KINDS[kind].removal_steps(name, node, layer)
     for node in reversed(list(by_node)):
-        removal = InOrder([On(node, ForgetPlans(name)), On(node, RemoveFile(name, keep=True))])
+        removal = InOrder(
+            [On(node, forget_service_plans(name)), On(node, remove_service_file(name, keep=True))]
+        )
         steps.append(Step(f"remove its file on {node}", removal))
     return as_final(steps)
 
@@ -270,10 +227,10 @@ def _require_no_dependents(name: str, replies: Mapping[str, Parts]) -> None:
 
 def _address_text(session: Session, address: str) -> str:
     try:
-        replies = session.nodes.send_to_all(FindAddress(address))
+        replies = session.nodes.send_to_all(find_address(address))
     except HbError as error:
         return f"warning: it is unknown whether a node still has {address}: {error}"
-    holders = [node for node, reply in replies.items() if reply.is_here]
+    holders = [node for node, is_there in replies.items() if is_there]
     if holders:
         return f"warning: {address} is still on {' and '.join(holders)}: see ip address there"
     return f"No node has {address} now: its clients need another address"

@@ -9,7 +9,7 @@ from typing import Collection, Mapping, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.blank_devices import SMALLEST_BYTES
-from opensvc_hb.admin.host.replicas import Replica, ReplicaEnd, ReplicaFacts, SurveyReplicas
+from opensvc_hb.admin.host.replicas import Replica, ReplicaEnd, ReplicaFacts, survey_replicas
 from opensvc_hb.admin.host.resource_file import resource_name
 from opensvc_hb.admin.kinds.disk import usable_bytes
 from opensvc_hb.admin.kinds.replica_room import NamedRoom, choose_room
@@ -68,7 +68,7 @@ class ReplicaChooser:
 
     def unfinished_nodes(self) -> tuple[str, ...]:
         """Return the nodes with a replica of an interrupted run; refuse another resource of that name."""
-        request = SurveyReplicas(self._wanted.name, self._resource, lists_room=False)
+        request = survey_replicas(self._wanted.name, self._resource, lists_room=False)
         facts = self._session.nodes.send_to_all(request)
         self._require_usable(facts)
         return tuple(node for node, found in facts.items() if found.has_claim)
@@ -89,7 +89,7 @@ class ReplicaChooser:
             raise Refused(f"without a witness, no node would take a replicated disk over: first run {remedy}")
         facts = {}
         for node in node_facts:
-            request = SurveyReplicas(self._wanted.name, self._resource, self._named.name(node))
+            request = survey_replicas(self._wanted.name, self._resource, self._named.name(node))
             facts[node] = self._session.nodes.send(node, request)
         self._require_usable(facts)
         return facts

@@ -15,8 +15,9 @@ from dataclasses import dataclass
 from typing import Mapping, NamedTuple, Optional
 
 from opensvc_hb.admin.errors import Refused, StepFailed
-from opensvc_hb.admin.host.reservations import DoTrialStep, ProtectionFacts, SurveyProtection, TrialStep
+from opensvc_hb.admin.host.reservations import ProtectionFacts, TrialStep, do_trial_step, survey_protection
 from opensvc_hb.admin.host.services import own_file_text
+from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.plan import Plan, Step, mark_finished, results_of, run_plan, stored_plan
 from opensvc_hb.admin.service_text import with_keywords
 from opensvc_hb.admin.session import Session
@@ -42,17 +43,11 @@ class TrialResult(NamedTuple):
     can_abort: bool = True
 
 
-@dataclass(frozen=True)
-class DiskStep:
-    """The work of one step on one node."""
-
-    node: str
-    request: DoTrialStep
-
-    def __call__(self, session: Session) -> None:
-        problem = session.nodes.send(self.node, self.request).problem
-        if problem is not None:
-            raise DiskRefused(f"{self.node}: {problem}")
+def do_disk_step(session: Session, node: str, request: Request[Optional[str]]) -> None:
+    """Have one node do one step of the trial."""
+    problem = session.nodes.send(node, request)
+    if problem is not None:
+        raise DiskRefused(f"{node}: {problem}")
 
 
 @dataclass(frozen=True)
@@ -66,7 +61,7 @@ class Trial:
 
     @classmethod
     def survey(cls, session: Session, service: str, text: str, running_nodes: tuple[str, ...] = ()) -> Trial:
-        facts = session.nodes.send_to_all(SurveyProtection(service, text))
+        facts = session.nodes.send_to_all(survey_protection(service, text))
         users = tuple(node for node, found in facts.items() if found.is_in_use or node in running_nodes)
         return cls(service, text, facts, users)
 
@@ -150,7 +145,7 @@ class Trial:
         return can_abort
 
     def _do(self, session: Session, node: str, step: TrialStep) -> None:
-        DiskStep(node, DoTrialStep(self.service, self.text, step, self._keys))(session)
+        do_disk_step(session, node, do_trial_step(self.service, self.text, step, self._keys))
 
 
 def end_killed_trial(session: Session, service: str) -> bool:
@@ -172,26 +167,20 @@ def end_killed_trial(session: Session, service: str) -> bool:
     return True
 
 
-@dataclass(frozen=True)
-class RemoveKeys:
-    """The work of freeing the disks of a stopped service: a node that died could not remove its key."""
-
-    service: str
-    text: str
-
-    def __call__(self, session: Session) -> None:
-        session = session.on_nodes(config_of(session, self.service, self.text).nodes)
-        trial = Trial.survey(session, self.service, with_reservations(session, self.service, self.text))
-        if not trial.has_keys and trial.obstacle is None:
-            return
-        problem = f"{trial.users[0]} uses it" if trial.users else trial.obstacle
-        if problem is None:
-            try:
-                trial.clear(session)
-            except DiskRefused as error:
-                problem = str(error)
-        if problem is not None:
-            session.report(f"warning: the disk may still have reservation keys: {problem}")
+def remove_keys(session: Session, service: str, text: str) -> None:
+    """Free the disks of a stopped service: a node that died could not remove its key."""
+    session = session.on_nodes(config_of(session, service, text).nodes)
+    trial = Trial.survey(session, service, with_reservations(session, service, text))
+    if not trial.has_keys and trial.obstacle is None:
+        return
+    problem = f"{trial.users[0]} uses it" if trial.users else trial.obstacle
+    if problem is None:
+        try:
+            trial.clear(session)
+        except DiskRefused as error:
+            problem = str(error)
+    if problem is not None:
+        session.report(f"warning: the disk may still have reservation keys: {problem}")
 
 
 def with_reservations(session: Session, service: str, text: str) -> str:

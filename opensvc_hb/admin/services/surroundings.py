@@ -20,7 +20,7 @@ from opensvc_hb.admin.host.firewall import without_own_rules
 from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.host.units import listening_units, ports_text
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.exclusions import is_accepted
@@ -54,24 +54,17 @@ class Entry(NamedTuple):
 
 @dataclass(frozen=True)
 class Surroundings:
-    """The reply to `ListSurroundings`."""
+    """The reply to `list_surroundings`."""
 
     entries: tuple[Entry, ...] = ()
     unguarded: tuple[tuple[str, str], ...] = ()  # the name and the warning of each job without a guard
 
 
-@dataclass(frozen=True)
-class ListSurroundings(Request[Surroundings]):
+@request("service surroundings", REPLY_TIMEOUT_S)
+def list_surroundings(root: Root, node: str, service: str) -> Surroundings:
     """List what a node has, except what a service's file accepts."""
-
-    verb = "service surroundings"
-    limit_s = REPLY_TIMEOUT_S
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> Surroundings:
-        text = own_file_text(root, self.service)
-        return _Lister(NewService(root, node, self.service, text)).surroundings() if text else Surroundings()
+    text = own_file_text(root, service)
+    return _Lister(NewService(root, node, service, text)).surroundings() if text else Surroundings()
 
 
 class _Lister:
@@ -161,7 +154,7 @@ def report_surroundings(session: Session, service: str, source: str, spare_nodes
     """Tell what `source` has and the spare nodes lack. One command shows each line only once."""
     if not spare_nodes or not is_run_by_systemd(session.root.top):
         return
-    request = ListSurroundings(service)
+    request = list_surroundings(service)
     lines = []
     try:
         ours = session.nodes.send(source, request)

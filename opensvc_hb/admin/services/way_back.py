@@ -17,12 +17,12 @@ from opensvc_hb.admin.daemon import nodes_running
 from opensvc_hb.admin.data.directories import measure, rename_aside, trusted_path
 from opensvc_hb.admin.data.disk import DataDisk
 from opensvc_hb.admin.data.existing import ExistingService
-from opensvc_hb.admin.data.maintenance import MaintenanceSteps, MountDisks
+from opensvc_hb.admin.data.maintenance import MaintenanceSteps, start_disks
 from opensvc_hb.admin.data.work import copy_to_draft, delete_draft, use_draft
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
-from opensvc_hb.admin.plan import GiveOrder, On, Step, stored_plan
+from opensvc_hb.admin.plan import GiveOrder, On, Step, as_work, stored_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
 from opensvc_hb.agent.service.loader import Loader
@@ -76,19 +76,19 @@ def _from_disk(session: Session, name: str, kind: str, directories: Sequence[str
     maintenance = MaintenanceSteps(name, existing.session.nodes.names, existing.holder)
     restart = GiveOrder("on", name, _REASON) if nodes_running(session.root, name) else None
     stop = Step(f"stop {name} wherever it runs", GiveOrder("off", name, _REASON), restart)
-    mount = maintenance.mount()._replace(do=On(node, MountDisks(name, (disk.mount,))))
+    mount = maintenance.mount()._replace(do=On(node, start_disks(name, (disk.mount,))))
     before = [
         *([] if existing.holder else [stop]),
         maintenance.claim(),
         mount,
         Step(
             f"copy {', '.join(disk.bound)} from {disk.device} to {node}",
-            CopyAll(disk, directories[0]),
-            DeleteCopies(disk),
+            as_work(copy_all, disk, directories[0]),
+            as_work(delete_copies, disk),
         ),
         Step(
             f"use the copies; on the disk, rename the directories to *{disk.suffix}",
-            UseCopies(disk),
+            as_work(use_copies, disk),
             None,
             True,
         ),
@@ -121,77 +121,61 @@ def _on_disk(disk: DataDisk) -> list[str]:
     return [folder for folder in disk.bound if Path(bind_source(disk.mount, folder)).is_dir()]
 
 
-@dataclass(frozen=True)
-class CopyAll:
+def copy_all(
+    session: Session,
+    disk: DataDisk,
+    data_directory: str,  # either the disk or this node must have it
+) -> None:
     """Copy each directory of the disk beside its place on this node."""
-
-    disk: DataDisk
-    data_directory: str  # either the disk or this node must have it
-
-    def __call__(self, session: Session) -> None:
-        disk = self.disk
-        disk.require_mounted()
-        for name in sorted(set(names_in(disk.mount)) - set(IGNORED)):
-            raise StepFailed(f"{disk.mount}/{name} has no place without the disk: move it away; {_LEAVE}")
-        folders = _on_disk(disk)
-        for folder in disk.bound:
-            if Path(folder).is_mount():
-                raise StepFailed(f"{folder} is mounted: first hbmgr unmount {disk.service}")
-            if is_below(self.data_directory, [folder]) and folder not in folders and not names_in(folder):
-                raise StepFailed(
-                    f"{disk.device} no longer has {folder}: repeat this command where you began it"
-                )
-        DeleteCopies(disk)(session)
-        self._require_room(folders, session.node)
-        for folder in folders:
-            session.report(f"  {folder}")
-            trusted_path(folder).parent.mkdir(parents=True, exist_ok=True)
-            copy_to_draft(bind_source(disk.mount, folder), folder)
-
-    def _require_room(self, folders: Sequence[str], node: str) -> None:
-        needs_by_device: dict[int, int] = {}
-        for folder in folders:
-            parent = next(path for path in trusted_path(folder).parents if path.exists())
-            device = parent.stat().st_dev
-            needs_bytes = (
-                needs_by_device.get(device, 0) + measure(bind_source(self.disk.mount, folder)).needs_bytes
-            )
-            needs_by_device[device] = needs_bytes
-            free_bytes = shutil.disk_usage(parent).free
-            if needs_bytes * ROOM_MARGIN > free_bytes:
-                sizes = f"{size_text(needs_bytes)}, and {node} has {size_text(free_bytes)} free in {parent}"
-                raise StepFailed(f"the data need at least {sizes}: make room; {_LEAVE}")
+    disk.require_mounted()
+    for name in sorted(set(names_in(disk.mount)) - set(IGNORED)):
+        raise StepFailed(f"{disk.mount}/{name} has no place without the disk: move it away; {_LEAVE}")
+    folders = _on_disk(disk)
+    for folder in disk.bound:
+        if Path(folder).is_mount():
+            raise StepFailed(f"{folder} is mounted: first hbmgr unmount {disk.service}")
+        if is_below(data_directory, [folder]) and folder not in folders and not names_in(folder):
+            raise StepFailed(f"{disk.device} no longer has {folder}: repeat this command where you began it")
+    delete_copies(session, disk)
+    _require_room(disk, folders, session.node)
+    for folder in folders:
+        session.report(f"  {folder}")
+        trusted_path(folder).parent.mkdir(parents=True, exist_ok=True)
+        copy_to_draft(bind_source(disk.mount, folder), folder)
 
 
-@dataclass(frozen=True)
-class DeleteCopies:
-    """Undo `CopyAll`."""
+def _require_room(disk: DataDisk, folders: Sequence[str], node: str) -> None:
+    needs_by_device: dict[int, int] = {}
+    for folder in folders:
+        parent = next(path for path in trusted_path(folder).parents if path.exists())
+        device = parent.stat().st_dev
+        needs_bytes = needs_by_device.get(device, 0) + measure(bind_source(disk.mount, folder)).needs_bytes
+        needs_by_device[device] = needs_bytes
+        free_bytes = shutil.disk_usage(parent).free
+        if needs_bytes * ROOM_MARGIN > free_bytes:
+            sizes = f"{size_text(needs_bytes)}, and {node} has {size_text(free_bytes)} free in {parent}"
+            raise StepFailed(f"the data need at least {sizes}: make room; {_LEAVE}")
 
-    disk: DataDisk
 
-    def __call__(self, session: Session) -> None:
-        for folder in self.disk.bound:
-            if trusted_path(folder).parent.is_dir():
-                delete_draft(folder)
+def delete_copies(session: Session, disk: DataDisk) -> None:
+    """Undo `copy_all`."""
+    for folder in disk.bound:
+        if trusted_path(folder).parent.is_dir():
+            delete_draft(folder)
 
 
-@dataclass(frozen=True)
-class UseCopies:
+def use_copies(session: Session, disk: DataDisk) -> None:
     """Give the copies their names. What the node has there is renamed, not deleted."""
-
-    disk: DataDisk
-
-    def __call__(self, session: Session) -> None:
-        folders = _on_disk(self.disk)
-        for folder in folders:
-            if rename_aside(folder, self.disk.suffix):
-                session.report(f"  {folder} had files: they are in {folder}{self.disk.suffix} now")
-            use_draft(folder)
-            if not names_in(folder):
-                with pinned(folder) as directory:
-                    (directory / _PLACEHOLDER).touch(exist_ok=False)
-            run_ok("sync", "--file-system", folder)
-        self.disk.set_aside(folders)
+    folders = _on_disk(disk)
+    for folder in folders:
+        if rename_aside(folder, disk.suffix):
+            session.report(f"  {folder} had files: they are in {folder}{disk.suffix} now")
+        use_draft(folder)
+        if not names_in(folder):
+            with pinned(folder) as directory:
+                (directory / _PLACEHOLDER).touch(exist_ok=False)
+        run_ok("sync", "--file-system", folder)
+    disk.set_aside(folders)
 
 
 @dataclass(frozen=True)

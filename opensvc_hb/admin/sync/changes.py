@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 from typing import Iterator, NamedTuple, Optional
 
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.sync.entries import Scope, owner_ids, read_entry
 from opensvc_hb.admin.sync.install import incoming_folder
 from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, Entry, FileType, Offer, doubt_of
@@ -40,28 +40,16 @@ from opensvc_hb.node.finding.checks import fetch_fix
 from opensvc_hb.node.paths import Root
 
 
-@dataclass(frozen=True)
-class CompareOffer(Request[Comparison]):
+@request("service sync compare")
+def compare_offer(root: Root, node: str, service: str, offer: Offer) -> Comparison:
     """Tell what an offer would change on the receiving node."""
-
-    verb = "service sync compare"
-
-    service: str
-    offer: Offer
-
-    def answer(self, root: Root, node: str) -> Comparison:
-        return _compare_offer(root, node, self)
-
-
-def _compare_offer(root: Root, node: str, request: CompareOffer) -> Comparison:
-    offer = request.offer
     services = Services(root, node)
     skipped = [*offer.skipped, *services.all_mount_points()]
     accepted = list(offer.accepted)
     with contextlib.suppress(HbError):  # this node's version of the file may be missing or invalid
-        accepted += services.accepted(request.service, node)
-        skipped += services.skipped(request.service, node)
-    is_unused = has_never_run(services.loader, request.service)
+        accepted += services.accepted(service, node)
+        skipped += services.skipped(service, node)
+    is_unused = has_never_run(services.loader, service)
     finder = _ChangeFinder(
         offer, Scope(root, skipped, accepted), read_last_equal(root, offer.source), is_unused
     )
@@ -69,15 +57,15 @@ def _compare_offer(root: Root, node: str, request: CompareOffer) -> Comparison:
     manual = [*_unmet_requirements(offer), *finder.manual]
     for tree, paths in finder.kept.items():
         files = paths[0] if len(paths) == 1 else f"{len(paths)} files in {tree}"
-        fetch = fetch_fix(request.service, node).line
+        fetch = fetch_fix(service, node).line
         manual.append(
             f"{offer.source} lacks {files}. Sync does not remove that; delete it yourself, or: {fetch}"
         )
     return Comparison(
-        changes=tuple(with_users(changes, services, request.service)),
+        changes=tuple(with_users(changes, services, service)),
         manual=tuple(dict.fromkeys(manual)),
         missing_system_files=tuple(path for path in offer.system_files if not Path(path).is_file()),
-        is_unfinished=incoming_folder(root, request.service).exists(),
+        is_unfinished=incoming_folder(root, service).exists(),
         kept=tuple(chain.from_iterable(finder.kept.values())),
         equal=finder.equal(),
         libraries=tuple(finder.libraries),

@@ -8,18 +8,18 @@ from typing import NamedTuple, Optional, Sequence
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, mark_finished, results_of, run_plan
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.data import SettleData
+from opensvc_hb.admin.sync.data import settle_data
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
 from opensvc_hb.admin.sync.messages import Change, Placement
 from opensvc_hb.admin.sync.requests import (
     EARLIER_SYNC_S,
     SYNC_LOCK,
-    AwaitSync,
-    ListPlacements,
-    Recheck,
-    SendLater,
+    await_sync,
+    list_placements,
+    recheck_services,
+    send_later,
 )
-from opensvc_hb.admin.sync.set_aside import EndNote, Review
+from opensvc_hb.admin.sync.set_aside import Review, end_note
 from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
 from opensvc_hb.agent.resource import AsideFile, Settlement
 from opensvc_hb.agent.support.lock import service_lock
@@ -69,7 +69,7 @@ def sync_services(session: Session, wanted: WantedSync) -> None:
             if rival < session.node:
                 own_lock.close()
             session.report(f"waiting for the sync that runs on {rival}")
-            session.nodes.send(rival, AwaitSync())
+            session.nodes.send(rival, await_sync())
 
 
 class SyncCommand:
@@ -157,7 +157,7 @@ class SyncCommand:
     def _end_notes(self, names: Sequence[str]) -> None:
         for service in () if self._session.is_dry_run else map(self._svcname_of, names):
             for node in self._views[service]:
-                self._session.nodes.send(node, EndNote(service))
+                self._session.nodes.send(node, end_note(service))
             self._session.report(
                 f"{service}: the note has ended. What was set aside stays until you delete it"
             )
@@ -169,7 +169,7 @@ class SyncCommand:
         if self._running_nodes.get(service) != delivery.source:
             return
         settlements = {delivery.source: Settlement.OURS, delivery.node: Settlement.THEIRS}
-        request = SettleData(service, delivery.node, settlements.get(self._wanted.data_from or ""))
+        request = settle_data(service, delivery.node, settlements.get(self._wanted.data_from or ""))
         settled = self._session.nodes.send(delivery.source, request)
         if settled.is_equal:
             self._equal_data.add((service, delivery.node))
@@ -190,7 +190,7 @@ class SyncCommand:
         rivals = []
         for node in self._nodes:
             try:
-                reply = self._session.nodes.send(node, ListPlacements())
+                reply = self._session.nodes.send(node, list_placements())
             except HbError as error:
                 self._unreachable[node] = str(error)
                 continue
@@ -262,7 +262,7 @@ class SyncCommand:
 
     def _leave_to_daemon(self, svcname: str, source: str, node: str) -> None:
         with self._run.noting_failure():
-            self._run.notes += self._session.nodes.send(source, SendLater(svcname, node)).lines
+            self._run.notes += self._session.nodes.send(source, send_later(svcname, node)).lines
 
     def _source_of(self, svcname: str) -> Optional[str]:
         running: set[str] = set()
@@ -309,7 +309,7 @@ class SyncCommand:
         for source in dict.fromkeys(delivery.source for delivery in deliveries):
             names = tuple(delivery.service for delivery in deliveries if delivery.source == source)
             with self._run.noting_failure():
-                reply = self._session.nodes.send(source, Recheck(names))
+                reply = self._session.nodes.send(source, recheck_services(names))
                 lines += reply.lines
                 self._run.notes += [f"note: {note}" for note in reply.notes]
         return lines

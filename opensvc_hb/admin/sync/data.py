@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Optional, Sequence
 
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.resource import AsideAction, AsideFile, Settlement
 from opensvc_hb.agent.service.loader import Loader
@@ -20,7 +20,7 @@ from opensvc_hb.node.paths import Root
 
 @dataclass(frozen=True)
 class Settled:
-    """The reply to `SettleData`."""
+    """The reply to `settle_data`."""
 
     is_equal: bool = False
     lines: tuple[str, ...] = ()
@@ -39,40 +39,38 @@ class Choice:
         return (self.adds_new_files and file.action is AsideAction.ADD) or is_below(file.path, self.paths)
 
 
-@dataclass(frozen=True)
-class SettleData(Request[Settled]):
+@request("service sync data")
+def settle_data(
+    root: Root,
+    node: str,
+    service: str,
+    receiver: str,
+    settlement: Optional[Settlement] = None,
+    wait_s: float = 0.0,  # for that node's daemon, which tells whether it has run the service
+    bring_back: Optional[Choice] = None,
+) -> Settled:
     """Copy a running service's data to one node; without a settlement only if that node may have others."""
-
-    verb = "service sync data"
-
-    service: str
-    node: str
-    settlement: Optional[Settlement] = None
-    wait_s: float = 0.0  # for that node's daemon, which tells whether it has run the service
-    bring_back: Optional[Choice] = None
-
-    def answer(self, root: Root, node: str) -> Settled:
-        copy = copy_to(root, node, self.service, [self.node])
-        resources = copy.resources()
-        is_ordered = self.settlement or self.bring_back
-        if not any(is_ordered or resource.is_unsettled(self.node) for resource in resources):
-            return Settled()
-        loader = Loader(root, node)
-        wait_until(lambda: _is_heard(loader, self.service, self.node), self.wait_s)
-        is_equal = copy.settle(self.settlement or Settlement.MERGE, (self.bring_back or Choice()).includes)
-        lines = []
-        for resource in resources:
-            for note in resource.notes():
-                if note.key.startswith("copy-conflict"):  # the command lists those files
-                    continue
-                finding = Finding.of(
-                    note.key, WARNING, None, self.service, resource.rid, svcname=self.service, **note.facts
-                )
-                lines.append(f"{self.service}: {finding.cause.rstrip(':')}")
-        if not is_equal:
-            log_file = root.log / f"{self.service}.log"
-            lines.append(f"{self.service}: the copy to {self.node} has failed: see {log_file} on {node}")
-        return Settled(is_equal, tuple(lines))
+    copy = copy_to(root, node, service, [receiver])
+    resources = copy.resources()
+    is_ordered = settlement or bring_back
+    if not any(is_ordered or resource.is_unsettled(receiver) for resource in resources):
+        return Settled()
+    loader = Loader(root, node)
+    wait_until(lambda: _is_heard(loader, service, receiver), wait_s)
+    is_equal = copy.settle(settlement or Settlement.MERGE, (bring_back or Choice()).includes)
+    lines = []
+    for resource in resources:
+        for note in resource.notes():
+            if note.key.startswith("copy-conflict"):  # the command lists those files
+                continue
+            finding = Finding.of(
+                note.key, WARNING, None, service, resource.rid, svcname=service, **note.facts
+            )
+            lines.append(f"{service}: {finding.cause.rstrip(':')}")
+    if not is_equal:
+        log_file = root.log / f"{service}.log"
+        lines.append(f"{service}: the copy to {receiver} has failed: see {log_file} on {node}")
+    return Settled(is_equal, tuple(lines))
 
 
 def copy_to(root: Root, node: str, svcname: str, receivers: Sequence[str]) -> MoveCopy:

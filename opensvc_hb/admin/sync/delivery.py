@@ -8,10 +8,10 @@ from typing import Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.admin.plan import failure_text
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.changes import CompareOffer
+from opensvc_hb.admin.sync.changes import compare_offer
 from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Offer
-from opensvc_hb.admin.sync.offer import MakeOffer
-from opensvc_hb.admin.sync.requests import Remember
+from opensvc_hb.admin.sync.offer import make_offer
+from opensvc_hb.admin.sync.requests import remember_equal
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.last_equal import image_name
 from opensvc_hb.node.finding.checks import fetch_fix
@@ -107,24 +107,21 @@ class SyncRun:
     def plan(self, service: str, source: str, nodes: Iterable[str], draft: str = "") -> None:
         for node in nodes:
             with self.noting_failure():
-                request = MakeOffer(service, node, draft)
-                offer, found = self._compare(source, request)
+                offer, found = self._compare(service, source, node, draft)
                 if found.missing_system_files:  # it would take too long to find the packages of all of them
-                    offer, found = self._compare(
-                        source, replace(request, further_files=found.missing_system_files)
-                    )
+                    offer, found = self._compare(service, source, node, draft, found.missing_system_files)
                 self.deliveries.append(Delivery(service, source, node, list(found.changes), offer, found))
                 self.left += [f"on {node}: {line}" for line in found.manual]
                 self.notes += offer.notes
 
     def plan_fetch(self, service: str, spare_node: str, running_node: str) -> None:
         """Plan that the running node gets what a sync would not replace or remove without a question."""
-        offer, found = self._compare(running_node, MakeOffer(service, spare_node))
+        offer, found = self._compare(service, running_node, spare_node)
         libraries = found.libraries
         doubted = [change for change in found.changes if change.doubt is not None]
-        request = MakeOffer(
+        request = make_offer(
             service,
-            node=running_node,
+            receiver=running_node,
             further_paths=(*found.kept, *(change.name for change in doubted if change.image is None)),
             further_images=tuple(change.image for change in doubted if change.image is not None),
         )
@@ -145,12 +142,14 @@ class SyncRun:
         )
         self.left += [f"on {running_node}: {line}" for line in found.manual]
 
-    def _compare(self, source: str, request: MakeOffer) -> tuple[Offer, Comparison]:
-        offer = self._send(source, request)
-        return offer, self._answer_to(offer, request.service, request.node)
+    def _compare(
+        self, service: str, source: str, node: str, draft: str = "", further_files: tuple[str, ...] = ()
+    ) -> tuple[Offer, Comparison]:
+        offer = self._send(source, make_offer(service, node, draft, further_files))
+        return offer, self._answer_to(offer, service, node)
 
     def _answer_to(self, offer: Offer, service: str, node: str) -> Comparison:
-        return self._send(node, CompareOffer(service, offer))
+        return self._send(node, compare_offer(service, offer))
 
     def settle_shared_files(self) -> None:
         """Send a file of several services once. If their sources disagree, only the newest version counts."""
@@ -233,8 +232,8 @@ class SyncRun:
         equal = delivery.found.equal
         if delivery.changes:
             equal = self._answer_to(offer, delivery.service, delivery.node).equal
-        self._send(delivery.node, Remember(delivery.source, equal))
+        self._send(delivery.node, remember_equal(delivery.source, equal))
         # Docker's two image stores give one image different IDs.
         source_ids = {image_name(image.engine, image.name): image.id for image in offer.images}
         versions = {name: source_ids.get(name, version) for name, version in equal.versions.items()}
-        self._send(delivery.source, Remember(delivery.node, replace(equal, versions=versions)))
+        self._send(delivery.source, remember_equal(delivery.node, replace(equal, versions=versions)))

@@ -6,12 +6,12 @@ import contextlib
 import grp
 import os
 import pwd
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.sync.entries import Scope, is_real_directory, owner_ids, read_entry
 from opensvc_hb.admin.sync.messages import Entry, FileType, Image, Offer
 from opensvc_hb.admin.sync.needs import Services
@@ -37,47 +37,40 @@ _LINKS_MAX = 40  # as in the kernel
 _PACKAGE_FOLDERS = ("/usr", "/opt", "/bin", "/sbin", "/lib", "/lib64")
 
 
-@dataclass(frozen=True)
-class MakeOffer(Request[Offer]):
+@request("service sync offer")
+def make_offer(
+    root: Root,
+    node: str,
+    service: str,
+    receiver: str,
+    text: str = "",  # the file of a service that `add` has not written yet
+    further_files: tuple[str, ...] = (),  # the system files that are to be offered like any other file
+    further_paths: tuple[str, ...] = (),  # to be offered, although a spare node may not know their use
+    further_images: tuple[Image, ...] = (),
+) -> Offer:
     """Describe what the source has of a service, for one other node."""
-
-    verb = "service sync offer"
-
-    service: str
-    node: str  # the receiving node
-    text: str = ""  # the file of a service that `add` has not written yet
-    further_files: tuple[str, ...] = ()  # the system files that are to be offered like any other file
-    further_paths: tuple[str, ...] = ()  # to be offered, although a spare node may not know their use
-    further_images: tuple[Image, ...] = ()
-
-    def answer(self, root: Root, node: str) -> Offer:
-        if ask_daemon(root, {"request": "run-times"}).get("is_restored"):
-            raise Refused(f"it was restored, so it sends nothing; first: hbmgr rejoin {node}")
-        return make_offer(root, node, self)
-
-
-def make_offer(root: Root, node: str, request: MakeOffer) -> Offer:
-    svcname = request.service
-    services = Services(root, node, request.text)
-    skipped = (*services.skipped(svcname, node), *services.skipped(svcname, request.node))
+    if ask_daemon(root, {"request": "run-times"}).get("is_restored"):
+        raise Refused(f"it was restored, so it sends nothing; first: hbmgr rejoin {node}")
+    services = Services(root, node, text)
+    skipped = (*services.skipped(service, node), *services.skipped(service, receiver))
     skipped += tuple(services.all_mount_points())
-    accepted = services.accepted(svcname, request.node)
-    collector = _Collector(root, Scope(root, skipped, accepted), services.read_only_mounts(svcname))
-    for fact in services.facts(svcname, request.node):
-        collector.add_fact(fact._replace(kind="file") if fact.name in request.further_files else fact)
-    collector.add_further(request.further_paths, request.further_images)
+    accepted = services.accepted(service, receiver)
+    collector = _Collector(root, Scope(root, skipped, accepted), services.read_only_mounts(service))
+    for fact in services.facts(service, receiver):
+        collector.add_fact(fact._replace(kind="file") if fact.name in further_files else fact)
+    collector.add_further(further_paths, further_images)
     notes = []
-    if not request.text:
-        collector.add_service_files(Path(services.loader.file(svcname).path))
-        if services.is_embedded and has_unapplied_changes(services.loader, svcname):
-            apply = f"svcmgr -s {svcname} syncnodes --force"
+    if not text:
+        collector.add_service_files(Path(services.loader.file(service).path))
+        if services.is_embedded and has_unapplied_changes(services.loader, service):
+            apply = f"svcmgr -s {service} syncnodes --force"
             notes.append(
-                f"{svcname} still runs with its former resources; to change them, on {node}: {apply}"
+                f"{service} still runs with its former resources; to change them, on {node}: {apply}"
             )
     offer = collector.offer()
     # A relative path is the service's own file or script, and these can tell the nodes apart.
     files = [each.path for each in offer.entries if each.type is FileType.FILE and each.path.startswith("/")]
-    lines = address_lines(root, files, addresses_of(file_holdings(services.loader.service(svcname))))
+    lines = address_lines(root, files, addresses_of(file_holdings(services.loader.service(service))))
     return replace(
         offer,
         address_lines=tuple(line for line in lines if not is_accepted(line.address, accepted)),
@@ -85,7 +78,7 @@ def make_offer(root: Root, node: str, request: MakeOffer) -> Offer:
         skipped=skipped,
         accepted=accepted,
         notes=(*offer.notes, *notes),
-        last_equal=read_last_equal(root, request.node),
+        last_equal=read_last_equal(root, receiver),
     )
 
 

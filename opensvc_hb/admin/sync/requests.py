@@ -16,7 +16,7 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.nodes.login import Login
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Request
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.admin.sync.install import incoming_folder, install, require_room
 from opensvc_hb.admin.sync.messages import Change, Image, Placement, Placements
 from opensvc_hb.admin.sync.needs import Services
@@ -51,201 +51,127 @@ _RELOAD_MARK = "reload"  # in the incoming directory; it outlasts a sync that is
 
 
 @dataclass(frozen=True)
-class Folder:
-    """A directory on the node that answers."""
-
-    path: Optional[str] = None
-
-
-@dataclass(frozen=True)
-class ImageId:
-    """The reply to `FindImage`."""
-
-    id: str  # `MISSING` if the node lacks the image
-
-
-@dataclass(frozen=True)
 class Lines:
     """What a node has to tell the operator."""
 
     lines: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()  # unlike the lines of a `Recheck`, these are no warnings
+    notes: tuple[str, ...] = ()  # unlike the lines of a `recheck_services`, these are no warnings
 
 
-@dataclass(frozen=True)
-class ListPlacements(Request[Placements]):
+@request("service sync services", REPLY_TIMEOUT_S)
+def list_placements(root: Root, node: str) -> Placements:
     """Tell where each service runs."""
-
-    verb = "service sync services"
-    limit_s = REPLY_TIMEOUT_S
-
-    def answer(self, root: Root, node: str) -> Placements:
-        return _placements(root, node)
+    return _placements(root, node)
 
 
-@dataclass(frozen=True)
-class AwaitSync(Request[None]):
+@request("service sync wait")
+def await_sync(root: Root, node: str) -> None:
     """Wait until no `hbmgr sync` runs on a node."""
-
-    verb = "service sync wait"
-
-    def answer(self, root: Root, node: str) -> None:
-        with service_lock(root, SYNC_LOCK, EARLIER_SYNC_S):
-            pass
+    with service_lock(root, SYNC_LOCK, EARLIER_SYNC_S):
+        pass
 
 
-@dataclass(frozen=True)
-class Prepare(Request[Folder]):
+@request("service sync prepare")
+def prepare_incoming(root: Root, node: str, service: str, changes: tuple[Change, ...]) -> Optional[str]:
     """Check the room for some changes, and make the directory in which their files arrive."""
-
-    verb = "service sync prepare"
-
-    service: str
-    changes: tuple[Change, ...]
-
-    def answer(self, root: Root, node: str) -> Folder:
-        _require_rsync()
-        require_room(root, self.service, self.changes)
-        return Folder(str(_made_incoming_folder(root, self.service)))
+    _require_rsync()
+    require_room(root, service, changes)
+    return str(_made_incoming_folder(root, service))
 
 
-@dataclass(frozen=True)
-class SendContents(Request[None]):
+@request("service sync send")
+def send_contents(
+    root: Root,
+    node: str,
+    service: str,
+    changes: tuple[Change, ...],
+    destination: str,  # the node and its directory, as rsync takes them
+) -> None:
     """Copy files into another node's incoming directory, where each is named by its digest."""
-
-    verb = "service sync send"
-
-    service: str
-    changes: tuple[Change, ...]
-    destination: str  # the node and its directory, as rsync takes them
-
-    def answer(self, root: Root, node: str) -> None:
-        _require_rsync()
-        entries = [change.entry for change in self.changes if change.entry]
-        paths = {entry.content: root.etc / entry.path for entry in entries}
-        digests = list(paths)
-        for start in range(0, len(digests), _OPEN_FILES_MAX):
-            part = {digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}
-            _send_files(part, node, self.destination)
+    _require_rsync()
+    entries = [change.entry for change in changes if change.entry]
+    paths = {entry.content: root.etc / entry.path for entry in entries}
+    digests = list(paths)
+    for start in range(0, len(digests), _OPEN_FILES_MAX):
+        part = {digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}
+        _send_files(part, node, destination)
 
 
-@dataclass(frozen=True)
-class FetchLibrary(Request[None]):
+@request("service sync library")
+def fetch_library(root: Root, node: str, service: str, source: str, folder: str) -> None:
     """Add the files that another node has in a large directory; nothing is replaced."""
-
-    verb = "service sync library"
-
-    service: str
-    source: str
-    folder: str
-
-    def answer(self, root: Root, node: str) -> None:
-        _require_rsync()
-        with made_directory(self.folder) as folder:
-            argv = remote.rsync_argv(
-                ["-as", "--ignore-existing"], [f"{self.source}:{self.folder}/"], f"{folder}/"
-            )
-            result = run(argv, COMMAND_LIMIT_S)
-        if result.status != 0:
-            raise StepFailed(f"rsync from {self.source}: {_failure_text(result, node, self.source)}")
+    _require_rsync()
+    with made_directory(folder) as target:
+        argv = remote.rsync_argv(["-as", "--ignore-existing"], [f"{source}:{folder}/"], f"{target}/")
+        result = run(argv, COMMAND_LIMIT_S)
+    if result.status != 0:
+        raise StepFailed(f"rsync from {source}: {_failure_text(result, node, source)}")
 
 
-@dataclass(frozen=True)
-class Install(Request[Folder]):
+@request("service sync install")
+def install_incoming(
+    root: Root,
+    node: str,
+    service: str,
+    changes: tuple[Change, ...],
+    is_fetch: bool = False,  # True if this node runs the service
+) -> Optional[str]:
     """Put the files that have arrived in their places; the reply has the directory with the old ones."""
-
-    verb = "service sync install"
-
-    service: str
-    changes: tuple[Change, ...]
-    is_fetch: bool = False  # True if this node runs the service
-
-    def answer(self, root: Root, node: str) -> Folder:
-        svcname = self.service
-        # Two services may share a directory. Under the name `syncnodes`, a start takes the lock away.
-        with service_lock(root, "hb.install"):
-            folder = _made_incoming_folder(root, svcname)
-            etc = root.etc.resolve()
-            paths = [Path(change.name) for change in self.changes]
-            if any(etc in path.parents or "systemd" in path.parts for path in paths):
-                (folder / _RELOAD_MARK).touch()
-            _require_spare(root, node, svcname, self.is_fetch)
-            # A service that lacks the fetched files may be restarted all the time, and so hold its lock.
-            with (
-                contextlib.nullcontext() if self.is_fetch else service_lock(root, svcname, action="syncnodes")
-            ):
-                _require_spare(root, node, svcname, self.is_fetch)  # a start may have held the lock
-                backup = install(root, svcname, self.changes)
-            if (folder / _RELOAD_MARK).exists():
-                _reload(root, node, svcname)
-            shutil.rmtree(folder)
-        return Folder(None if backup is None else str(backup))
+    svcname = service
+    # Two services may share a directory. Under the name `syncnodes`, a start takes the lock away.
+    with service_lock(root, "hb.install"):
+        folder = _made_incoming_folder(root, svcname)
+        etc = root.etc.resolve()
+        paths = [Path(change.name) for change in changes]
+        if any(etc in path.parents or "systemd" in path.parts for path in paths):
+            (folder / _RELOAD_MARK).touch()
+        _require_spare(root, node, svcname, is_fetch)
+        # A service that lacks the fetched files may be restarted all the time, and so hold its lock.
+        with contextlib.nullcontext() if is_fetch else service_lock(root, svcname, action="syncnodes"):
+            _require_spare(root, node, svcname, is_fetch)  # a start may have held the lock
+            backup = install(root, svcname, changes)
+        if (folder / _RELOAD_MARK).exists():
+            _reload(root, node, svcname)
+        shutil.rmtree(folder)
+    return None if backup is None else str(backup)
 
 
-@dataclass(frozen=True)
-class FindImage(Request[ImageId]):
+@request("service sync image")
+def find_image(
+    root: Root, node: str, service: str, image: Image, image_content: str, is_fetch: bool = False
+) -> str:
     """Return a node's ID of an image; the source's if the content is equal, as in another image store."""
-
-    verb = "service sync image"
-
-    service: str
-    image: Image
-    image_content: str
-    is_fetch: bool = False
-
-    def answer(self, root: Root, node: str) -> ImageId:
-        _require_spare(root, node, self.service, self.is_fetch)
-        image = self.image
-        is_equal = has_image_content(image.engine, image.name, self.image_content)
-        return ImageId(image.id if is_equal else image_id(image.engine, image.name))
+    _require_spare(root, node, service, is_fetch)
+    is_equal = has_image_content(image.engine, image.name, image_content)
+    return image.id if is_equal else image_id(image.engine, image.name)
 
 
-@dataclass(frozen=True)
-class Remember(Request[None]):
+@request("service sync remember")
+def remember_equal(root: Root, node: str, peer: str, equal: LastEqual) -> None:
     """Record what is equal to another node now."""
-
-    verb = "service sync remember"
-
-    node: str
-    equal: LastEqual
-
-    def answer(self, root: Root, node: str) -> None:
-        remember(root, self.node, self.equal)
+    remember(root, peer, equal)
 
 
-@dataclass(frozen=True)
-class Recheck(Request[Lines]):
+@request("service sync recheck")
+def recheck_services(root: Root, node: str, services: tuple[str, ...]) -> Lines:
     """Have the daemons compare the nodes, so that the findings end at once; return those that stay."""
-
-    verb = "service sync recheck"
-
-    services: tuple[str, ...]
-
-    def answer(self, root: Root, node: str) -> Lines:
-        reply = compare_nodes(root)
-        rows = (*reply.get("errors", ()), *reply["warnings"])
-        return Lines(
-            tuple(f"{name}: {text}" for name, where, text in rows if where and name in self.services),
-            tuple(f"{name}: {text}" for name, _, text in reply.get("notes", ()) if name in self.services),
-        )
+    reply = compare_nodes(root)
+    rows = (*reply.get("errors", ()), *reply["warnings"])
+    return Lines(
+        tuple(f"{name}: {text}" for name, where, text in rows if where and name in services),
+        tuple(f"{name}: {text}" for name, _, text in reply.get("notes", ()) if name in services),
+    )
 
 
-@dataclass(frozen=True)
-class SendLater(Request[Lines]):
+@request("service sync later")
+def send_later(root: Root, node: str, service: str, receiver: str) -> Lines:
     """Have a node's daemon send a service's own files to a node that cannot be reached now."""
-
-    verb = "service sync later"
-
-    service: str
-    node: str
-
-    def answer(self, root: Root, node: str) -> Lines:
-        services = Services(root, node)
-        if not services.is_embedded or not services.loader.service(self.service).of_group("hb"):
-            return Lines()
-        note_unsent(services.loader, self.service, [self.node])
-        promise = f"{self.node} gets its files in /etc/opensvc when it can be reached"
-        return Lines((f"{self.service}: {promise}; for the rest, repeat the command then",))
+    services = Services(root, node)
+    if not services.is_embedded or not services.loader.service(service).of_group("hb"):
+        return Lines()
+    note_unsent(services.loader, service, [receiver])
+    promise = f"{receiver} gets its files in /etc/opensvc when it can be reached"
+    return Lines((f"{service}: {promise}; for the rest, repeat the command then",))
 
 
 def _placements(root: Root, node: str) -> Placements:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Sequence
 
-from opensvc_hb.admin.nodes.request import Request
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.data import Choice, SettleData, copy_to
+from opensvc_hb.admin.sync.data import Choice, copy_to, settle_data
 from opensvc_hb.agent.resource import AsideAction, AsideFile
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.data_paths import is_below
@@ -22,39 +22,27 @@ QUESTIONS_MAX = 10
 
 @dataclass(frozen=True)
 class SetAsideFiles:
-    """The reply to `ListSetAside`."""
+    """The reply to `list_set_aside`."""
 
     files: tuple[AsideFile, ...] = ()
     has_note: bool = False
 
 
-@dataclass(frozen=True)
-class ListSetAside(Request[SetAsideFiles]):
+@request("service sync list aside")
+def list_set_aside(root: Root, node: str, service: str) -> SetAsideFiles:
     """Ask the running node for the changes that were set aside, and that the service lacks."""
-
-    verb = "service sync list aside"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> SetAsideFiles:
-        resources = copy_to(root, node, self.service, ()).resources()
-        files = [file for resource in resources for file in resource.files_set_aside()]
-        has_note = any(note.key.startswith("copy-conflict") for each in resources for note in each.notes())
-        return SetAsideFiles(tuple(sorted(files, key=lambda file: (file.action.value, file.path))), has_note)
+    resources = copy_to(root, node, service, ()).resources()
+    files = [file for resource in resources for file in resource.files_set_aside()]
+    has_note = any(note.key.startswith("copy-conflict") for each in resources for note in each.notes())
+    return SetAsideFiles(tuple(sorted(files, key=lambda file: (file.action.value, file.path))), has_note)
 
 
-@dataclass(frozen=True)
-class EndNote(Request[None]):
+@request("service sync end note")
+def end_note(root: Root, node: str, service: str) -> None:
     """Remove a node's records of the files that were set aside. The files stay."""
-
-    verb = "service sync end note"
-
-    service: str
-
-    def answer(self, root: Root, node: str) -> None:
-        for path in (root.var / "sync").glob(f"*/{self.service}.sync.*.aside-*"):
-            remove_file(path)
-        copy_to(root, node, self.service, ()).renew_status()
+    for path in (root.var / "sync").glob(f"*/{service}.sync.*.aside-*"):
+        remove_file(path)
+    copy_to(root, node, service, ()).renew_status()
 
 
 @dataclass(frozen=True)
@@ -75,10 +63,10 @@ class Review:
     spare_nodes: Sequence[str]  # those that answer
 
     def find(self) -> SetAsideFiles:
-        return self.session.nodes.send(self.running_node, ListSetAside(self.service))
+        return self.session.nodes.send(self.running_node, list_set_aside(self.service))
 
     def nodes_with_note(self) -> list[str]:
-        request = ListSetAside(self.service)
+        request = list_set_aside(self.service)
         return [node for node in self.spare_nodes if self.session.nodes.send(node, request).has_note]
 
     def show(self, files: Sequence[AsideFile]) -> None:
@@ -130,7 +118,7 @@ class Review:
         """Return the spare nodes that have the running node's data afterwards."""
         equal_nodes = []
         for node in self.spare_nodes:
-            request = SettleData(self.service, node, bring_back=choice)
+            request = settle_data(self.service, node, bring_back=choice)
             settled = self.session.nodes.send(self.running_node, request)
             for line in settled.lines:
                 self.session.report(line)

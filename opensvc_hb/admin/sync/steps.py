@@ -10,11 +10,17 @@ import shlex
 from dataclasses import dataclass
 from typing import NamedTuple, Optional, Sequence
 
-from opensvc_hb.admin.plan import On, Step, Work, as_final, failure_text
+from opensvc_hb.admin.plan import On, Step, Work, as_final, as_work, failure_text
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.delivery import Delivery
 from opensvc_hb.admin.sync.messages import Change, Image
-from opensvc_hb.admin.sync.requests import FetchLibrary, FindImage, Install, Prepare, SendContents
+from opensvc_hb.admin.sync.requests import (
+    fetch_library,
+    find_image,
+    install_incoming,
+    prepare_incoming,
+    send_contents,
+)
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import HbError
@@ -34,18 +40,13 @@ class Undelivered(NamedTuple):
     text: str
 
 
-@dataclass(frozen=True)
-class Attempt:
+def _attempt(session: Session, work: Work) -> Optional[Undelivered]:
     """Work whose failure is a result, so that the following steps still run."""
-
-    work: Work
-
-    def __call__(self, session: Session) -> Optional[Undelivered]:
-        try:
-            self.work(session)
-        except (HbError, OSError) as error:
-            return Undelivered(failure_text(error))
-        return None
+    try:
+        work(session)
+    except (HbError, OSError) as error:
+        return Undelivered(failure_text(error))
+    return None
 
 
 def delivery_steps(deliveries: Sequence[Delivery]) -> list[Step]:
@@ -55,34 +56,31 @@ def delivery_steps(deliveries: Sequence[Delivery]) -> list[Step]:
         for change in delivery.changes:
             if change.image is not None:
                 send = SendImage(delivery, change, change.image)
-                steps.append(Step(f"send the image {change.name} to {delivery.node}", Attempt(send)))
+                steps.append(
+                    Step(f"send the image {change.name} to {delivery.node}", as_work(_attempt, send))
+                )
         for folder in delivery.libraries:
-            fetch = On(delivery.node, FetchLibrary(delivery.service, delivery.source, folder))
-            steps.append(Step(f"add the missing files to {folder} on {delivery.node}", Attempt(fetch)))
+            fetch = On(delivery.node, fetch_library(delivery.service, delivery.source, folder))
+            steps.append(
+                Step(f"add the missing files to {folder} on {delivery.node}", as_work(_attempt, fetch))
+            )
         files = tuple(change for change in delivery.changes if change.image is None)
         if files or delivery.found.is_unfinished:
             text = f"update the files of {delivery.service} on {delivery.node}"
-            steps.append(Step(text, Attempt(SendFiles(delivery, files))))
+            steps.append(Step(text, as_work(_attempt, as_work(_send_files, delivery, files))))
     return as_final(steps)
 
 
-@dataclass(frozen=True)
-class SendFiles:
-    """The work of changing the paths of one delivery."""
-
-    delivery: Delivery
-    changes: tuple[Change, ...]
-
-    def __call__(self, session: Session) -> None:
-        delivery = self.delivery
-        send = session.nodes.send
-        contents = tuple(change for change in self.changes if change.needs_content)
-        if contents:
-            folder = send(delivery.node, Prepare(delivery.service, self.changes)).path
-            send(delivery.source, SendContents(delivery.service, contents, f"{delivery.node}:{folder}/"))
-        backup = send(delivery.node, Install(delivery.service, self.changes, delivery.is_fetch)).path
-        if backup is not None:
-            session.report(f"  {delivery.node} keeps its old files in {backup}")
+def _send_files(session: Session, delivery: Delivery, changes: tuple[Change, ...]) -> None:
+    """Change the paths of one delivery."""
+    send = session.nodes.send
+    contents = tuple(change for change in changes if change.needs_content)
+    if contents:
+        folder = send(delivery.node, prepare_incoming(delivery.service, changes))
+        send(delivery.source, send_contents(delivery.service, contents, f"{delivery.node}:{folder}/"))
+    backup = send(delivery.node, install_incoming(delivery.service, changes, delivery.is_fetch))
+    if backup is not None:
+        session.report(f"  {delivery.node} keeps its old files in {backup}")
 
 
 @dataclass(frozen=True)
@@ -118,8 +116,8 @@ class SendImage:
 
     def _present_id(self, session: Session) -> str:
         delivery = self.delivery
-        request = FindImage(delivery.service, self.image, self.change.image_content, delivery.is_fetch)
-        return session.nodes.send(delivery.node, request).id
+        request = find_image(delivery.service, self.image, self.change.image_content, delivery.is_fetch)
+        return session.nodes.send(delivery.node, request)
 
     def _copy(self, session: Session) -> str:
         """Return the error output of both engines."""

@@ -34,14 +34,14 @@ class Cluster:
         monkeypatch.chdir(folder)
         monkeypatch.setattr(add, "nodes_running", lambda *_: ["n1"] * self.is_started)
         monkeypatch.setattr(add, "is_at_rest", lambda *_: not self.is_started)
-        monkeypatch.setattr(add.StartNewService, "__call__", lambda *_: setattr(self, "is_started", True))
+        monkeypatch.setattr(add, "start_new_service", lambda *_: setattr(self, "is_started", True))
 
     def ask(self, name):
         def asked(request):
             request = message_of(request)
             seen = {
                 "service probe": {"errors": []},
-                "service gateway": {"check": self.seen[name].get("gateway_check")},
+                "service gateway": {"value": self.seen[name].get("gateway_check")},
                 **self.seen[name],
             }  # no test may ask this machine's network
             answer = seen.get(request["do"])

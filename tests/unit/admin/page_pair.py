@@ -72,9 +72,9 @@ class PagePair:
         patch.setattr(web_page, "stdout_of", lambda *_words: "")
         patch.setattr(web_page, "_unit_property", lambda _root, name: self._answering.unit_property(name))
         patch.setattr(web_page, "addresses_here", lambda: [Address("eth0", self._answering.address, 24)])
-        patch.setattr(web_page.ProbePage, "_served_certificate", self._served_certificate)
+        patch.setattr(web_page, "_served_certificate", self._served_certificate)
 
-    def _served_certificate(self):
+    def _served_certificate(self, _host, _port):
         return ssl.PEM_cert_to_DER_cert(self._answering.certificate)
 
     def _members(self, root):

@@ -8,7 +8,7 @@ import select
 import pytest
 
 from opensvc_hb import __version__
-from opensvc_hb.admin.cluster.requests import RunCheck
+from opensvc_hb.admin.cluster.requests import run_check
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes import transport
 from opensvc_hb.admin.nodes.login import Login, SudoLogin
@@ -33,12 +33,12 @@ def client(tmp_path, monkeypatch):
     script = NODE.format(folder=tmp_path, version=__version__, mark=END_MARK)
     monkeypatch.setattr(remote, "SSH", ("sh", "-c", script))
     client = transport.client_of(Login("n2"))
-    client(RunCheck())
+    client(run_check())
     return client
 
 
 def answering_pid(client):
-    return client(RunCheck())["pid"]
+    return client(run_check())["pid"]
 
 
 def test_requests_share_a_session_once_the_release_is_known(client):
@@ -49,7 +49,7 @@ def test_older_release_gets_the_end_of_its_input_after_each_request(monkeypatch)
     reply = json.dumps({"version": "0.6.0"})
     monkeypatch.setattr(remote, "SSH", ("sh", "-c", f"cat >/dev/null; echo '{reply}'"))
     client = transport.client_of(Login("n2"))
-    assert [client(RunCheck())["version"] for _ in range(2)] == ["0.6.0", "0.6.0"]
+    assert [client(run_check())["version"] for _ in range(2)] == ["0.6.0", "0.6.0"]
 
 
 def test_session_is_not_trusted_after_a_pause(client, monkeypatch):
@@ -65,9 +65,9 @@ def test_rollback_gets_a_new_session_after_a_failed_request(client, tmp_path, mo
     former_pid = answering_pid(client)
     (tmp_path / fault).touch()
     with monkeypatch.context() as impatient:
-        impatient.setattr(RunCheck, "limit_s", 0.05 if fault == "hang" else 60.0)
+        impatient.setattr(run_check().kind, "limit_s", 0.05 if fault == "hang" else 60.0)
         with pytest.raises(Refused, match=problem):
-            client(RunCheck())
+            client(run_check())
     (tmp_path / fault).unlink()
     assert answering_pid(client) != former_pid
 

@@ -318,8 +318,8 @@ def test_node_names_the_other_service_that_has_a_disk_mounted(cluster, monkeypat
     monkeypatch.setattr(contents, "device_facts", lambda _device: types.SimpleNamespace(in_use_by="a mount"))
     root = cluster.roots["n1"]
     (root.etc / "db.env").write_text("[fs#1]\ndev = /d\nmnt = /srv/db/\n")
-    assert contents.FindDiskUse("web", "/d").answer(root, "n1").services == ("db",)
-    assert contents.FindDiskUse("db", "/d").answer(root, "n1").services == ()
+    assert contents.find_disk_use("web", "/d").answer(root, "n1").services == ("db",)
+    assert contents.find_disk_use("db", "/d").answer(root, "n1").services == ()
 
 
 def test_dialogue_asks_again_for_a_missing_script_and_a_bad_mount_point(cluster, monkeypatch, capsys):
@@ -413,11 +413,11 @@ def test_remove_names_the_address_that_no_node_has_any_more(cluster, daemon):
 
 def test_remove_warns_of_an_address_that_a_node_still_has_and_of_the_provider(cluster, daemon):
     cluster.add_all("--ip", "10.0.0.9", "--ip-command", "/bin/true")
-    cluster.seen["n2"]["service address"] = {"is_here": True}
+    cluster.seen["n2"]["service address"] = {"value": True}
     output = "\n".join(cluster.type("remove").output)
     assert "warning: 10.0.0.9 is still on n2" in output
     assert "Your provider or DNS still sends its clients" in output
-    assert remove.FindAddress("127.0.0.1").answer(cluster.roots["n1"], "n1").is_here
+    assert remove.find_address("127.0.0.1").answer(cluster.roots["n1"], "n1")
 
 
 def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, daemon):

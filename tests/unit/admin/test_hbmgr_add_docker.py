@@ -149,8 +149,8 @@ def disk(cluster, host, tmp_path, monkeypatch):
 
 def copy_back(disk):
     session = SimpleNamespace(node="n1", report=lambda _: None)
-    way_back.CopyAll(disk, disk.bound[0])(session)
-    way_back.UseCopies(disk)(session)
+    way_back.copy_all(session, disk, disk.bound[0])
+    way_back.use_copies(session, disk)
 
 
 @pytest.mark.slow

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from opensvc_hb.admin.data.directories import DirStats
-from opensvc_hb.admin.data.parts import FindParts
+from opensvc_hb.admin.data.parts import find_parts
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import On
 from opensvc_hb.admin.services.addresses import command_warnings, shown_text
-from opensvc_hb.admin.services.remove import BlockOldCopy, removal_steps
+from opensvc_hb.admin.services.remove import block_old_copy, removal_steps
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import WrongInvocation
@@ -58,11 +58,11 @@ def test_remove_lets_a_unit_start_only_on_the_node_known_to_have_run_it_last(
     cluster.add("--script", cluster.script, "--copy", cluster.data, "--start")
     monkeypatch.setattr(daemon_queries, "query", lambda *_: {"status": {"services": {}}, "epochs": epochs})
     by_node = {
-        node: replace(FindParts("web").answer(root, node), units=("web.service",))
+        node: replace(find_parts("web").answer(root, node), units=("web.service",))
         for node, root in cluster.roots.items()
     }
     work = [step.do for step in removal_steps("web", by_node)]
-    assert work[:-2] == [On(node, BlockOldCopy("web", ("web.service",))) for node in blocked]
+    assert work[:-2] == [On(node, block_old_copy("web", ("web.service",))) for node in blocked]
 
 
 def test_block_of_an_old_copy_lasts_until_its_file_is_deleted(tmp_path):

@@ -14,7 +14,7 @@ from opensvc_hb.admin.data.directories import DirStats
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host import blank_devices, replicas
 from opensvc_hb.admin.host.blank_devices import MIB
-from opensvc_hb.admin.host.replicas import BeginFirstCopy, DiscardReplica
+from opensvc_hb.admin.host.replicas import begin_first_copy, discard_replica
 from opensvc_hb.admin.host.resource_file import with_device
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add
@@ -157,9 +157,9 @@ def test_no_request_erases_or_forces_the_replica_of_a_service_that_was_written(c
     root = cluster.roots["n1"]
     (root.etc / "web.env").unlink()
     cluster.drbd.node = "n1"
-    DiscardReplica("web").answer(root, "n1")
+    discard_replica("web").answer(root, "n1")
     with pytest.raises(HbError, match="has made no replica"):
-        BeginFirstCopy("web", 7789).answer(root, "n1")
+        begin_first_copy("web", 7789).answer(root, "n1")
     assert contents(cluster) == [{"/dev/sdb": METADATA}] * 2
 
 

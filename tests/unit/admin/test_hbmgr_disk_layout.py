@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.admin import plan
-from opensvc_hb.admin.data import directories
+from opensvc_hb.admin.data import directories, existing, maintenance
 from opensvc_hb.admin.data.hints import HintFinder, Traces
-from opensvc_hb.admin.data.maintenance import RequireOff
 from opensvc_hb.admin.data.paths import parse_mount
 from opensvc_hb.admin.service_text import with_directories
 from opensvc_hb.agent.adapters.preflight import round_findings
@@ -135,7 +134,8 @@ def test_stack_joins_after_the_disk_has_got_its_own_directory(cluster, host, mon
         return ""
 
     monkeypatch.setattr(plan, "give_order", obey)
-    monkeypatch.setattr(RequireOff, "__call__", lambda *_: None)
+    monkeypatch.setattr(maintenance, "require_off", lambda *_: None)
+    monkeypatch.setattr(existing, "require_off", lambda *_: None)
     assert not service.join("--dry-run").changed
     service.join()
     service.expect(has_joined=True)

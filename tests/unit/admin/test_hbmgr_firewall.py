@@ -9,8 +9,8 @@ from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins
 from opensvc_hb.admin.host import firewall, replicas
-from opensvc_hb.admin.host.firewall import ChangeFirewall, FirewallFacts, Opening, Purpose, find_firewall
-from opensvc_hb.admin.host.network import Address, Routes
+from opensvc_hb.admin.host.firewall import FirewallFacts, Opening, Purpose, find_firewall
+from opensvc_hb.admin.host.network import Address
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.linux.network.hosts_file import cloud_template, names_until_boot
@@ -60,8 +60,8 @@ class FakeUfw:
 def test_administrator_s_rule_for_the_same_port_is_neither_replaced_nor_deleted(rule):
     ufw = FakeUfw(f"ufw {rule}")
     assert opening_steps("n1", find_firewall(ufw), [HEARTBEATS]) == []
-    ChangeFirewall("ufw", opened=(HEARTBEATS,)).apply(ufw)
-    ChangeFirewall("ufw", closed=(HEARTBEATS,)).apply(ufw)
+    firewall.Ufw(ufw).change([HEARTBEATS], [])
+    firewall.Ufw(ufw).change([], [HEARTBEATS])
     assert ufw.rules == [f"ufw {rule}"]
 
 
@@ -75,7 +75,7 @@ def test_limit_is_found_although_the_status_shows_no_rule(rule, ports):
 
 def test_undoing_leaves_the_rule_of_an_earlier_command():
     ufw = FakeUfw()
-    ChangeFirewall("ufw", opened=(HEARTBEATS,)).apply(ufw)
+    firewall.Ufw(ufw).change([HEARTBEATS], [])
     wanted = [HEARTBEATS, HEARTBEATS._replace(port=5011)]
     (step,) = opening_steps("n1", find_firewall(ufw), wanted, ufw)
     step.do(None)
@@ -105,7 +105,7 @@ def test_firewalld_gets_the_rule_in_the_zone_of_the_other_node(source, interface
         changes.extend([argv[4:-1]] if "--zone" in argv else [])
         return CommandResult(argv, 0, answers.get(argv[-1], ""), "")
 
-    ChangeFirewall("firewalld", (HEARTBEATS._replace(source=source),), (HEARTBEATS,)).apply(run)
+    firewall.Firewalld(run).change((HEARTBEATS._replace(source=source),), (HEARTBEATS,))
     addition = ("--zone", zone, "--add-rich-rule")
     assert changes == [addition, ("--permanent", *addition)]
 
@@ -122,7 +122,7 @@ def test_each_node_admits_each_sender_to_its_port_and_past_the_limit_of_ssh():
     monitor = "".join(f"{node} unicast eth0 192.0.2.{to} {port} 5\n" for node, to, port in paths)
 
     def send(node, request):
-        return Routes(dict.fromkeys(request.targets, nodes[node].addresses[0]))
+        return dict.fromkeys(request.arguments["targets"], nodes[node].addresses[0])
 
     steps = node_port_steps(SimpleNamespace(nodes=SimpleNamespace(send=send)), nodes, monitor)
     assert [step.text for step in steps] == [
@@ -174,7 +174,7 @@ def test_add_opens_the_port_of_drbd_for_as_long_as_a_resource_has_it(tmp_path, m
     monkeypatch.setattr(replicas.shutil, "which", lambda *_, **__: "/sbin/drbdadm")
     for dump, count in (("address ipv4 10.0.0.2:7789;", 0), ("address ipv4 10.0.0.2:7790;", 1)):
         monkeypatch.setattr(replicas, "_configuration", lambda dump=dump: dump)
-        assert len(replicas.ListReplicaPorts().answer(cluster.roots["n2"], "n2").unused) == count
+        assert len(replicas.list_replica_ports().answer(cluster.roots["n2"], "n2").unused) == count
 
 
 def test_names_last_until_the_boot_only_if_cloud_init_writes_the_file(tmp_path):

@@ -14,12 +14,12 @@ import pytest
 from opensvc_hb.admin.cluster import logins
 from opensvc_hb.admin.cluster.files import links_in
 from opensvc_hb.admin.cluster.joining import joined_files
-from opensvc_hb.admin.cluster.logins import AcceptKey, LoginFacts, SshServer, login_steps
+from opensvc_hb.admin.cluster.logins import LoginFacts, SshServer, accept_key, login_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins
-from opensvc_hb.admin.cluster.routes import Answered, heartbeat_nets, routed_nets
+from opensvc_hb.admin.cluster.routes import heartbeat_nets, routed_nets
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.network import Address, FindRoutes, Routes
+from opensvc_hb.admin.host.network import Address
 from opensvc_hb.admin.nodes import login
 from opensvc_hb.admin.nodes.login import Login, SudoLogin
 from opensvc_hb.agent.support import remote
@@ -82,9 +82,9 @@ def test_line_of_a_node_is_added_replaced_and_removed_beside_the_user_s_keys(tmp
     keys.parent.mkdir()
     keys.write_text("mine laptop")
     for line in ("old opensvc-hb@n1", "new opensvc-hb@n1", "new opensvc-hb@n1"):
-        AcceptKey("admin", "n1", line).answer(Root(tmp_path), "n2")
+        accept_key("admin", "n1", line).answer(Root(tmp_path), "n2")
         assert keys.read_text() == f"mine laptop\n{line}\n"
-    AcceptKey("admin", "n1").answer(Root(tmp_path), "n2")
+    accept_key("admin", "n1").answer(Root(tmp_path), "n2")
     assert keys.read_text() == "mine laptop\n"
 
 
@@ -101,8 +101,8 @@ def session_with(answer, lines=None):
     """Each node has a default route; `answer` replies to all other requests."""
 
     def send(node, request):
-        if isinstance(request, FindRoutes):
-            return Routes(dict.fromkeys(request.targets, NODES[node].addresses[0]))
+        if request.kind.verb == "routes":
+            return dict.fromkeys(request.arguments["targets"], NODES[node].addresses[0])
         return answer(node, request)
 
     report = pytest.fail if lines is None else lines.append
@@ -111,7 +111,7 @@ def session_with(answer, lines=None):
 
 def planned_logins(facts_of_n2, server, reached=()):
     def answer(node, request):
-        if request.verb == "login server":
+        if request.kind.verb == "login server":
             return server
         own = LoginFacts("admin", "/srv/admin", True, (22,), (), bool(reached), reached)
         return own if node == "n1" else LoginFacts(**{**vars(own), **facts_of_n2})
@@ -147,10 +147,10 @@ def test_key_is_accepted_only_from_the_interfaces_that_lead_to_the_other_node():
         return nodes[node].addresses[0]  # by the default route
 
     def send(node, request):
-        if isinstance(request, FindRoutes):
-            return Routes({target: source(node, target) for target in request.targets})
-        if request.verb == "login server":
-            return SshServer(request.addresses[0], 22)
+        if request.kind.verb == "routes":
+            return {target: source(node, target) for target in request.arguments["targets"]}
+        if request.kind.verb == "login server":
+            return SshServer(request.arguments["addresses"][0], 22)
         return LoginFacts("admin", "/srv/admin", True, (22,), (), True, ())
 
     session = SimpleNamespace(node="n1", root=Root(Path("/")), nodes=SimpleNamespace(send=send))
@@ -171,7 +171,7 @@ def test_logins_that_work_need_no_step_and_a_closed_port_is_refused_first():
 def test_route_counts_only_if_a_heartbeat_passes(monkeypatch, is_answered):
     monkeypatch.setattr("opensvc_hb.admin.cluster.routes._answering", lambda *_: contextlib.nullcontext())
     lines = []
-    session = session_with(lambda *_: Answered(is_answered), lines)
+    session = session_with(lambda *_: is_answered, lines)
     networks = heartbeat_nets(session, NODES["n1"], NODES["n2"], ())
     assert networks == [(NODES["n1"].addresses[0], NODES["n2"].addresses[0])] * is_answered
     assert len(lines) == (not is_answered)

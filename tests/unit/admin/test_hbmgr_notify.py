@@ -8,7 +8,7 @@ from typing import get_type_hints
 
 import pytest
 
-from opensvc_hb.admin.cluster.messages import DescribeMessages, remove_url, set_url
+from opensvc_hb.admin.cluster.messages import describe_messages, remove_url, set_url
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.requests import REQUESTS, answer_other_node, import_requests
 from opensvc_hb.cli.hbmgr.changes.notify import COMMANDS
@@ -189,14 +189,14 @@ def test_refused_recipient_is_a_finding_and_the_others_get_one_mail(session):
 
 
 def test_facts_survive_the_keys_that_a_reply_by_ssh_gets(pair):
-    request = DescribeMessages("a://b")
+    request = describe_messages("a://b")
     reply = answer_other_node(pair.roots["n2"], "n2", request.as_message())
     assert request.read_reply(reply) == request.answer(pair.roots["n2"], "n2")
 
 
 def test_no_reply_has_a_field_with_the_name_of_the_transports_key():
     import_requests()
-    replies = [get_type_hints(request.answer)["return"] for request in REQUESTS.values()]
+    replies = [get_type_hints(kind.function)["return"] for kind in REQUESTS.values()]
     clashes = [each for each in replies if is_dataclass(each) and "version" in get_type_hints(each)]
     assert [each for each in clashes if get_type_hints(each)["version"] is not str] == []
 

@@ -275,7 +275,7 @@ def test_accepted_risk_is_in_the_file_and_lengthens_the_timeout_of_virtual_machi
     monkeypatch.setattr(
         protection_choice, "timeout_steps", lambda _session, seconds: asked.append(seconds) or []
     )
-    site.seen["n2"]["service machine"] = {"is_virtual": is_virtual}
+    site.seen["n2"]["service machine"] = {"value": is_virtual}
     site.disk.knows_our_type = False
     site.protect_on_terminal("accept\n\n")
     assert (site.having("accept_late_writes = true"), asked) == (["n1", "n2"], timeouts_s)

@@ -22,21 +22,21 @@ from opensvc_hb.admin.cluster.files import (
     shared_nets,
 )
 from opensvc_hb.admin.cluster.joining import joined_files
-from opensvc_hb.admin.cluster.logins import TryLogin
-from opensvc_hb.admin.cluster.requests import DescribeNode, JudgeFiles, SetupFacts
+from opensvc_hb.admin.cluster.logins import try_login
+from opensvc_hb.admin.cluster.requests import SetupFacts, describe_node, find_objections
 from opensvc_hb.admin.cluster.running import with_timeout
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.watchdog import offer_watchdog
-from opensvc_hb.admin.data.application import JudgeService
-from opensvc_hb.admin.data.parts import FindParts
-from opensvc_hb.admin.data.service_file import ReadFile
+from opensvc_hb.admin.data.application import judge_service
+from opensvc_hb.admin.data.parts import find_parts
+from opensvc_hb.admin.data.service_file import read_service_file
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import installed
 from opensvc_hb.admin.host.network import Address
 from opensvc_hb.admin.nodes.transport import Nodes, client_of, parse_reply, ssh_client
 from opensvc_hb.admin.requests import REQUESTS
-from opensvc_hb.admin.services.drill import FindObstacles
-from opensvc_hb.admin.services.node_facts import SurveyNode
+from opensvc_hb.admin.services.drill import find_obstacles
+from opensvc_hb.admin.services.node_facts import survey_node
 from opensvc_hb.agent.support import remote
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.daemon.configuration.files import read_cluster_files
@@ -116,7 +116,7 @@ def test_setup_goes_on_if_a_node_cannot_try_its_login(pair):
 )
 def test_node_tries_its_login_by_ssh(pair, monkeypatch, status, remedy):
     monkeypatch.setattr(remote, "SSH", ("sh", "-c", f"echo Host key verification failed. >&2; exit {status}"))
-    assert TryLogin("n1").answer(pair.roots["n2"], "n2").remedy == remedy
+    assert try_login("n1").answer(pair.roots["n2"], "n2") == remedy
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
@@ -185,13 +185,13 @@ SEEN = {
     ],
 )
 def test_reply_of_other_node_is_validated_before_use(changed, why):
-    assert parse_reply("n2", DescribeNode(), json.dumps(SEEN)) == SEEN
+    assert parse_reply("n2", describe_node(), json.dumps(SEEN)) == SEEN
     with pytest.raises(Refused, match=why) as refused:
-        parse_reply("n2", DescribeNode(), json.dumps({**SEEN, **changed}))
+        parse_reply("n2", describe_node(), json.dumps({**SEEN, **changed}))
     assert str(refused.value).isprintable()
 
 
-@pytest.mark.parametrize("asked", [JudgeFiles(), JudgeService("web", "")])
+@pytest.mark.parametrize("asked", [find_objections(), judge_service("web", "")])
 def test_control_characters_in_output_of_other_node_are_escaped(asked):
     reply = {"errors": ["\x1b[2J a\nb"], "version": __version__}
     assert parse_reply("n2", asked, json.dumps(reply))["errors"] == ["\\x1b[2J a\nb"]
@@ -513,14 +513,14 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
 def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message, remedy):
     monkeypatch.setattr(remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', message))
     with pytest.raises(Refused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$") as refused:
-        ssh_client("n2")(DescribeNode())
+        ssh_client("n2")(describe_node())
     assert message.splitlines()[-1] in str(refused.value)
 
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("releases")  # one process unpacks and compiles each, once
 @pytest.mark.parametrize("commit", [released.COMMIT, released.BEFORE_LAST, released.LAST])
-@pytest.mark.parametrize("step", [SurveyNode, FindParts, FindObstacles])
+@pytest.mark.parametrize("step", [survey_node, find_parts, find_obstacles])
 def test_step_sent_to_node_of_older_release_names_both_versions(
     source_of, tmp_path, monkeypatch, commit, step
 ):
@@ -578,7 +578,7 @@ def test_older_node_is_refused_even_if_it_does_not_answer_the_query_for_its_vers
     argv = ["sh", "-c", "echo '{\"exists\": true}'"]
     monkeypatch.setattr(remote, "ssh_argv", lambda _host, _words: argv)
     with pytest.raises(Refused, match=r"^n2 has an older release of opensvc-hb: upgrade it first$"):
-        ssh_client("n2")(FindParts("web"))
+        ssh_client("n2")(find_parts("web"))
 
 
 @pytest.mark.parametrize("host", ["n2", "192.0.2.2", "admin@n2:2222"])
@@ -587,21 +587,22 @@ def test_request_names_the_node_however_ssh_knows_it(host):
 
     def run_there(_words, text, _limit_s):
         messages.append(json.loads(text))
-        return SimpleNamespace(status=0, stdout=json.dumps({"version": __version__, "text": ""}))
+        return SimpleNamespace(status=0, stdout=json.dumps({"version": __version__, "value": ""}))
 
     nodes = Nodes({}, lambda name: client_of(SimpleNamespace(host=name, run=run_there)))
     nodes.add("n2", host)
-    nodes.send("n2", ReadFile("web"))
+    nodes.send("n2", read_service_file("web"))
     assert [message["addressee"] for message in messages] == ["n2"]
 
 
 LONG_STEP = """
 import pathlib, signal, sys, types
 from opensvc_hb.admin import requests
+from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.cli.hbmgr.changes import setup
 from opensvc_hb.node.paths import Root
 
-def answer(place, node):
+def answer(place, node) -> None:
     try:
         (place.top / "begun").touch()
         while True:
@@ -609,7 +610,7 @@ def answer(place, node):
     finally:
         (place.top / "cleaned up").touch()
 
-requests.REQUESTS["long"] = types.SimpleNamespace(of_message=lambda _: types.SimpleNamespace(answer=answer))
+request("long")(answer)
 requests.EARLIER_STEP_S = 0.0
 setup.must_be_root = lambda: None
 setup.answer_standard_input(Root(pathlib.Path(sys.argv[1])), "n2")

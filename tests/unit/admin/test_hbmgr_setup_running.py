@@ -3,7 +3,7 @@
 import pytest
 
 from opensvc_hb.admin.cluster.files import SOFTDOG
-from opensvc_hb.admin.cluster.requests import CheckOutput, RunCheck
+from opensvc_hb.admin.cluster.requests import CheckOutput, run_check
 from opensvc_hb.admin.cluster.running import with_timeout
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
@@ -95,7 +95,7 @@ def test_new_node_of_a_cluster_with_watchdogs_gets_softdog(pair):
 
 
 def test_replaced_node_is_a_success_although_its_services_lack_something(pair, monkeypatch):
-    monkeypatch.setattr(RunCheck, "answer", failing_check)
+    monkeypatch.setattr(run_check().kind, "function", failing_check)
     pair.runs_check = True
     (pair.roots["n2"].hb / "monitor").unlink()
     code, output = pair.set_up()

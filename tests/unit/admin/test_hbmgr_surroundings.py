@@ -8,7 +8,7 @@ import pytest
 
 from opensvc_hb.admin.change import Bystanders, ServiceChange
 from opensvc_hb.admin.data import bystanders
-from opensvc_hb.admin.data.parents import MakeParents, parents_of
+from opensvc_hb.admin.data.parents import make_parents, parents_of
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.kinds import docker
 from opensvc_hb.admin.kinds import unit as unit_kind
@@ -35,7 +35,7 @@ def lacking(nodes, monkeypatch):
     def listed(files, units):
         monkeypatch.setattr(surroundings, "listening_units", lambda _: units)
         paths = [nodes.write(f"node/etc/{name}", text) for name, text in files.items()]
-        reply = surroundings.ListSurroundings("db").answer(nodes.root, "n1")
+        reply = surroundings.list_surroundings("db").answer(nodes.root, "n1")
         for path in paths:
             path.unlink()
         return reply
@@ -83,7 +83,7 @@ def test_link_that_enables_a_site_counts_and_one_that_enables_the_services_unit_
     for link in links:
         link.parent.mkdir()
         link.symlink_to("../shop.service")
-    reply = surroundings.ListSurroundings("db").answer(nodes.root, "n1")
+    reply = surroundings.list_surroundings("db").answer(nodes.root, "n1")
     assert [entry.name for entry in reply.entries] == [str(links[0])]
 
 
@@ -124,7 +124,7 @@ def test_missing_parent_gets_the_mode_of_the_first_node_and_others_stay(tmp_path
     parents = parents_of([f"{tmp_path}/owned/stacks/blog"])
     shutil.rmtree(tmp_path / "owned/stacks")
     (tmp_path / "owned").chmod(0o700)
-    MakeParents("db", parents).answer(None, "n2")
+    make_parents("db", parents).answer(None, "n2")
     assert [path.stat().st_mode & 0o777 for path in sorted(tmp_path.rglob("*"))] == [0o700, 0o710]
 
 

@@ -129,12 +129,13 @@ def test_wrong_options_are_refused_in_one_line(pair, words, message):
 def test_probe_reads_the_certificate_of_a_real_server(tmp_path):
     root = Root(tmp_path)
     root.hb.mkdir(parents=True)
-    web_page.MakeCertificate().answer(root, "n1")
+    web_page.make_page_certificate().answer(root, "n1")
     path = root.hb / "web/certificate.pem"
     with WebServer(("127.0.0.1", 0), {}, "sesame", _tls_context(path, None)) as server:
-        probe = web_page.ProbePage(*server.server_address)
         thread = threading.Thread(target=server.handle_request)
         thread.start()
-        assert ssl.DER_cert_to_PEM_cert(probe._served_certificate()) in path.read_text()
+        assert (
+            ssl.DER_cert_to_PEM_cert(web_page._served_certificate(*server.server_address)) in path.read_text()
+        )
         thread.join()
-    assert probe._served_certificate() == b""
+    assert web_page._served_certificate(*server.server_address) == b""

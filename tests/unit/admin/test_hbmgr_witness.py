@@ -10,7 +10,7 @@ from opensvc_hb.admin.cluster import witness
 from opensvc_hb.admin.cluster import witness_scripts as scripts
 from opensvc_hb.admin.cluster.witness import make_certificate
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.host.network import Address, Routes
+from opensvc_hb.admin.host.network import Address
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.parsing.text_file import split_columns
@@ -182,7 +182,7 @@ def test_each_script_is_valid_for_sh(name):
 @pytest.mark.parametrize(("seen", "further"), [("203.0.113.7", ["203.0.113.7"]), ("10.0.0.1", []), ("", [])])
 def test_firewall_lets_nodes_behind_nat_in(machine, monkeypatch, seen, further):
     own = Address("eth0", "10.0.0.1", 24)
-    session = SimpleNamespace(nodes=SimpleNamespace(send=lambda *_: Routes({machine.place: own})))
+    session = SimpleNamespace(nodes=SimpleNamespace(send=lambda *_: {machine.place: own}))
     machine.client_address = lambda: seen
     monkeypatch.setattr(witness.firewall, "find_firewall", lambda _run: None)
     monkeypatch.setattr(witness, "opening_steps", lambda _host, _firewall, wanted, _run: wanted)

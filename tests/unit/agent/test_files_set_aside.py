@@ -16,7 +16,7 @@ import pytest
 
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.requests import local_client
-from opensvc_hb.admin.sync.set_aside import EndNote, Review
+from opensvc_hb.admin.sync.set_aside import Review, end_note
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.drivers.resource.sync import _data_copy, _rsync
@@ -124,7 +124,7 @@ def test_note_and_files_outlast_the_pruning_until_a_command_ends_the_note(make_p
     pair.write("deb2", {"a": "2"})
     pair.copy("deb2")
     assert findings(pair, "deb2") == NOTE
-    nodes_of(pair).send_to_all(EndNote("svc"))
+    nodes_of(pair).send_to_all(end_note("svc"))
     assert findings(pair, "deb1") == findings(pair, "deb2") == []
     assert [name for name, _ in pair.aside("deb1")] == ["new"]
 

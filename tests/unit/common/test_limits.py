@@ -9,7 +9,7 @@ import os
 
 import pytest
 
-from opensvc_hb.admin.cluster.requests import RunCheck
+from opensvc_hb.admin.cluster.requests import run_check
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.transport import ssh_client
 from opensvc_hb.agent.adapters.declaration import read_timeout_s
@@ -227,14 +227,14 @@ def ssh(tmp_path, monkeypatch):
 def test_answer_by_ssh_may_have_32_mib(ssh, excess):
     ssh.write_text(f"#!/bin/sh\nprintf '{{%{32 * MIB + excess - 2}s}}' ''\n")
     with refused_if(excess, Refused, "n2: answers with more than 32 MiB"):
-        assert ssh_client("n2")(RunCheck()) == {}
+        assert ssh_client("n2")(run_check()) == {}
 
 
 def test_answer_by_ssh_has_a_time_limit(ssh, monkeypatch):
-    monkeypatch.setattr(RunCheck, "limit_s", 0.05)
+    monkeypatch.setattr(run_check().kind, "limit_s", 0.05)
     ssh.write_text("#!/bin/sh\nexec sleep 60\n")
     with pytest.raises(Refused, match="n2: has not answered within"):
-        ssh_client("n2")(RunCheck())
+        ssh_client("n2")(run_check())
 
 
 def test_validation_reads_each_file_equally_often_however_many_services_are_related(root, monkeypatch):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from opensvc_hb.admin.cluster.messages import SendTest, remove_url, set_url
+from opensvc_hb.admin.cluster.messages import remove_url, send_test, set_url
 from opensvc_hb.admin.requests import cluster_members
 from opensvc_hb.cli.hbmgr import questions
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
@@ -78,7 +78,7 @@ def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
             f"{settings.notify} accepted a test: see whether it arrives. If notify has an alarm: hbmgr reload"
         )
     if url is not None:
-        SendTest(url).answer(root, node_name())
+        send_test(url).answer(root, node_name())
         lines.append("A test was sent to each target: see whether it arrives.")
     text = "\n".join(lines)
     print_result(options, {"ok": True, "text": text}, f"{text}\n")
