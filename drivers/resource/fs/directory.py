@@ -53,6 +53,7 @@ class FsDirectory(Resource):
     group = "fs"
     type_name = "fs"
     types = ("directory",)
+    tells_status = False
     sections = ("fs",)
     tells_activation = True
     keywords = (

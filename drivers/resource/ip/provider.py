@@ -44,6 +44,7 @@ class IpProvider(Resource):
     group = "ip"
     type_name = "ip.provider"
     types = ("provider",)
+    tells_status = False
     sections = ("ip",)
     tells_activation = True
     keywords = (

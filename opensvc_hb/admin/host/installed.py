@@ -13,15 +13,11 @@ import shutil
 from pathlib import Path
 from typing import Iterator
 
-from opensvc_hb.agent.adapters.installed_sections import (
-    applications_of,
-    holdings_of,
-    units_of_script,
-    value_of,
-)
+from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, units_of_script
 from opensvc_hb.agent.config.names import list_services, make_heartbeat_command, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.change import link_svcmgr_command
 from opensvc_hb.agent.service.presence import program_finding

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root

@@ -9,7 +9,7 @@ from opensvc_hb.admin.host.new_service import NewService
 from opensvc_hb.admin.host.programs import stdout_of
 from opensvc_hb.admin.kinds.base import ApplicationKind, Position
 from opensvc_hb.admin.service_text import quoted
-from opensvc_hb.agent.adapters.installed_sections import value_of
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.resource import Names
 from opensvc_hb.agent.service.prerequisites import provided_by
 from opensvc_hb.agent.service.presence import Provided

@@ -27,8 +27,8 @@ from opensvc_hb.admin.plan import Impact, InOrder, On, Step, Work, as_work
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.service_text import section_text
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.drbd import UP_TO_DATE
 

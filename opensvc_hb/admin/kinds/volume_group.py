@@ -13,8 +13,8 @@ from opensvc_hb.admin.host.services import service_configs, values_in
 from opensvc_hb.admin.kinds.base import DiskFacts, GroupFacts, StorageKind, WantedDisk
 from opensvc_hb.admin.plan import On, Step
 from opensvc_hb.admin.service_text import section_text
-from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.host_check import device_facts

@@ -142,7 +142,10 @@ class _Round:
         of_others: list[str] = []
         for other in self._mount_points.keys() - {svcname}:
             of_others += self._mount_points[other]
-        troubles = MountPoints(self._loader, self._loader.service(svcname)).review(of_others)
+        mount_points = MountPoints(self._loader, self._loader.service(svcname))
+        runs_elsewhere = svcname in self._tasks.to_compare
+        troubles = mount_points.set_aside(of_others) if runs_elsewhere else []
+        troubles += mount_points.review(of_others)
         section = self._loader.settings_section
         accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
         return [

@@ -15,10 +15,11 @@ from pathlib import Path, PurePath
 from typing import Any, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentVolume
-from opensvc_hb.agent.adapters.installed_sections import data_dir_of, is_disabled, value_of, volume_of
+from opensvc_hb.agent.adapters.installed_sections import data_dir_of, volume_of
 from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import is_disabled, value_of
 from opensvc_hb.agent.resource import Occasion, Resource, Severity
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.agent.service.presence import find_program

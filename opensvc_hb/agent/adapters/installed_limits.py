@@ -10,8 +10,9 @@ from typing import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, UncheckedStorage
-from opensvc_hb.agent.adapters.installed_sections import is_disabled, is_set, tags_of, value_of
+from opensvc_hb.agent.adapters.installed_sections import tags_of
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
+from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
 from opensvc_hb.agent.resource import ActionError, Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding

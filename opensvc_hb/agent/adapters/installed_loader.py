@@ -41,12 +41,9 @@ from opensvc_hb.agent.adapters.installed_sections import (
     has_own_engine,
     has_trigger,
     holds_here,
-    is_disabled,
-    is_set,
     is_standby,
     section_holdings,
     tags_of,
-    value_of,
     volume_of,
 )
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
@@ -61,6 +58,7 @@ from opensvc_hb.agent.config.sections import (
     TRIGGER_KEYWORDS,
     is_stated,
 )
+from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, group_of
 from opensvc_hb.agent.resource import CommandResult, Resource
 from opensvc_hb.agent.run_tool import run as run_tool

@@ -16,7 +16,8 @@ from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.adapters.installed_sections import has_trigger, value_of
+from opensvc_hb.agent.adapters.installed_sections import has_trigger
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource

@@ -7,10 +7,10 @@ import socket
 from pathlib import Path
 from typing import Iterable, Iterator, NamedTuple, Optional
 
-from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
-from opensvc_hb.agent.config.keywords import command, scoped
-from opensvc_hb.agent.config.resolve import ResolvedConfig, scopes_of
+from opensvc_hb.agent.config.keywords import command
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import TRIGGER_KEYWORDS, is_stated
+from opensvc_hb.agent.config.values import FALSE_WORDS, is_disabled, is_set, lists_node, value_of
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.tracking.application import Application
@@ -42,42 +42,17 @@ class Volume(NamedTuple):
     file: Path
 
 
-def value_of(config: ResolvedConfig, section: str, keyword: str, kind: Kind = Kind.WORD) -> str:
-    try:
-        return config.value(section, scoped(keyword, "", kind=kind)) or ""
-    except ValueError:
-        return ""
-
-
-def is_set(config: ResolvedConfig, section: str, keyword: str) -> bool:
-    return value_of(config, section, keyword).lower() not in FALSE_WORDS
-
-
-def _lists_node(config: ResolvedConfig, section: str, keyword: str) -> bool:
-    """Tell whether a list names this node, directly or by its class."""
-    nodes = value_of(config, section, keyword, Kind.WORDS).lower().split()
-    return not set(nodes).isdisjoint(scopes_of(config.node, config.nodes, config.drpnodes))
-
-
 def holds_here(config: ResolvedConfig, section: str, switch: str) -> bool:
     """Tell whether `monitor` or `optional` holds here; a list such as `monitor_on` overrides the switch."""
     if is_stated(config, section, f"{switch}_on"):
-        return _lists_node(config, section, f"{switch}_on")
+        return lists_node(config, section, f"{switch}_on")
     return is_set(config, section, switch)
-
-
-def is_disabled(config: ResolvedConfig, section: str) -> bool:
-    if is_set(config, DEFAULT, "disable"):
-        return True
-    if _lists_node(config, section, "enable_on"):
-        return False
-    return is_set(config, section, "disable") or _lists_node(config, section, "disable_on")
 
 
 def is_standby(config: ResolvedConfig, section: str) -> bool:
     if value_of(config, section, "standby"):
         return is_set(config, section, "standby")
-    return _lists_node(config, section, "always_on")
+    return lists_node(config, section, "always_on")
 
 
 def tags_of(config: ResolvedConfig, section: str) -> tuple[str, ...]:

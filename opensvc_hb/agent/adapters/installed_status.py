@@ -11,7 +11,8 @@ from typing import Any, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.installed_names import AgentApplication, AgentFlag, AgentUnit, AgentVolume
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.adapters.installed_sections import PASSIVE_FAMILIES, is_disabled, value_of
+from opensvc_hb.agent.adapters.installed_sections import PASSIVE_FAMILIES
+from opensvc_hb.agent.config.values import is_disabled, value_of
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource

@@ -14,8 +14,8 @@ from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, may_have_refused, moving
-from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.drivers import NoDriver
 from opensvc_hb.agent.resource import Peer
 from opensvc_hb.agent.service.model import Service, ServiceResource

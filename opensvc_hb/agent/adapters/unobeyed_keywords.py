@@ -12,13 +12,13 @@ from opensvc_hb.agent.adapters.installed_commands import config_suffix
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.values import FALSE_WORDS
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, Entry, read
 from opensvc_hb.parsing.values import Kind, parse_value
 
-FALSE_WORDS = ("", "false", "no", "off", "0", "n", "f")
 # For each keyword, the values that ask for the default behaviour. Other keywords use `FALSE_WORDS`.
 _DEFAULT_VALUES = {
     "topology": ("", "failover"),

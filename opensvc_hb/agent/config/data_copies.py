@@ -8,13 +8,12 @@ from __future__ import annotations
 import contextlib
 import os
 
-from opensvc_hb.agent.config.keywords import boolean, scoped
-from opensvc_hb.agent.config.monitor_policy import has_heartbeat
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
-from opensvc_hb.agent.config.sync_schedule import KEYWORDS, SCHEDULE, schedule_of, split_sources
+from opensvc_hb.agent.config.sync_schedule import KEYWORDS, SCHEDULE, schedule_of
+from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
 from opensvc_hb.node.copy_pace import TIMER_S
-from opensvc_hb.parsing.values import Kind, seconds
+from opensvc_hb.parsing.values import seconds
 
 COPY_LIMIT_S = 600.0  # for each copy of a move, unless the section states a `timeout`
 _SCHEDULE_KEYWORDS = (SCHEDULE, *(keyword for keyword in KEYWORDS if keyword.name != "sync_max_delay"))
@@ -76,21 +75,7 @@ def copy_limit_s(config: ResolvedConfig) -> float:
     return sum(_limit_s(config, section) for section in data_sections(config))
 
 
-def words_of(config: ResolvedConfig, section: str, keyword: str) -> list[str]:
-    try:
-        text = config.value(section, scoped(keyword, "", kind=Kind.PATHS)) or ""
-    except ValueError:  # the validation of the file reports a bad value
-        return []
-    return split_sources(text.replace(",", " "))
-
-
 def _limit_s(config: ResolvedConfig, section: str) -> float:
     with contextlib.suppress(ValueError):  # the keyword is absent, or the validation reports it
         return seconds("".join(words_of(config, section, "timeout")))
     return COPY_LIMIT_S
-
-
-def is_disabled(config: ResolvedConfig, section: str) -> bool:
-    with contextlib.suppress(ValueError):
-        return any(map(boolean, words_of(config, section, "disable")))
-    return False

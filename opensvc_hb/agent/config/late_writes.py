@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 
-from opensvc_hb.agent.config.data_copies import words_of
 from opensvc_hb.agent.config.keywords import boolean
 from opensvc_hb.agent.config.own_disks import has_disk_on_each_node
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import is_disabled, words_of
 
 ACCEPT_KEYWORD = "accept_late_writes"
 RESERVE_KEYWORDS = ("scsireserv", "scsi_reserve")
@@ -63,7 +63,7 @@ def needs_write_guard(config: ResolvedConfig) -> bool:
 
 
 def _enabled_sections(config: ResolvedConfig) -> list[str]:
-    return [section for section in config.file.sections if not _is_true(config, section, "disable")]
+    return [section for section in config.file.sections if not is_disabled(config, section)]
 
 
 def _kinds_of(config: ResolvedConfig, section: str) -> set[str]:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from opensvc_hb.agent.config.keywords import boolean, scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
-from opensvc_hb.parsing.values import Kind
+from opensvc_hb.agent.config.values import has_heartbeat, value_of, words_of
 
 RESTARTS = 2  # of a program or an address, per `restart_window`
 CONTAINER_RESTARTS = 5  # of a container that moves no service; replaces its restart policy
@@ -17,11 +16,7 @@ _RESTARTED_FAMILIES = (*PROGRAM_FAMILIES, "ip")
 _MONITORED_FAMILIES = (*_RESTARTED_FAMILIES, "fs", "volume", "share")
 _UNMONITORED_TAGS = frozenset(("noaction", "nostatus"))
 _STATUS_SWITCHES = ("check", "detach")  # if one is false, the section has no status
-_TYPES_WITHOUT_STATUS = frozenset(("directory", "provider"))  # n/a when all is well
-
-
-def has_heartbeat(config: ResolvedConfig) -> bool:
-    return any(section.startswith("hb#") for section in config.file.sections)
+_OFF_WORDS = ("false", "no", "off")  # not 0: the number of a `check` is a position
 
 
 def is_monitored_by_default(config: ResolvedConfig, section: str) -> bool:
@@ -30,11 +25,11 @@ def is_monitored_by_default(config: ResolvedConfig, section: str) -> bool:
         return False
     if is_stated(config, section, "monitor") or is_stated(config, section, "monitor_on"):
         return False
-    if _is_independent(config, section) or not _UNMONITORED_TAGS.isdisjoint(_words(config, section, "tags")):
+    if _is_independent(config, section) or not _UNMONITORED_TAGS.isdisjoint(
+        words_of(config, section, "tags")
+    ):
         return False
-    if not _TYPES_WITHOUT_STATUS.isdisjoint(_words(config, section, "type")):
-        return False
-    return not any(_is_false(config, section, keyword) for keyword in _STATUS_SWITCHES)
+    return not any(value_of(config, section, keyword).lower() in _OFF_WORDS for keyword in _STATUS_SWITCHES)
 
 
 def default_restarts(config: ResolvedConfig, section: str, is_monitored: bool) -> int:
@@ -45,21 +40,6 @@ def default_restarts(config: ResolvedConfig, section: str, is_monitored: bool) -
 
 
 def _is_independent(config: ResolvedConfig, section: str) -> bool:
-    return section.partition("#")[0] in PROGRAM_FAMILIES and INDEPENDENT_TAG in _words(
+    return section.partition("#")[0] in PROGRAM_FAMILIES and INDEPENDENT_TAG in words_of(
         config, section, "tags"
     )
-
-
-def _words(config: ResolvedConfig, section: str, keyword: str) -> list[str]:
-    try:
-        return (config.value(section, scoped(keyword, "", kind=Kind.WORDS)) or "").split()
-    except ValueError:  # the validation of the file reports a bad value
-        return []
-
-
-def _is_false(config: ResolvedConfig, section: str, keyword: str) -> bool:
-    try:
-        word = config.value(section, scoped(keyword, "", kind=Kind.WORD)) or "true"
-        return not word.isdigit() and not boolean(word)  # the number of a `check` is a position
-    except ValueError:  # it is a command
-        return False

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from fnmatch import fnmatch
 
-from opensvc_hb.agent.config.data_copies import words_of
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import words_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 
 

@@ -6,9 +6,8 @@ import os
 from pathlib import Path
 from typing import Iterator, NamedTuple
 
-from opensvc_hb.agent.config.data_copies import is_disabled, words_of
-from opensvc_hb.agent.config.monitor_policy import has_heartbeat
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
 
 _CALLS = ("start", "stop", "check", "info")
 

@@ -9,7 +9,7 @@ import contextlib
 import time
 from typing import Any, Optional
 
-from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, is_builtin
 from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
 from opensvc_hb.agent.monitoring.copy_status import copy_fields
 from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
@@ -59,6 +59,7 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
     document = {
         **status_document(service_status, started_at),
         **DaemonKeys(in_hand=is_locked),
+        **_site_fields(service),
         **holdings_fields(service),
         **copy_fields(service),
     }
@@ -124,3 +125,9 @@ def _remind_resources(loader: Loader, service: Service) -> None:
                 member.resource.remind()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             loader.log(service.name).trace(f"{member.rid}: {plain_text(error)}")
+
+
+def _site_fields(service: Service) -> DaemonKeys:
+    """A site's driver may be older than `tells_status`, and answer n/a while all is well."""
+    rids = [member.rid for member in service.enabled if not is_builtin(member.resource)]
+    return {"without_status": rids} if rids else {}

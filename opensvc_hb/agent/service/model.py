@@ -72,7 +72,7 @@ class ServiceResource(NamedTuple):
 
     def with_monitor_defaults(self, config: ResolvedConfig) -> ServiceResource:
         """Complete `monitor` and `restart`, which have been read as the file states them."""
-        is_needed = not (self.optional or self.standby)
+        is_needed = self.resource.tells_status and not (self.optional or self.standby)
         member = self._replace(
             monitor=self.monitor or (is_needed and is_monitored_by_default(config, self.rid))
         )

@@ -13,14 +13,16 @@ import contextlib
 import errno
 import glob
 import os
+import time
 from pathlib import Path
 from typing import Collection, Iterator, Mapping, NamedTuple
 
-from opensvc_hb.agent.config.monitor_policy import has_heartbeat
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.sections import is_stated
+from opensvc_hb.agent.config.values import has_heartbeat
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import excluded_paths, read_paths
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import HbError
@@ -28,9 +30,10 @@ from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd, names_in
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
+from opensvc_hb.linux.storage.hidden_data import stale_users
 from opensvc_hb.linux.storage.mount_namespaces import binding_pids
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
-from opensvc_hb.linux.tracking.data_paths import is_below, is_node_folder, volume_of
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.ownership import HoldingKind, names_of
@@ -56,6 +59,7 @@ class MountPoints:
         self._loader = loader
         self._root = loader.root
         self._name = service.name
+        self._config = service.config
         self._is_guarded = is_guarded(self._root, service)
         self._paths = _outermost(service) if self._is_guarded else []
         self._rules_file = rules_file(self._root, self._name)
@@ -102,8 +106,45 @@ class MountPoints:
                 troubles += self.tidy()
         return troubles
 
+    def set_aside(self, of_others: Collection[str]) -> list[Trouble]:
+        """While another node runs the service, rename those that have files, as from a package's upgrade.
+
+        Nothing is deleted. A directory stays if anything of this node may need it.
+        """
+        rules = bytes_of(self._rules_file)  # a path that is new in the file may be about to move to the disk
+        filled = [
+            path for path in _unmounted(self._own(of_others)) if _rule(path) in rules and names_in(path)
+        ]
+        if not filled or busy_packager():
+            return []
+        kept = [*excluded_paths(self._config), *read_paths(self._config, DEFAULT, "accept_differences")]
+        troubles: list[Trouble] = []
+        with contextlib.suppress(HbError), service_lock(self._root, self._name, 0.0, "rmdir"):
+            for path in () if is_started(self._root, self._name) else filled:
+                is_needed = (
+                    is_node_folder(path)
+                    or is_below(path, kept)
+                    or contains(path, [*kept, *of_others, *_mounted()])
+                )
+                if not (is_needed or stale_users((path,)) or binding_pids([path])):
+                    troubles += self._rename(path)
+        return troubles
+
+    def _rename(self, path: str) -> Iterator[Trouble]:
+        suffix = time.strftime(".unmounted-%Y%m%d-%H%M%S")
+        try:
+            with pinned_entry(path) as entry:
+                entry.rename(f"{entry}{suffix}")
+        except OSError as error:
+            problem = f"{path} is not mounted, has files, and cannot be renamed ({error.strerror})"
+            yield Trouble(path, f"{problem}. A job may take them for the data: move them away")
+        else:
+            self._loader.log(self._name).warning(
+                f"{path} had files while it was not mounted: renamed to {path}{suffix}"
+            )
+
     def filled(self) -> list[Trouble]:
-        """Name those that have files although nothing is mounted, as after an upgrade of MariaDB or CUPS."""
+        """Name those that have files although nothing is mounted, and that `set_aside` has left."""
         paths = list(filter(_has_files, _unmounted(self._paths)))
         of_others = self.of_other_services() if paths else []
         problem = "is not mounted, and has files of this node, perhaps from a package's upgrade"

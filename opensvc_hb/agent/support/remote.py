@@ -11,7 +11,8 @@ from __future__ import annotations
 import json
 import os
 import shlex
-from typing import NamedTuple, Optional, Sequence, Union
+from pathlib import Path
+from typing import Mapping, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.agent.support import detours
 from opensvc_hb.linux.process.secret_words import without_secrets
@@ -34,7 +35,9 @@ MASTER = ("-o", "ControlMaster=yes", "-o", "ControlPersist=no")
 
 SUDO = ("sudo", "-n", "--")
 LOGIN_SUFFIX = ".conf"
-
+_WRITE_FILES = (
+    'while [ "$1" ]; do mkdir -p "${1%/*}" && echo "$2" >"$1~" && mv "$1~" "$1" || exit; shift 2; done'
+)
 SSH_FAILED = 255  # ssh's own exit status if it could not run the command
 
 BACKUP_FOLDER = "var/lib/opensvc/replaced"  # where a node keeps the files that a sync replaces
@@ -81,6 +84,14 @@ def login_options(node: str) -> list[str]:
 def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
     """Return the command line of ssh, quoted for the shell of the other node."""
     return (*ssh_words(node), "--", node, as_root(node, words))
+
+
+def writing_words(texts: Mapping[Path, str]) -> list[str]:
+    """Return the command that replaces small files, each by one line, and makes their directories."""
+    words = ["sh", "-c", _WRITE_FILES, "write"]
+    for path, text in texts.items():
+        words += [str(path), text.strip()]
+    return words
 
 
 def rsync_argv(options: Sequence[str], sources: Sequence[str], destination: str) -> list[str]:

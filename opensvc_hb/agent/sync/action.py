@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import tempfile
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -340,26 +339,18 @@ class SyncRun:
                     self._write_stamp(self.loader.root.var / self._stamp_path(node, rid), sync_stamp)
 
     def _push_stamps(self, peer: Peer, sync_stamps: Mapping[str, str]) -> None:
-        self.loader.root.var.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".sync-", dir=self.loader.root.var) as temp_dir:
-            for rid, sync_stamp in sync_stamps.items():
-                for node in (peer.node, self.service.node):
-                    path = Path(temp_dir) / VAR / self._stamp_path(node, rid)
-                    path.parent.mkdir(parents=True, exist_ok=True)
-                    path.write_text(sync_stamp, encoding="ascii")
-            destination = f"{peer.node}:{peer.top.rstrip('/')}/"
-            rsync_options = ["-rR", "--no-implied-dirs", "--protect-args"]
-            self._run_tool(remote.rsync_argv(rsync_options, [f"{temp_dir}/./{VAR}/sync"], destination))
+        texts = {}
+        for rid, sync_stamp in sync_stamps.items():
+            for node in (peer.node, self.service.node):
+                texts[Path(peer.top, VAR, self._stamp_path(node, rid))] = sync_stamp
+        self._run_over_ssh(peer.node, remote.writing_words(texts))
 
     def _stamp_path(self, node: str, rid: str) -> str:
         return f"sync/{node}/{stamp_name(self.service.name, rid)}"
 
     def _run_over_ssh(self, node: str, argv: Sequence[str]) -> str:
-        return self._run_tool(remote.ssh_argv(node, argv))
-
-    def _run_tool(self, argv: Sequence[str]) -> str:
         """Run a short command, and return its output; raises ActionError if it fails."""
-        result = self.loader.run(argv, remote.ANSWER_LIMIT_S)
+        result = self.loader.run(remote.ssh_argv(node, argv), remote.ANSWER_LIMIT_S)
         if result.status != 0:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
         return result.stdout

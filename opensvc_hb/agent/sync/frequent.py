@@ -80,6 +80,8 @@ def _is_due(resource: SyncResource, nodes: Sequence[str], slack_s: float, is_urg
     oldest_s = min(resource.last_sync_s(node) or 0.0 for node in nodes)
     if is_urgent and not resource.is_backup:
         return not held_back(_schedule(resource), time.time(), None)
+    if resource.is_each_minute:  # the daemon's timer is its pace; the wall clock may step back
+        return True
     is_frequent = any(60 * window.interval_min < TIMER_S for window in _schedule(resource))
     return is_frequent and not held_back(_schedule(resource), time.time(), oldest_s - slack_s)
 

@@ -30,8 +30,6 @@ from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
 
-_WRITE_FILE = 'mkdir -p "${1%/*}" && echo "$2" >"$1"'
-
 
 class MoveCopy:
     """The copies of one stop."""
@@ -178,7 +176,7 @@ class MoveCopy:
             replace_file(path, f"{epoch}\n".encode(), 0o644)
             for peer in peers:
                 peer_path = Path(peer.top, path.relative_to(loader.root.top))
-                argv = ("sh", "-c", _WRITE_FILE, "note", str(peer_path), str(epoch))
+                argv = remote.writing_words({peer_path: str(epoch)})
                 loader.run(remote.ssh_argv(peer.node, argv), remote.ANSWER_LIMIT_S)
 
 

@@ -6,7 +6,7 @@ Pure. Called by the agent after each action, and by the daemon for each evaluati
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Mapping, NamedTuple, Optional, Sequence, TypedDict, cast
 
 from opensvc_hb.core.model.edge import split_resource_log
@@ -36,6 +36,7 @@ class DaemonKeys(TypedDict, total=False):
     in_hand: bool  # whether an action of the service was under way
     lacks: str  # what a start on this node would miss
     unknown: Sequence[str]  # the resources that could not tell their status
+    without_status: Sequence[str]  # the resources of a site's drivers, for which n/a is no fault
     restarted: Sequence[str]  # the resources that are monitored without `monitor = true`
     checks: Optional[Sequence[Sequence[str]]]  # each check's rid, result and text; None if they have not run
     holds: list[str]  # what the service holds now
@@ -108,7 +109,8 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
         if is_data_copy and probe.status in (AgentStatus.DOWN, AgentStatus.WARNS):
             late_copies.append(probe)
         if resource.get("monitor") or rid in ours.get("restarted", ()):
-            monitored.append(probe)
+            is_well = probe.status is AgentStatus.NOTHING and rid in ours.get("without_status", ())
+            monitored.append(replace(probe, status=AgentStatus.UP) if is_well else probe)
     return StatusRecord(
         probes=tuple(probes),
         monitored=tuple(monitored),

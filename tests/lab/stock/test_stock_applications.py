@@ -203,7 +203,9 @@ class Story:
             node.run(f"{REINSTALL} --no-download", 2 * LIMIT_S)
             self.expect_data_on(self.n2)
         self.expect_protected()
-        assert "/var/lib/mysql is not mounted, and has files" in self.n1.run("hbmgr check 2>&1", LIMIT_S)
+        self.n1.run(
+            "hbmgr check >/dev/null 2>&1; test ! -e /var/lib/mysql && ls /var/lib/mysql.unmounted-*", LIMIT_S
+        )
         self.store("after-upgrade")
         self.move_all(self.n1)
         self.expect_protected()

@@ -443,3 +443,27 @@ def test_link_of_root_in_place_of_the_directory_changes_nothing(pair, linked_nod
     assert pair.files("deb1")["a"] == "22"
     assert ("late", "1") in pair.aside("deb1")
     assert pair.data("deb1").is_symlink() == bool(linked_nodes)
+
+
+@pytest.mark.parametrize("step_s", [45, 3600])
+def test_copy_of_each_minute_is_sent_after_the_clock_has_stepped_back(tmp_path, monkeypatch, step_s):
+    pair = CopiedPair(tmp_path, monkeypatch, "options = --no-x\n")
+    (pair.top / "deb1/up").touch()
+    loader = pair.loader("deb1")
+    for name in ("a", "b"):
+        pair.write("deb1", {name: "1"})
+        service = loader.service("svc")
+        frequent_copies(service)[0].resource.is_each_minute = True  # the two roots have different directories
+        assert send_due(loader, service, ["deb2"], is_urgent=False)
+        assert name in pair.files("deb2")
+        (loader.root.var / "sync/deb2/svc!sync#1").write_text(stamp_text(time.time() - 60 + step_s))
+
+
+def test_stamps_reach_the_other_node_without_a_further_rsync(pair):
+    pair.write("deb1", {"a": "1"})
+    pair.copy("deb1")
+    stamps = {path.read_text() for path in pair.top.glob("deb?/var/lib/opensvc/sync/deb?/svc!sync#1")}
+    assert len(list(pair.top.glob("deb2/var/lib/opensvc/sync/deb?/svc!sync#1"))) == 2
+    assert len(stamps) == 1
+    calls = [line for line in (pair.top / "ssh.log").read_text().splitlines() if "sync/deb2/svc!" in line]
+    assert any(" write " in call for call in calls)

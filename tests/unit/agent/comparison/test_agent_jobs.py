@@ -211,13 +211,11 @@ def configure_mount(nodes, folder, lines="guard_jobs = true"):
     return mount_points.MountPoints(loader, loader.service("db"))
 
 
-@pytest.mark.parametrize("obstacle", ["none", "no keyword", "files", "started"])
+@pytest.mark.parametrize("obstacle", ["none", "no keyword", "started"])
 def test_spare_node_removes_an_empty_mount_point(nodes, obstacle):
     folder = nodes.top / "data"
     folder.mkdir()
     configure_mount(nodes, folder, f"guard_jobs = {obstacle != 'no keyword'}")
-    if obstacle == "files":
-        nodes.write("data/rows")
     if obstacle == "started":
         set_started(nodes.root, "db")
     with service_lock(nodes.root, "db"):
@@ -312,3 +310,28 @@ def test_path_of_pam_counts_only_if_cron_inherits_it(nodes, options, expected):
     )
     nodes.write("node/etc/cron.d/backup", "@daily root true")
     assert [job.search_path for job in scheduled_jobs(nodes.root.top)] == [expected]
+
+
+@pytest.mark.parametrize(
+    "obstacle", ["none", "started", "open", "node_paths", "accept_differences", "not elsewhere"]
+)
+def test_standby_renames_a_mount_point_that_a_package_has_filled(nodes, obstacle):
+    folder = nodes.top / "data"
+    nodes.write("data/mysql/ibdata1")
+    line = f"{obstacle} = {folder}" if "_" in obstacle else ""
+    configure_mount(nodes, folder, f"guard_jobs = true\n{line}")
+    if obstacle == "started":
+        set_started(nodes.root, "db")
+    nodes.compare()
+    assert folder.exists(), "a path that is new in the file may be about to move"
+    with (
+        (folder / "mysql/ibdata1").open("a") as file,
+        subprocess.Popen(["cat"], stdin=PIPE, stdout=file if obstacle == "open" else PIPE),
+    ):
+        file.close()
+        if obstacle == "not elsewhere":
+            nodes._round("n2", {"checked": ["db"]}, "01")
+        else:
+            nodes.compare()
+    assert folder.exists() == (obstacle != "none")
+    assert len(list(nodes.top.glob("data*/mysql/ibdata1"))) == 1

@@ -1,9 +1,16 @@
 """A service's file systems start in a possible order, and their disks are watched."""
 
+from __future__ import annotations
+
 import pytest
 
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.late_writes import has_shared_disk
+from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.core.queries.health import AgentStatus
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.last_disks import LastDisk, record_path, write_last_disk
 from opensvc_hb.linux.tracking import recent_writes
@@ -106,3 +113,33 @@ def test_busy_directory_does_not_displace_a_rare_write(tmp_path):
     busy = [recent_writes.Write(f"/srv/busy/{number}/a", "db") for number in range(300)]
     recent_writes.add(Root(tmp_path), "db", [rare, *busy])
     assert recent_writes.read(Root(tmp_path), "db") == [rare, *busy[-recent_writes.FILES_OF_A_FOLDER_MAX :]]
+
+
+SITE_DRIVER = """
+from opensvc_hb.agent.resource import Resource, Status
+
+class Hook(Resource):
+    group, type_name, types, sections, label = "fs", "fs.hook", ("hook",), ("fs",), "hook"
+
+    def status(self):
+        return Status.{}
+"""
+
+
+@pytest.mark.parametrize(("answer", "result"), [("NA", AgentStatus.UP), ("DOWN", AgentStatus.DOWN)])
+def test_driver_of_a_site_is_monitored_and_may_answer_not_applicable(tmp_path, answer, result):
+    loader = loader_with(tmp_path, "[hb#0]\ntype = OpenHA\n[fs#1]\ntype = hook\n")
+    (loader.root.etc / "drivers/resource/fs").mkdir(parents=True)
+    (loader.root.etc / "drivers/resource/fs/hook.py").write_text(SITE_DRIVER.format(answer))
+    assert [probe.status for probe in read_status(background_status(loader, "db")).monitored] == [result]
+
+
+@pytest.mark.parametrize(
+    ("lines", "counts"),
+    [("disable_on = n1", False), ("disable_on = n2", True), ("disable = true\nenable_on = nodes", True)],
+)
+def test_lists_of_nodes_decide_whether_a_disk_and_a_copy_count(tmp_path, lines, counts):
+    copy = "[sync#1]\nsrc = /etc/db/\ndst = /etc/db\ntarget = nodes\n"
+    config = loader_with(tmp_path, f"{DISK}{lines}\n{copy}{lines}\n").read_config("db")
+    assert has_shared_disk(config) is counts
+    assert data_sections(config) == ["sync#1"] * counts
