@@ -216,7 +216,7 @@ NETWORK = Scene(
 
 ORDERS = Scene(
     ways=(
-        Way("the spare node is in maintenance mode", "standby", "hbmgr standby n2"),
+        Way("the spare node is in standby", "maintenance mode", "hbmgr standby n2"),
         Way("the service is held", "held", "hbmgr hold web"),
         Way("the running instance is frozen", "frozen on n1", "hbmgr freeze-start web", nodes=("n1",)),
         Way("the agent has frozen it", "frozen", "svcmgr -s web freeze"),
