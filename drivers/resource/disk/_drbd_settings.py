@@ -23,7 +23,6 @@ _DEFAULTS: Mapping[str, str] = {
     "allow-two-primaries": "no",
     "auto-promote": "",
     "ping-int": "10",
-    "csums-alg": "",
 }
 _HOST_SECTION = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 
@@ -95,10 +94,6 @@ def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iter
     if conf["auto-promote"] == "yes":
         problem_text = "opening the device is enough to get it (auto-promote)"
         yield f"{path}: {problem_text}: options {{ auto-promote no; }}", False
-    if not conf["csums-alg"]:
-        problem_text = "after a power cut the whole disk is resynced; to resync only the differences, write"
-        remedy = f"net {{ csums-alg sha256; }} on both nodes, and then run drbdadm adjust {name} on both"
-        yield f"{path}: {problem_text} {remedy}", False
     if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:
         problem_text = "writes wait for ten seconds when the other node dies; to make that one second, write"
         yield f"{path}: {problem_text} net {{ ping-int 1; timeout 9; }}", False
