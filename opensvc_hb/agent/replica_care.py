@@ -15,7 +15,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.storage.drbd import UP_TO_DATE, DrbdStatus
 from opensvc_hb.linux.storage.drbd_doubt import Doubt, ReplicaHistory
 from opensvc_hb.linux.storage.drbd_growth import Growth, unrecorded_growths
-from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, YIELDED, parse_parting
+from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, UNPROVABLE, YIELDED, parse_parting
 from opensvc_hb.linux.storage.drbd_verification import (
     DAY_S,
     begin_verification,
@@ -69,7 +69,7 @@ class ReplicaCare:
             self._is_source = self._is_stamp_noted = False
             self._noted_parting = None
             return False
-        self._follow_times(state, now)
+        self._follow_times(state, now, orders.peer_word)
         with contextlib.suppress(HbError, OSError):  # the next poll tries again, and the doubt lasts
             doubt = self._history.doubt(state)
             self._history.note(state, doubt)
@@ -96,14 +96,19 @@ class ReplicaCare:
         """Return what the other node learns of this replica."""
         if state is None or not state.has_disk:
             return NOT_READ
-        if state.is_inconsistent and self._history.doubt(state) is Doubt.MARKED:
+        doubt = self._history.doubt(state)
+        if state.is_inconsistent and doubt is Doubt.MARKED:
             return YIELDED
-        return str(self._history.parting or "")
+        parting = self._history.parting
+        if parting is None:
+            return ""
+        return str(parting) if doubt in (Doubt.NONE, Doubt.UNPROVEN) else f"{parting}{UNPROVABLE}"
 
-    def _follow_times(self, state: DrbdStatus, now: float) -> None:
+    def _follow_times(self, state: DrbdStatus, now: float, peer_word: str) -> None:
         self._apart_since = math.inf if state.is_connected else min(self._apart_since, now)
         self._established_since = min(self._established_since, now) if state.is_established else math.inf
-        if state.is_doubted or not (state.is_established or state.is_verifying):
+        # A replica in doubt would wait for the verification's end, and only its daemon knows of the doubt.
+        if state.is_doubted or peer_word == NOT_READ or not (state.is_established or state.is_verifying):
             self._verify_at = now + VERIFY_AFTER_S
 
     def _follow_stamps(self, state: DrbdStatus, doubt: Doubt, now: float) -> None:
@@ -139,13 +144,10 @@ class ReplicaCare:
                 self._history.drbdadm("disconnect")
 
     def _is_proven(self, state: DrbdStatus, peer_word: str) -> bool:
-        own = self._history.parting
-        peer = parse_parting(peer_word)
-        if not state.is_established or own is None or peer is None or not own.agrees_with(peer):
+        if not state.is_established or not self._stamps_agree(peer_word):
             return False
         # The last write may have been confirmed, so the replica that has it is the one to start from.
-        is_idle = not (state.is_primary or state.is_peer_primary)
-        return not (is_idle and own.stamp.is_lower(peer.stamp) and self._history.is_unchanged_since(own))
+        return self._is_newer(state, peer_word) is not False
 
     def _is_newer(self, state: DrbdStatus, peer_word: str) -> Optional[bool]:
         """Tell whether this idle replica is newer than the other one; None if the stamps do not tell."""
@@ -165,10 +167,7 @@ class ReplicaCare:
             self._await_connection(state, doubt, orders)
             return
         is_newer = self._is_newer(state, orders.peer_word)
-        may_be_proven = doubt is Doubt.UNPROVEN and not self._is_behind(orders.peer_word)
-        if not is_late and (is_newer or (may_be_proven and is_newer is False)):
-            return  # the other node yields, or starts the service
-        if not is_late and doubt is Doubt.UNPROVEN and orders.peer_word == NOT_READ:
+        if not is_late and self._awaits_peer(doubt, orders.peer_word, is_newer):
             return
         if is_newer is not None:
             self._history.compare(state, is_source=is_newer)
@@ -177,6 +176,20 @@ class ReplicaCare:
             self._history.compare(state, is_source=True)
         elif state.is_primary or state.is_peer_primary or orders.may_yield:
             self._history.compare(state, self._is_source and not state.is_peer_primary)
+
+    def _awaits_peer(self, doubt: Doubt, peer_word: str, is_newer: Optional[bool]) -> bool:
+        """Tell whether the other node must first yield, tell its stamp, or start the service."""
+        if is_newer:
+            return True
+        peer_will_start = is_newer is False and not peer_word.endswith(UNPROVABLE)
+        if peer_word == NOT_READ or (peer_will_start and self._stamps_agree(peer_word)):
+            return doubt is Doubt.UNPROVEN
+        return False
+
+    def _stamps_agree(self, peer_word: str) -> bool:
+        own = self._history.parting
+        peer = parse_parting(peer_word)
+        return own is not None and peer is not None and own.agrees_with(peer)
 
     def _is_behind(self, peer_word: str) -> bool:
         own = self._history.parting
@@ -221,12 +234,15 @@ class ReplicaCare:
         if not has_primary:
             return False  # only a primary makes DRBD choose a direction
         # If no generation begins during the reconnection, DRBD 9 forgets the differences.
-        if now >= self._differs_since + wait_s and (state.is_primary or not self._history.is_version_9):
+        if is_different and not state.is_primary and self._history.is_version_9:
+            return False
+        # This is first, because the blocks that DRBD marks after a power cut are no fault of a disk.
+        if state.is_established and self._history.end_generation():
+            return True
+        if now >= self._differs_since + wait_s:
             self._differs_since = math.inf
             note_verified(self._history, state.unsynced_kib)
             self._history.reconnect()
-            return True
-        if state.is_in_step and self._history.end_generation():
             return True
         if state.is_in_step and (state.is_primary or self._history.unverified.exists()):
             self._verify_if_due(state, now)

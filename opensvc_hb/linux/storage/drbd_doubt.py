@@ -248,10 +248,11 @@ class ReplicaHistory:
         return read_stamp(devices[0]) if len(devices) == 1 else None
 
     def note_progress(self, stamp: Optional[Stamp], is_blind: bool) -> None:
+        """A blind stamp stays blind until it moves, although a new daemon has not seen that yet."""
         text = f"{stamp} {_BLIND}" if is_blind else str(stamp)
         if stamp is None:
             self._drop(self._reached)
-        elif text != text_of(self._reached):
+        elif text_of(self._reached) not in (text, f"{stamp.settled()} {_BLIND}"):
             self.keep(self._reached, text)
 
     @property

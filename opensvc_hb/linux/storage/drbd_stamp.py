@@ -14,6 +14,7 @@ from opensvc_hb.linux.storage.log_stamp import Stamp, parse_stamp
 # A node's word is the text of its `Parting`, "" if it has none, or one of these.
 NOT_READ = "?"  # the replica was not looked at yet
 YIELDED = "!"  # the replica gets each block that differs from the other one
+UNPROVABLE = "*"  # follows a `Parting` if its replica starts nothing before all blocks are compared
 
 
 class Parting(NamedTuple):
@@ -34,6 +35,6 @@ class Parting(NamedTuple):
 
 
 def parse_parting(word: str) -> Optional[Parting]:
-    found = re.fullmatch(r"([0-9A-F]{1,16}):(.*)", word)
+    found = re.fullmatch(r"([0-9A-F]{1,16}):(.*)", word.removesuffix(UNPROVABLE))
     stamp = None if found is None else parse_stamp(found[2])
     return None if found is None or stamp is None else Parting(int(found[1], 16), stamp)

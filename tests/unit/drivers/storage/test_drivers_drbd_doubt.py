@@ -276,12 +276,16 @@ def test_doubt_that_a_full_root_disk_cannot_keep_is_marked_on_the_replica(node, 
     assert node.boot("1:1:0:1:0:0:0") is Doubt.MARKED
 
 
-def test_stamp_that_stands_still_while_the_data_change_proves_nothing(node):
+@pytest.mark.parametrize("has_new_daemon", [False, True])
+def test_stamp_that_stands_still_while_the_data_change_proves_nothing(node, has_new_daemon):
     node.attach_by_hand(says("Primary"))
     node.stamp = at(100)
     for written in range(15):
         status, text, error = says("Primary")
         node.poll((status, text.replace("read:0", f"written:{written}"), error), 5)
+    if has_new_daemon:
+        Node(node.disk).poll(says("Primary"), 11)
+        node.disk.context = node.disk.context._replace(run=node._run)
     assert node.boot("1:1:1:1:0:0:0") is Doubt.MARKED
 
 
@@ -311,6 +315,43 @@ def test_stamps_choose_the_replica_after_both_lose_power(node, peers, may_yield,
     node.peer_word = word(peers)
     node.may_yield = may_yield
     assert (node.poll(says())["lacks"] == "", node.changes()) == (may_start, changes)
+
+
+def test_two_replicas_in_doubt_never_wait_for_each_other(node):
+    """The newer replica has no proof, so it starts nothing before the older one yields."""
+    node.stamp = at(151)
+    assert node.boot("1:1:1:1:0:0:0") is Doubt.MARKED
+    node.peer_word = word(150)
+    newer_word = node.poll(says(**ALL_MARKED))["stamps"]
+    assert node.changes() == [MARK]
+
+    node.disk.history.forget()
+    assert lose_power(node, 150) is Doubt.UNPROVEN
+    node.peer_word = newer_word
+    node.poll(says())
+    assert node.changes() == ["drbdadm invalidate web"]
+
+
+@pytest.mark.parametrize("roles", [{"role": "Primary"}, {"peer_role": "Primary"}])
+def test_blocks_that_were_under_way_in_a_power_cut_are_copied_without_a_warning(node, roles):
+    lose_power(node, flags="1:1:1:1:0:0:0")
+    node.peer_word = word(150)
+    assert node.poll(says(out_of_sync=8192))["lacks"] == ""
+    node.poll(says(out_of_sync=8192, **roles))
+    assert (node.changes(), node.findings()) == (RECONNECT, [])
+
+
+def test_no_verification_begins_before_the_other_daemon_could_end_its_doubt(node):
+    lose_power(node)
+    node.peer_word = word(150)
+    node.poll(says("Primary"), 2)
+    node.peer_word = NOT_READ
+    node.poll(says("Primary"), 120)
+    node.peer_word = word(150)
+    node.poll(says("Primary"), 30)
+    assert node.changes() == RECONNECT
+    node.poll(says("Primary"), 32)
+    assert "drbdsetup verify 0 --start=0" in node.changes()
 
 
 def test_source_of_a_whole_comparison_needs_no_second_one(node):
