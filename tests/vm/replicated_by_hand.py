@@ -71,14 +71,14 @@ class Replicated(ReplicatedService):
     """A cluster with a service on a replicated disk, which was made by hand, as in docs/3-run/drbd.md."""
 
     def __init__(
-        self, bed, service=SERVICE, making="mkfs.ext4 -q -E nodiscard /dev/drbd0", disk="/dev/own-disk"
+        self, bed, service=SERVICE, making="mkfs.ext4 -q -E nodiscard /dev/drbd0", resource=RESOURCE
     ):
         super().__init__(bed, WEB)
         cluster = Cluster(bed, TIMEOUT_S)
         cluster.configure(
             WEB,
             service,
-            File.of("/etc/drbd.d/web.res", RESOURCE.replace("/dev/own-disk", disk)),
+            File.of("/etc/drbd.d/web.res", resource),
             File.of(LAUNCHER_PLACE, WRITER, 0o755),
         )
         deb1 = bed.deb1

@@ -7,11 +7,13 @@ import subprocess
 
 import pytest
 
+from opensvc_hb.admin.host.resource_file import with_times
 from tests.vm.bed import Bed
 from tests.vm.image import copy_disk
 from tests.vm.packages import install_packages, stock_packages
-from tests.vm.replicas import recorded_size
+from tests.vm.replicas import TIMEOUT_S, recorded_size
 from tests.vm.replicated_by_hand import (
+    RESOURCE,
     SERVICE,
     START_DRBD,
     STOP_DRBD,
@@ -20,6 +22,8 @@ from tests.vm.replicated_by_hand import (
 )
 from tests.vm.services import MOUNT_POINT, WEB
 from tests.vm.vm import STATE_LIMIT_S, File
+
+RESOURCE_OF_ADD = with_times(RESOURCE, TIMEOUT_S).replace("protocol C;", "protocol C; csums-alg sha256;")
 
 
 @pytest.fixture
@@ -30,8 +34,25 @@ def cluster(bed):
     return made
 
 
+def times_of_boot(node):
+    """Return how long DRBD, the daemon's start and the proof have taken, by the node's own logs."""
+    log = node.run("journalctl --boot --output short-monotonic").check().out
+
+    def times(pattern):
+        return [float(text) for text in re.findall(rf"(?m)^\[ *([\d.]+)\].*{pattern}", log)]
+
+    attached_at = times(r"disk\( Diskless -> Attaching")[0]
+    resynced_at = times(r" disk\( \w+ -> UpToDate")[0]
+    started_at = times("Starting opensvc-hb.service")[0]
+    running_at = times("Started opensvc-hb.service")[0]
+    ready_at = max([running_at, *times("is up to date again")])
+    return (
+        f"{node.name} is ready {ready_at - started_at:.1f} s after its daemon's start, which took "
+        f"{running_at - started_at:.1f} s; DRBD alone took {resynced_at - attached_at:.1f} s"
+    )
+
+
 def cut_and_boot(cluster, node, is_back_at_once=False):
-    """Return the seconds from the start of the node's daemon until it could take over, or ran the service."""
     [other] = set(cluster.bed.nodes) - {node}
     node.kill()
     if not is_back_at_once:
@@ -39,24 +60,22 @@ def cut_and_boot(cluster, node, is_back_at_once=False):
         cluster.writes(other)
     node.power_on()
     cluster.wait_fit(node)
-    seconds = node.daemon_status()["running_for_s"]
     cluster.writes(cluster.active())
     for each in cluster.bed.nodes:
         each.wait_for(lambda each=each: cluster.drbd(each).count("disk:UpToDate") == 2, "both are up to date")
         cluster.wait_fit(each)
-    return seconds
 
 
 @pytest.mark.parametrize(("gib", "cuts"), [(10, 10), (100, 2)])
 def test_power_cuts_in_a_row_lose_nothing_and_cost_no_full_resync(make_bed, tell, gib, cuts):
     bed = make_bed(type("LargeBed", (Bed,), {"own_disk_mib": gib << 10}))
     bed.boot()
-    cluster = Replicated(bed, making="mkfs.ext4 -q -E nodiscard,assume_storage_prezeroed=1 /dev/drbd0")
+    making = "mkfs.ext4 -q -E nodiscard,assume_storage_prezeroed=1 /dev/drbd0"
+    cluster = Replicated(bed, making=making, resource=RESOURCE_OF_ADD)
     cluster.writes(bed.deb1)
     for number, node in enumerate([bed.deb2, bed.deb1] * (cuts // 2)):  # first the spare, then the owner
-        seconds = cut_and_boot(cluster, node, is_back_at_once=number > 1)
-        resyncs = node.run("dmesg | grep -E 'Resync done|Began resync|Starting worker'").out
-        tell(f"{node.name} could take over {seconds:.1f} s after its daemon's start\n{resyncs}")
+        cut_and_boot(cluster, node, is_back_at_once=number > 1)
+        tell(times_of_boot(node))
         assert cluster.full_comparisons(node) == 0
     for node in bed.nodes:
         node.kill()
@@ -65,6 +84,7 @@ def test_power_cuts_in_a_row_lose_nothing_and_cost_no_full_resync(make_bed, tell
     cluster.writes(active)
     for node in bed.nodes:
         cluster.wait_fit(node)
+        tell(times_of_boot(node))
         assert cluster.full_comparisons(node) == 0
     tell(f"both have lost power, and {active.name} runs it with a spare")
     size_bytes = active.run("blockdev --getsize64 /dev/drbd0").check().out.strip()
@@ -198,7 +218,7 @@ def test_thin_replicas_stay_equal_after_fstrim_and_their_growth_is_recorded(bed,
     deb1, deb2 = bed.nodes
     for node in bed.nodes:
         node.run(MAKE_THIN).check()
-    cluster = Replicated(bed, disk="/dev/vg0/web")
+    cluster = Replicated(bed, resource=RESOURCE.replace("/dev/own-disk", "/dev/vg0/web"))
     cluster.writes(deb1)
 
     def used_percent():
