@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import RECOVERY_GRACE_S, Config, beat_interval_for
+from opensvc_hb.core.model.config import LOST_STORAGE_GRACE_S, RECOVERY_GRACE_S, Config, beat_interval_for
 from opensvc_hb.core.model.duplicate_check import make_name_query
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import (
@@ -468,7 +468,7 @@ def _stop_grace_s(turn: Turn, instance: Instance, end_state: State) -> Optional[
     """Return the time after which a stop kills the programs; None if they have their `stop_timeout`."""
     stated_s = turn.config.services[instance.service].monitoring.stop_grace_s
     if instance.health.has_lost_storage:  # the programs have nowhere to save their data
-        return stated_s or min(RECOVERY_GRACE_S, turn.config.longest_timeout_s)
+        return stated_s or LOST_STORAGE_GRACE_S
     if instance.pending_stop.is_recovery or end_state is State.START_FAILED:
         return stated_s or RECOVERY_GRACE_S
     return None

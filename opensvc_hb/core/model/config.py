@@ -161,6 +161,7 @@ class Monitoring:
 
 NO_MONITORING = Monitoring()
 RECOVERY_GRACE_S = 10.0  # the default time that programs have to end in a stop for a recovery
+LOST_STORAGE_GRACE_S = 1.0  # the same without any file system; a database then refuses to end
 
 
 @dataclass(frozen=True)

@@ -697,14 +697,14 @@ def test_stated_wait_for_a_link_is_obeyed():
 
 
 @pytest.mark.parametrize("cause", [Cause.DISK_LOST, Cause.GIVEN_UP])
-def test_programs_without_any_file_system_get_one_timeout_to_end(cause):
+def test_programs_without_any_file_system_get_one_second_to_end(cause):
     config = watched_config(rids=("fs#1",), action=MonitorAction.SWITCH)
     reports = (ResourceReport("fs#1", DOWN, "gone", cause),)
     event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
     state, _ = step(running_node(config), event, NOW)
-    assert graces(command(state, Verb.STOP)[1]) == [config.longest_timeout_s]
+    assert graces(command(state, Verb.STOP)[1]) == [1.0]
     state, effects = step(state, event, NOW)
-    assert graces(effects) == [config.longest_timeout_s]
+    assert graces(effects) == [1.0]
     state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
     assert state.instances["svc1"].state is State.STOPPED
     assert bool(state.instances["svc1"].health.missing_prerequisite) is (cause is Cause.DISK_LOST)
