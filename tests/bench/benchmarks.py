@@ -11,8 +11,8 @@ import time
 from typing import Callable
 
 from tests.bench import goals, idle
-from tests.bench.clusters import READY_LIMIT_S, Cluster, OpensvcWithDisk
-from tests.bench.commands import kept_results, time_command
+from tests.bench.clusters import Cluster, OpensvcWithDisk
+from tests.bench.commands import measure_commands
 from tests.bench.false_takeovers import watch_under_load
 from tests.bench.faults.docker_host import measure_docker_host
 from tests.bench.faults.table import measure_faults
@@ -23,17 +23,12 @@ from tests.bench.growth.real_nodes import SizedCluster
 from tests.bench.growth.sizes import SIZES, ClusterSize
 from tests.bench.keepalived import Keepalived
 from tests.bench.pacemaker import Pacemaker
-from tests.bench.plan import LONG_SAMPLES, SAMPLES, Plan, column_of
+from tests.bench.plan import LONG_SAMPLES, SAMPLES, Plan, column_of, services_text
 from tests.bench.rented.comparison import measure_rented_servers
 from tests.bench.service_limit import bench_limit, bench_small
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
 NONE = Target(0.0, "max")
-
-
-def services_text(count: int) -> str:
-    """Return `1 service`, `1,000 services`."""
-    return f"{count:,} service{'' if count == 1 else 's'}"
 
 
 # -- how long users are without their service -------------------------------------------------
@@ -129,36 +124,9 @@ def _add_idle_processor(plan: Plan, clusters: list[Cluster]) -> None:
         plan.add("idle", case, goals.PROCESSOR, column, percents, unit="%")
 
 
-_KEPT = Target(150.0)  # the answer comes from what the daemon or the journal has
-READING_COMMANDS = {
-    **{f"hbmgr {words}": _KEPT for words in ("status", "status SVC", "events", "events SVC", "logs SVC")},
-    **{f"hbmgr {words}": _KEPT for words in ("links", "health", "metrics")},
-    "svcmon": _KEPT,
-    "svcmon --refresh": Target(300.0),
-    "svcmgr -s SVC print status": _KEPT,
-    "hbmgr config check": None,
-    "hbmgr check": None,
-}
-
-
 def bench_commands(plan: Plan) -> None:
     """An operator types a command."""
-    for count in plan.counts(10, 200):
-        for kind in plan.among(OpensvcWithDisk):
-            case = services_text(count)
-            with plan.attempt(f"commands, {case}"), kind(count, 10.0) as cluster:
-                cluster.begin()
-                _time_commands(plan, cluster, case)
-
-
-def _time_commands(plan: Plan, cluster: Cluster, case: str) -> None:
-    node = cluster.lab.node("n1")
-    cluster.lab.wait(lambda: kept_results(node) == cluster.count, "all services have a status", READY_LIMIT_S)
-    for command, target in READING_COMMANDS.items():
-        argv = command.replace("SVC", cluster.services[0]).split()
-        plan.add(
-            "commands", case, f"`{command}`", OURS, time_command(node, argv, plan.times(SAMPLES)), target
-        )
+    measure_commands(plan)
 
 
 # -- at ten times the size --------------------------------------------------------------------

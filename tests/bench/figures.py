@@ -296,6 +296,7 @@ def markdown_table(figures: Sequence[Figure]) -> str:
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
 DOCUMENTED = ("faults", "rented", "docker", "idle", "commands")
 """The benchmarks that have a table in the documentation."""
+SHOWN_COMMANDS = 5
 
 
 def machine_text(results: Results) -> str:
@@ -306,9 +307,19 @@ def machine_text(results: Results) -> str:
     return f"Measured on {machine['cpus']} with {machine['memory']}: {versions}.\n"
 
 
+def slowest_commands(figures: Sequence[Figure]) -> list[Figure]:
+    """Return the worst case of each of the commands that use most of their goal's time."""
+    aimed = [figure for figure in figures if figure.target]
+    worst: dict[str, Figure] = {}
+    for figure in sorted(aimed, key=lambda figure: figure.median / figure.target.limit, reverse=True):
+        worst.setdefault(figure.what, figure)
+    return list(worst.values())[:SHOWN_COMMANDS]
+
+
 def documented(document: str, benchmark: str, results: Results) -> str:
     """Return a document with the table of one benchmark, and with its machine."""
-    return with_table(document, f"{markdown_table(results.figures)}\n{machine_text(results)}", benchmark)
+    shown = slowest_commands(results.figures) if benchmark == "commands" else results.figures
+    return with_table(document, f"{markdown_table(shown)}\n{machine_text(results)}", benchmark)
 
 
 def with_table(document: str, table: str, name: str) -> str:

@@ -24,6 +24,11 @@ def column_of(kind: type) -> str:
     return next(column for column in figures.COLUMNS if kind.name.startswith(column.lower()))
 
 
+def services_text(count: int) -> str:
+    """Return `1 service`, `1,000 services`."""
+    return f"{count:,} service{'' if count == 1 else 's'}"
+
+
 def say(text: str) -> None:
     """Print a line of progress, in one piece also if threads do so at once."""
     print(f"{time.strftime('%H:%M:%S')}  {text}\n", end="", file=sys.stderr, flush=True)

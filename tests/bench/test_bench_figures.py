@@ -165,3 +165,12 @@ def test_cpu_steal_percentage_covers_only_the_measurement_period():
 def test_outage_lasts_from_the_last_answer_until_a_server_answers_steadily(answers, outage):
     attempts = enumerate(None if letter == "-" else letter for letter in answers)
     assert first_outage(attempts, patience_s=10) == outage
+
+
+def test_page_shows_the_worst_case_of_the_commands_that_are_closest_to_their_goal():
+    def timed(case, what, time_ms, limit_ms):
+        return Figure("commands", case, what, "ms", "opensvc_hb", (time_ms,), Target(limit_ms))
+
+    status, dead = timed("few", "status", 90.0, 150.0), timed("dead peer", "status", 140.0, 150.0)
+    switch = timed("few", "switch", 200.0, 300.0)
+    assert figures.slowest_commands([status, switch, THEIRS, dead]) == [dead, switch]

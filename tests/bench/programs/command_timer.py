@@ -1,9 +1,10 @@
-"""Runs a command again and again, and prints how long each run took. Run by path on a node.
+"""Runs a command once on a terminal, as a person does. Run by path on a node.
 
-`command_timer.py REPETITIONS COMMAND...`: one line of seconds for each run, then the last exit
-status. What the command prints goes to /dev/null.
+`command_timer.py COMMAND...` prints the seconds until the command's first output, the seconds until its end,
+and its exit status. What the command has printed goes to standard error.
 """
 
+import contextlib
 import os
 import sys
 import time
@@ -11,16 +12,21 @@ import time
 
 def main():
     """Time the command."""
-    argv = sys.argv[2:]
-    nothing = os.open(os.devnull, os.O_RDWR)
-    quiet = [(os.POSIX_SPAWN_DUP2, nothing, descriptor) for descriptor in (0, 1, 2)]
-    status = 0
-    for _ in range(int(sys.argv[1])):
-        began = time.perf_counter()
-        pid = os.posix_spawnp(argv[0], argv, os.environ, file_actions=quiet)
-        status = os.waitpid(pid, 0)[1]
-        print(f"{time.perf_counter() - began:.6f}")
-    print(os.WEXITSTATUS(status) if os.WIFEXITED(status) else -os.WTERMSIG(status))
+    argv = sys.argv[1:]
+    screen, terminal = os.openpty()
+    streams = [(os.POSIX_SPAWN_DUP2, terminal, descriptor) for descriptor in (0, 1, 2)]
+    environment = {**os.environ, "TERM": "xterm", "PAGER": "cat"}
+    began = time.perf_counter()
+    pid = os.posix_spawnp(argv[0], argv, environment, file_actions=streams)
+    os.close(terminal)
+    output_times = []
+    with contextlib.suppress(OSError):  # the command has closed its terminal
+        while output := os.read(screen, 1 << 16):
+            output_times.append(time.perf_counter())
+            sys.stderr.buffer.write(output)
+    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    ended = time.perf_counter()
+    print(min([*output_times, ended]) - began, ended - began, status)
 
 
 if __name__ == "__main__":
