@@ -14,7 +14,7 @@ from typing import NoReturn, Optional, Sequence
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.cli.hbmgr.arguments import load_command, make_parser, reorder_arguments
 from opensvc_hb.cli.hbmgr.asking import NoCluster, print_json
-from opensvc_hb.cli.hbmgr.command_list import all_entries
+from opensvc_hb.cli.hbmgr.command_list import SLOW_TO_BEGIN, all_entries
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.daemon_queries import NO_CLUSTER_TEXT, is_unconfigured
 from opensvc_hb.node.paths import root
@@ -32,6 +32,15 @@ def run(argv: Sequence[str]) -> ExitCode:
         if is_unconfigured(root()):
             print(NO_CLUSTER_TEXT)
         return ExitCode.USAGE
+    if argv[0] not in SLOW_TO_BEGIN:
+        return _load_and_run(argv)
+    from opensvc_hb.agent.support.progress import activity  # the other commands start sooner without it
+
+    with activity("checking"):
+        return _load_and_run(argv)
+
+
+def _load_and_run(argv: Sequence[str]) -> ExitCode:
     options = _parse(argv)
     command = load_command(options.command)
     node_root = root()

@@ -114,6 +114,30 @@ OTHER_GROUPS: Groups = {
     ],
 }
 
+# These load much code, and most ask the other nodes, before they have anything to print.
+SLOW_TO_BEGIN = frozenset(
+    [
+        "add",
+        "clear-disk",
+        "drill",
+        "guard",
+        "import",
+        "migrate",
+        "mount",
+        "move-data",
+        "protect",
+        "rejoin",
+        "remove",
+        "replica",
+        "restart",
+        "setup",
+        "simulate",
+        "sync",
+        "unmount",
+        "web",
+    ]
+)
+
 
 def all_entries() -> dict[str, Entry]:
     """Return each command's entry by its name."""

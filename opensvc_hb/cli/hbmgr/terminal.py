@@ -31,7 +31,7 @@ class Terminal:
         self.output: list[str] = []
         self.result: dict[str, object] = {}  # extra keys for the output of --format json
         self.changed = False
-        self._has_activity_line = False
+        self._has_activity_line = progress.is_terminal(sys.stderr, os.environ)  # that of `command.run`
 
     def session(self, root: Root, nodes: Nodes) -> Session:
         return Session(root, nodes, self, self._is_dry_run, self._has_consent)

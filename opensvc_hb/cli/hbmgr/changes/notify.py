@@ -1,28 +1,22 @@
-"""`hbmgr notify`: set the targets of the cluster's messages, show or remove them, or send a test."""
+"""`hbmgr notify`: set the targets of the cluster's messages, show or remove them, or send a test.
+
+Each action imports what only it needs, so that `show` answers at once.
+"""
 
 from __future__ import annotations
 
 import argparse
 import sys
 
-from opensvc_hb.admin.cluster.messages import remove_url, send_test, set_url
-from opensvc_hb.admin.requests import cluster_members
 from opensvc_hb.cli.hbmgr import questions
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import NoCluster, print_result
 from opensvc_hb.cli.hbmgr.terminal import Terminal, add_plan_options
-from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.daemon.journal.format import format_wall_time
-from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
-from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux import apprise
 from opensvc_hb.node.notify_url import URL_CHARS_MAX, read_url, targets_of
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.runner.protocol.messages import Request
-from opensvc_hb.runner.worker.notifications import run_notify_command
 
 
 def _run(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -32,6 +26,9 @@ def _run(options: argparse.Namespace, root: Root) -> ExitCode:
         return _send_tests(options, root)
     if options.what == "show":
         return _show_targets(options, root)
+    from opensvc_hb.admin.cluster.messages import remove_url, set_url
+    from opensvc_hb.admin.requests import cluster_members
+
     terminal = Terminal(options)
 
     def change() -> None:
@@ -65,6 +62,8 @@ def _show_targets(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
+    from opensvc_hb.admin.cluster.messages import send_test
+
     if options.dry_run:
         raise WrongInvocation("notify test: has no dry run, because it changes nothing")
     settings = read_settings(root.hb, under_root=str(root.top) != "/")
@@ -87,6 +86,14 @@ def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _test_command(command: str, user: str) -> None:
     """Give the `notify` command an alarm and then its summary, as the daemon does."""
+    from opensvc_hb.core.model.journal_entry import JournalRecord
+    from opensvc_hb.core.model.states import ActionVerb
+    from opensvc_hb.daemon.journal.format import format_wall_time
+    from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
+    from opensvc_hb.daemon.notifications.queue import LIMIT_S
+    from opensvc_hb.runner.protocol.messages import Request
+    from opensvc_hb.runner.worker.notifications import run_notify_command
+
     test_record = JournalRecord(0.0, format_wall_time(), node_name(), "", ALARM, "", "", "")
     alarm = make_event(ALARM, test_record, "", "this is a test, sent by hbmgr notify test")
     alarm.update(alarm="notify-test", severity="warning", id=f"test-{test_record.wall}", attempt=1, dropped=0)

@@ -1,5 +1,6 @@
 """The list of hbmgr's commands agrees with their modules, which are loaded only when they are needed."""
 
+import os
 import re
 import subprocess
 import sys
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.cli.hbmgr.command_list import all_entries
+from opensvc_hb.cli.hbmgr.command_list import SLOW_TO_BEGIN, all_entries
 
 TOP = Path(__file__).resolve().parents[4]
 MODULES = sorted({entry.module for entry in all_entries().values()})
@@ -20,6 +21,12 @@ from opensvc_hb.cli.hbmgr.command import run
 with contextlib.suppress(SystemExit):
     run(sys.argv[1:])
 print(*sys.modules, file=sys.stderr)
+"""
+FAIL_TO_LOAD = """
+import sys
+from opensvc_hb.cli.hbmgr.command import run
+sys.modules["opensvc_hb.cli.hbmgr.changes.add"] = None
+run(sys.argv[1:])
 """
 
 
@@ -51,3 +58,13 @@ def test_manual_page_and_completion_have_each_command_and_option(file, capsys):
     wanted = {*all_entries(), *re.findall(r"^  (--[a-z-]+)", capsys.readouterr().out, re.MULTILINE)}
     text = (TOP / file).read_text(encoding="utf-8").replace("\\-", "-")
     assert wanted - set(re.findall(r"[\w-]+", text)) == set(), f"add them to {file}"
+
+
+@pytest.mark.slow
+def test_slow_command_shows_a_sign_of_life_before_it_loads_its_module():
+    assert all_entries().keys() >= SLOW_TO_BEGIN
+    screen, terminal = os.openpty()
+    with open(screen, "rb", buffering=0) as shown, open(terminal, "wb") as errors:
+        argv = [sys.executable, "-c", FAIL_TO_LOAD, "add", "web"]
+        subprocess.run(argv, stderr=errors, env={**os.environ, "TERM": "xterm"}, check=False, timeout=60)
+        assert shown.read(12) == b"\r\x1b[Kchecking"
