@@ -174,10 +174,12 @@ def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
     cluster.order("deb1", reason="new kernel")
     status, core = cluster.status(node), cluster.world.hosts[node].core
     hb_line = instance_document(core, core.instances["svc1"])["notes"][0]
-    for screen in (status_text(status), status_page(status, {}, {}, 0.0), hb_line):
-        assert all(
-            word in " ".join(screen.split()) for word in ("standby", "anna", "2026-01-0", "new kernel")
-        )
+    for screen, mode in (
+        (status_text(status), "deb1 is in maintenance mode"),
+        (status_page(status, {}, {}, 0.0), "deb1 is in maintenance mode"),
+        (hb_line, "standby of deb1"),
+    ):
+        assert all(word in " ".join(screen.split()) for word in (mode, "anna", "2026-01-0", "new kernel"))
     assert list(filter(fails_check, map(decode_status, status["findings"]))) == status["alarms"] == []
     metrics = metrics_text(status, 0.0)
     assert 'node_standby{node="deb1"} 1' in metrics
