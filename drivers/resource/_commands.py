@@ -13,15 +13,16 @@ REASON_CHARS_MAX = 2000
 
 
 def run_logged(
-    context: ResourceContext, argv: Sequence[str], timeout_s: float, masked: Callable[[str], str] = str
+    context: ResourceContext,
+    argv: Sequence[str],
+    timeout_s: float,
+    masked: Callable[[str], str] = str,
+    environment: Optional[Mapping[str, str]] = None,
 ) -> CommandResult:
     """Run a command, and log its command line and output; the caller checks the exit status."""
     context.info(" ".join(argv))
-    return log_output(context, _with_masked_output(start_command(context, argv, timeout_s)(), masked))
-
-
-def _with_masked_output(result: CommandResult, masked: Callable[[str], str]) -> CommandResult:
-    return result._replace(stdout=masked(result.stdout), stderr=masked(result.stderr))
+    result = start_command(context, argv, timeout_s, environment)()
+    return log_output(context, result._replace(stdout=masked(result.stdout), stderr=masked(result.stderr)))
 
 
 def start_command(
@@ -59,9 +60,7 @@ def run_ok(
 
     The error omits the command's arguments, because read-only users can see it.
     """
-    context.info(" ".join(argv))
-    result = start_command(context, argv, timeout_s, environment)()
-    return require_ok(log_output(context, _with_masked_output(result, masked)), ok_codes, fatal)
+    return require_ok(run_logged(context, argv, timeout_s, masked, environment), ok_codes, fatal)
 
 
 def run_retrying(

@@ -349,16 +349,11 @@ class DeviceFileSystem(FileSystem):
             return False
         return bool(major_minor) or Path(path).samefile(own_path)
 
-    def ground(self) -> str:
-        """Return the resolved mount point; "" for an image file, which may be on another mount."""
-        is_disk = "=" in self.dev or self.dev.startswith("/dev/") or Path(self.dev).is_block_device()
-        return real_path(self.mnt, mount_points_of(self.proc_path, os.getpid())) if is_disk else ""
-
-    def mount(self) -> Callable[[], None]:
+    def mount(self) -> None:
         disk = self._disk() if self.source_to_mount() != self.dev else None
         if disk is not None:
             announce_to_udev(disk)
-        return super().mount()
+        super().mount()
 
     def make_mount_point(self) -> None:
         super().make_mount_point()

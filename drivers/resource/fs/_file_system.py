@@ -6,8 +6,6 @@ report that. Each driver says how it recognises its own mounts, and what it chec
 
 from __future__ import annotations
 
-import contextlib
-import functools
 import os
 import re
 from pathlib import Path
@@ -36,7 +34,7 @@ from opensvc_hb.linux.storage.disks import mounted_disk
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.storage.writable import is_given_up
 
-from .._commands import log_output, os_errors_as, require_ok, run_logged, run_ok, start_command
+from .._commands import os_errors_as, require_ok, run_logged, run_ok
 from .._installed_programs import is_installed
 from .._keywords import required_path
 from .._path_mounts import locate, sibling_mounts_of
@@ -145,7 +143,6 @@ class FileSystem(Resource):
     is_shared: ClassVar[bool] = False  # True if others may legitimately mount the same source elsewhere
     # The programs that a mount needs, each with its package on Debian.
     required_programs: ClassVar[tuple[tuple[str, str], ...]] = ()
-    _pending_start: Optional[Callable[[], None]] = None  # waits for a mount that is under way
 
     @property
     def label(self) -> str:
@@ -235,41 +232,18 @@ class FileSystem(Resource):
         if not (may_bind_file and Path(self.mnt).is_file()):
             yield from _mount_point_findings(path_mounts.path)
 
-    def begin(self) -> None:
-        """Begin a start, without waiting for the mount."""
-        self._pending_start = self._launch_mount()
-
     def start(self) -> None:
-        finish_mount = self._pending_start or self._launch_mount()
-        self._pending_start = None
         self.activated = False
-        finish_mount()
-
-    def _launch_mount(self) -> Callable[[], None]:
-        """Begin the mount; return a function that waits for it, or raises the error of this step."""
-        with contextlib.ExitStack() as stack:
-            stack.enter_context(self.mount_lock.mounting())
-            try:
-                if self._prepare_mount():
-                    return lambda: None
-                wait_for_mount = self.mount()
-            except ActionError as error:
-                return functools.partial(_reraise, error)
-            held_lock = stack.pop_all()
-
-        def finish_mount() -> None:
+        with self.mount_lock.mounting():
+            if self._prepare_mount():
+                return
             self.activated = None
-            with held_lock:
-                wait_for_mount()
-            self.activated = True
-            if not self.is_shared:
-                for mount in mounts_at(self.mounts(), self.mnt)[-1:]:
-                    if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
-                        raise ActionError(
-                            f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro"
-                        )
-
-        return finish_mount
+            self.mount()
+        self.activated = True
+        if not self.is_shared:
+            for mount in mounts_at(self.mounts(), self.mnt)[-1:]:
+                if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
+                    raise ActionError(f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro")
 
     def _prepare_mount(self) -> bool:
         """Tell whether the file system is already mounted; if not, prepare the mount."""
@@ -294,14 +268,15 @@ class FileSystem(Resource):
         self.check_file_system()
         return False
 
-    def mount(self) -> Callable[[], None]:
-        """Start the mount; return a function that waits for its end."""
+    def mount(self) -> None:
         options = ",".join(self.options_to_mount())
         option_args = ["-o", options] if options else []
         argv = ["mount", "-t", self.type_to_mount(), *option_args, self.source_to_mount(), self.mnt]
-        self.context.info(" ".join(argv))
-        wait_for_mount = start_command(self.context, argv, self.context.limit_s("start"))
-        return lambda: _require_mounted(log_output(self.context, wait_for_mount()))
+        result = run_logged(self.context, argv, self.context.limit_s("start"))
+        message = result.stderr
+        for filler, short_form in _MOUNT_FILLERS:
+            message = message.replace(filler, short_form)
+        require_ok(result._replace(stderr=message))
 
     def stop(self) -> None:
         """Unmount the file system everywhere; as a last resort, end the processes that use it."""
@@ -397,10 +372,6 @@ class FileSystem(Resource):
             return True  # modprobe is missing, as in a container, so do not warn
 
 
-def _reraise(error: ActionError) -> None:
-    raise error
-
-
 def _mount_point_findings(path: str) -> Iterator[Finding]:
     """Yield why a directory cannot be a mount point."""
     existing_dir = Path(path)
@@ -414,10 +385,3 @@ def _mount_point_findings(path: str) -> Iterator[Finding]:
     elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY:
         cause = f"mount point {path} does not exist, and {existing_dir} is not writable: create it"
         yield Finding(cause, keyword="mnt")
-
-
-def _require_mounted(result: CommandResult) -> None:
-    message = result.stderr
-    for filler, short_form in _MOUNT_FILLERS:
-        message = message.replace(filler, short_form)
-    require_ok(result._replace(stderr=message))

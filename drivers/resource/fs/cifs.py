@@ -7,10 +7,9 @@ A password in `mnt_opt` goes to mount in a file that root alone can read: everyb
 
 from __future__ import annotations
 
-import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Mapping
+from typing import Mapping
 
 from opensvc_hb.agent.resource import Names
 
@@ -47,29 +46,24 @@ class FsCifs(NetworkFileSystem):
         public = tuple(option for option in self.mount_options if option.partition("=")[0] not in secret_keys)
         return (*public, f"{option}={self._secret_file}") if len(public) < len(self.mount_options) else public
 
-    def mount(self) -> Callable[[], None]:
-        """Start the mount; passwords go into a file that is removed when the command has ended."""
+    def mount(self) -> None:
+        """Passwords go into a file that is removed when the command has ended."""
         _, secret_keys = self._secret_options()
         options = [option.partition("=") for option in self.mount_options]
         lines = [f"{secret_keys[key]}{_unquoted(value)}\n" for key, _, value in options if key in secret_keys]
         if not lines:
-            return super().mount()
-        with contextlib.ExitStack() as exit_stack:
-            exit_stack.callback(self._secret_file.unlink, missing_ok=True)
+            super().mount()
+            return
+        try:
             with os_errors_as(f"{self._secret_file}: cannot be written"):
                 self._secret_file.parent.mkdir(parents=True, exist_ok=True)
                 self._secret_file.unlink(missing_ok=True)
                 secret_fd = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(secret_fd, "w", encoding="utf-8") as file:
                     file.writelines(lines)
-            wait_for_mount = super().mount()
-            deferred_cleanup = exit_stack.pop_all()
-
-        def finish_mount() -> None:
-            with deferred_cleanup:
-                wait_for_mount()
-
-        return finish_mount
+            super().mount()
+        finally:
+            self._secret_file.unlink(missing_ok=True)
 
     def _secret_options(self) -> tuple[str, Mapping[str, str]]:
         fs_type = self.type_to_mount()

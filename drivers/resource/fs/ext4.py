@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Callable, ClassVar, Iterator, Optional
+from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import Finding, Occasion, Severity
 from opensvc_hb.linux.storage.disks import device_number
@@ -46,19 +46,15 @@ class FsExt(DeviceFileSystem):
             command = ["e2fsck", "-p", self.source_to_mount()]
             run_ok(self.context, command, self.context.limit_s("start"), FSCK_OK_CODES, fatal=FSCK_FAIL_CODES)
 
-    def mount(self) -> Callable[[], None]:
-        """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
-        wait_for_mount = super().mount()
-        return lambda: self._finish_mount(wait_for_mount)
-
-    def _finish_mount(self, wait_for_mount: Callable[[], None]) -> None:
-        wait_for_mount()
+    def mount(self) -> None:
+        """If the journal replay reveals errors, unmount, check and mount again."""
+        super().mount()
         superblock = self._read_superblock()
         if superblock is not None and superblock.has_errors:
             self.context.warning("the kernel had found errors in it, as its journal tells: it is checked")
             run_ok(self.context, ["umount", self.mnt], self.context.limit_s("start"))
             self.check_file_system()
-            super().mount()()
+            super().mount()
 
     def _read_superblock(self) -> Optional[Superblock]:
         path = self.device_path()

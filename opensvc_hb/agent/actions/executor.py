@@ -352,16 +352,15 @@ class ActionExecutor:
                 )
                 # Reserve disks one by one: competing nodes then collide on the first disk, not get one each.
                 is_parallel = set_name in self.service.parallel_sets and set_name != SCSIRESERV_TYPE
-                steps.extend([set_resources] if is_parallel else _split_batches(set_resources, verb))
+                steps.extend([set_resources] if is_parallel else [[member] for member in set_resources])
         return steps
 
     def _act_on(
         self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
     ) -> None:
         if len(resources) > 1 and not self.options.dry_run:
-            is_parallel = resources[0].set_name in self.service.parallel_sets
             with self.progress.step(f"{resources[0].set_name} {verb}"):
-                (self._fork_set if is_parallel else self._batch)(verb, resources, acted_on)
+                self._fork_set(verb, resources, acted_on)
             return
         for resource in resources:
             try:
@@ -384,21 +383,6 @@ class ActionExecutor:
             members if action != "startstandby" else [resource for resource in members if resource.standby]
         )
         return [resource for resource in candidates if not (resource.removed and verb == START)]
-
-    def _batch(
-        self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
-    ) -> None:
-        """Begin all resources, then wait for each; a failure is raised after all have finished."""
-        for resource in resources:
-            self._resource_step.begin(resource)
-        has_failed = False
-        for resource in resources:
-            try:
-                self._resource_step.act(verb, resource, acted_on)
-            except ActionAbortedError:
-                has_failed = True
-        if has_failed:
-            raise ActionAbortedError
 
     def _fork_set(
         self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
@@ -462,24 +446,6 @@ def _split_after_programs(groups: Sequence[str]) -> tuple[Sequence[str], Sequenc
     """Return the families up to the last one that writes data, and the families after it."""
     count = max((index + 1 for index, group in enumerate(groups) if group in WRITING_GROUPS), default=0)
     return groups[:count], groups[count:]
-
-
-def _split_batches(resources: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
-    """Group consecutive resources that are independent of each other, so they start concurrently.
-
-    A resource with triggers stays alone, because its triggers may depend on the preceding resources.
-    """
-    batches: list[Sequence[ServiceResource]] = []
-    mnts: list[str] = []
-    for member in resources:
-        mnt_dir = "" if verb == STOP or member.triggers else member.resource.ground()
-        if mnt_dir and batches and mnts and not any(f"{mnt_dir}/".startswith(f"{mnt}/") for mnt in mnts):
-            batches[-1] = [*batches[-1], member]
-        else:
-            batches.append([member])
-            mnts = []
-        mnts += [mnt_dir] if mnt_dir else []
-    return batches
 
 
 def _is_in_group(member: ServiceResource, group_name: str) -> bool:

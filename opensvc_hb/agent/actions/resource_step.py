@@ -56,12 +56,6 @@ class ResourceStep(NamedTuple):
         except DRIVER_ERRORS:  # a driver may raise anything
             member.resource.before_start = None
 
-    def begin(self, member: ServiceResource) -> None:
-        """Begin a resource's start, which `act` completes; skipped if its disks are not reserved."""
-        if member.rid not in self.unreserved_rids:
-            self.probe_before_start(member)
-            member.resource.begin()
-
     def act(self, verb: str, member: ServiceResource, to_roll_back: list[ServiceResource]) -> None:
         """Run one verb on one resource, with its triggers.
 

@@ -113,26 +113,6 @@ def test_partly_started_resource_is_stopped_when_its_start_fails(site):
     assert (site.journal, (site.top / "new").exists()) == (["stop fs#1"], False)
 
 
-def test_independent_file_systems_are_mounted_concurrently(site):
-    driver = site.root.etc / "drivers/resource/fs/fake.py"
-    begins = (
-        "def ground(self):\n        return str(self.options['file']).replace(':', '/')\n\n"
-        "    def begin(self):\n        self.note('begin')\n\n    def start(self):"
-    )
-    driver.write_text(driver.read_text().replace("def start(self):", begins))
-    text = BASE + "".join(
-        f"[fs#{number}]\ntype = fake\nfile = FILE:{file}\nfails = {fails}\n"
-        for number, (file, fails) in enumerate((("a", "start"), ("b", ""), ("b:inner", ""), ("c", "")))
-    )
-    site.service("svc", text)
-    assert do(site, "svc", "start") == 1
-    assert site.journal == ["begin fs#0", "begin fs#1", "start fs#1", "stop fs#1"]
-    site.service("svc", text.replace("fails = start", "fails ="))
-    assert do(site, "svc", "start") == 0
-    begun = ["begin fs#0", "begin fs#1", "start fs#0", "start fs#1", "begin fs#2", "begin fs#3"]
-    assert site.journal == [*begun, "start fs#2", "start fs#3"]
-
-
 def test_start_that_fails_on_first_resource_skips_rollback(site):
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = start\n")
     assert do(site, "svc", "start") == 1
