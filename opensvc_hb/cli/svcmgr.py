@@ -264,9 +264,16 @@ class _SvcmgrCommand:
         )
 
     def _run_resource_monitor(self, svcname: str) -> int:
-        from opensvc_hb.agent.monitoring.resource_monitor import ResourceMonitorCommand
+        """Have the daemon's monitor check the service now. Sites still call this from cron."""
+        from opensvc_hb.agent.support.frozen import REFUSAL_TEXT, is_frozen
 
-        return ResourceMonitorCommand(self.loader).run(svcname, self.line.has("dry-run"))
+        self.loader.service(svcname)  # raises for a missing or invalid file
+        if is_frozen(self.loader.root, svcname):
+            self.loader.log(svcname).info(REFUSAL_TEXT)
+            return 1
+        if not self.line.has("dry-run"):
+            self.loader.ask_daemon({"request": "changed", "service": svcname})
+        return 0
 
     def _make_handover(self) -> Handover:
         from opensvc_hb.cli.handover import Handover

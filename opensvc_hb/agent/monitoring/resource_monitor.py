@@ -1,8 +1,7 @@
-"""Lists the monitored resources, restarts one, and runs `resource monitor`.
+"""Lists the monitored resources, and restarts one.
 
 The heartbeat daemon decides when a resource is restarted and when its service moves; it learns here what to
-watch, and has the restart done here. The command is the agents', for sites that still call it from cron: the
-daemon is told of what stays down. Called by the daemon's adapter and by svcmgr.
+watch, and has the restart done here. Called by the daemon's adapter.
 """
 
 from __future__ import annotations
@@ -26,33 +25,18 @@ from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import START_ORDER, group_order
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
-from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.support.daemon_link import ask_daemon
-from opensvc_hb.agent.support.frozen import REFUSAL_TEXT, is_frozen
 from opensvc_hb.agent.support.lock import SYNC_ACTIONS
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.states import NODE_FAULTS, Avail, ProbeStatus
-from opensvc_hb.core.queries.health import down_status
-from opensvc_hb.errors import HbError
+from opensvc_hb.core.model.config import NO_MONITORING, Monitored, Monitoring
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.node.paths import Root
 
-RESTART_PAUSE_S = 1.0
 # The pause between probes of a restarted resource that is not up yet: a share of the time waited so far.
 READY_POLL_SHARE = 0.2
 READY_POLL_MIN_S = 0.02
 READY_POLL_MAX_S = 1.0
 PRE_MONITOR_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
-
-_PROBE_MAP = {
-    Status.UP: ProbeStatus.UP,
-    Status.STDBY_UP: ProbeStatus.UP,
-    Status.DOWN: ProbeStatus.DOWN,
-    Status.STDBY_DOWN: ProbeStatus.DOWN,
-}
 
 
 def monitoring_of(service: Optional[Service], query_managers: bool = False) -> Monitoring:
@@ -203,11 +187,7 @@ def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callabl
 
 def is_svc_busy(root: Root, svcname: str) -> bool:
     """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
-    return _is_locked(f"{root.locks}/{svcname}")
-
-
-def _is_locked(path: str) -> bool:
-    lock_fd = open_existing(path)
+    lock_fd = open_existing(f"{root.locks}/{svcname}")
     if lock_fd is None:
         return False
     try:
@@ -217,83 +197,3 @@ def _is_locked(path: str) -> bool:
         return len(lock_fields) < 2 or lock_fields[1] not in SYNC_ACTIONS
     finally:
         os.close(lock_fd)
-
-
-class ResourceMonitorCommand:
-    """`svcmgr -s SVC resource monitor`: one check of a service's monitored resources."""
-
-    def __init__(self, loader: Loader, sleep: Callable[[float], None] = time.sleep) -> None:
-        self._loader = loader
-        self._sleep = sleep
-
-    def run(self, svcname: str, dry_run: bool = False) -> int:
-        """Check once, restart a failed resource, else tell the daemon; a down resource still exits 0."""
-        service = self._loader.service(svcname, cluster=True)
-        log = self._loader.log(svcname)
-        if is_frozen(self._loader.root, svcname):
-            log.info(REFUSAL_TEXT)
-            return 1
-        service_status = evaluate(self._loader, service)
-        has_heartbeat = any(not member.disable for member in service.of_group("hb"))
-        if not has_heartbeat or service_status.totals.groups["hb"] is not Status.UP:
-            return 0
-        status_by_rid = {resource.rid: resource for resource in service_status.resources}
-        if any(resource.monitor and resource.cause in NODE_FAULTS for resource in service_status.resources):
-            log.info(
-                "this node has lost a link or a disk: no restart helps, and the heartbeat daemon decides"
-            )
-            return 0
-        resource_probes = ((member, status_by_rid[member.rid]) for member in monitored_resources(service))
-        failed = next(
-            ((member, probe) for member, probe in resource_probes if _status_of(probe) is ProbeStatus.DOWN),
-            None,
-        )
-        if failed is None:
-            return 0
-        member, probed_status = failed
-        for attempt_number in range(1, member.restart_count_max + 1):
-            if attempt_number > 1 and not dry_run:
-                self._sleep(RESTART_PAUSE_S)
-            attempt_text = f"{attempt_number}/{member.restart_count_max}"
-            if dry_run:
-                log.info(f"restart resource {member.rid}. try number {attempt_text}")
-                continue
-            if restart_resource(self._loader, service, member.rid, attempt_text, self._sleep) == 0:
-                return 0
-        action = MonitorAction(service.defaults["monitor_action"])
-        if action is MonitorAction.NONE or not member.monitor:
-            log.info("Would TOC but no (or unknown) resource monitor action set.")
-            return 0
-        message_text = f" ({', '.join(probed_status.messages)})" if probed_status.messages else ""
-        log.info(f"monitored resource {member.rid} is in state {probed_status.status.text}{message_text}")
-        log.info(f"start monitor action '{action.value}'")
-        if not dry_run:
-            self._report_to_daemon(service, service_status)
-        return 0
-
-    def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
-        """Report the monitored resources' statuses to the daemon, which decides whether to move."""
-        monitored_rids = {resource.rid for resource in monitored_resources(service)}
-        reports: list[list[str]] = [
-            [probe.rid, _status_of(probe).value, "; ".join(probe.messages)]
-            for probe in status.resources
-            if probe.rid in monitored_rids
-        ]
-        request: dict[str, object] = {"request": "monitor", "service": service.name}
-        request.update(avail=Avail.UNKNOWN.value, resources=reports)
-        send_request = self._loader.send
-        reply = ask_daemon(self._loader.root, request) if send_request is None else send_request(request)
-        if not reply.get("ok"):
-            raise ReportFailedError(str(reply.get("error", "it does not answer")))
-
-
-def _status_of(resource: ResourceStatus) -> ProbeStatus:
-    status = _PROBE_MAP.get(resource.status, ProbeStatus.UNKNOWN) if resource.known else ProbeStatus.UNKNOWN
-    return down_status(resource.cause) if status is ProbeStatus.DOWN else status
-
-
-class ReportFailedError(HbError):
-    """The heartbeat daemon could not be told of a resource that is down."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"the heartbeat daemon was not told, nothing moves: {reason}")

@@ -100,7 +100,7 @@ def test_move_fails_if_the_application_dies_two_seconds_after_its_start(lab, com
 
 
 @pytest.mark.nightly
-def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
+def test_resource_monitor_command_has_the_daemon_restart_the_resource(lab):
     lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")
     lab.start_daemons()
     lab.hand_over("web")
@@ -108,10 +108,8 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     quiet = n1.svcmgr("-s", "web", "resource", "monitor").check()
     assert quiet.out + quiet.err == ""
     n1.svcmgr("-s", "web", "--cluster", "stop", "--rid", "app#1").check()  # the daemon would notice a crash
-    result = n1.svcmgr("-s", "web", "resource", "monitor").check()
-    words = result.out + result.err
-    assert "restart resource app#1. try number 1/1" in words
-    assert "monitored resource app#1 restarted. abording TOC." in words
+    n1.svcmgr("-s", "web", "resource", "monitor").check()
+    lab.wait(lambda: lab.living("web"), "the daemon's restart")
     assert [span.node for span in lab.living("web")] == ["n1"]
 
 

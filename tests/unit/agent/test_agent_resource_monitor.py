@@ -8,7 +8,6 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.monitoring.background_status import holdings_fields
 from opensvc_hb.agent.monitoring.resource_monitor import (
-    ResourceMonitorCommand,
     is_svc_busy,
     monitoring_of,
     restart_resource,
@@ -17,7 +16,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import (
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.errors import ConfigurationErrors, HbError
+from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.linux.tracking.process_tags import started_by
 from tests.unit.agent_site import BASE, Site
 
@@ -32,30 +31,6 @@ def site(tmp_path):
     made.answers["instance"] = STARTED
     made.answers["monitor"] = {"ok": True}
     return made
-
-
-class Asked:
-    """Keeps what the daemon is asked."""
-
-    def __init__(self, site):
-        self.site = site
-        self.requests = []
-        self.slept = []
-
-    def run(self):
-        """Run the command."""
-        answer = self.site.ask
-
-        def ask(request):
-            self.requests.append(request)
-            return answer(request)
-
-        self.site.ask = ask
-        return ResourceMonitorCommand(self.site.loader, self.slept.append).run("svc")
-
-    @property
-    def requests_sent(self):
-        return [request["resources"] for request in self.requests if request["request"] == "monitor"]
 
 
 # -- what is declared -----------------------------------------------------------------------------
@@ -205,60 +180,6 @@ def test_status_taken_during_running_action_is_marked_busy(site):
 
 
 # -- the command --------------------------------------------------------------------------------------
-
-
-def test_monitor_command_prints_nothing_while_all_resources_are_up(site):
-    site.service("svc", BASE + HEARTBEAT + RESOURCE)
-    (site.top / "up").touch()
-    asked = Asked(site)
-    assert (asked.run(), site.log, asked.requests_sent) == (0, [], [])
-
-
-def test_monitor_command_ignores_service_that_is_stopped_on_this_node(site):
-    site.answers["instance"] = {**STARTED, "state": "FROZEN_STOP"}
-    site.service("svc", BASE + HEARTBEAT + RESOURCE)
-    asked = Asked(site)
-    assert (asked.run(), site.log, asked.requests_sent) == (0, [], [])
-
-
-def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
-    site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 1\n")
-    asked = Asked(site)
-    assert asked.run() == 0
-    assert site.log == [
-        "INFO SVC restart resource fs#1. try number 1/1",
-        "INFO SVC monitored resource fs#1 restarted. abording TOC.",
-    ]
-    assert asked.requests_sent == []
-
-
-def test_monitor_command_reports_failed_resources_to_daemon(site):
-    site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 2\nfails = start\n")
-    asked = Asked(site)
-    assert asked.run() == 0
-    lines = site.log
-    assert "INFO SVC restart resource fs#1. try number 2/2" in lines
-    assert lines[-2:] == [
-        "INFO SVC monitored resource fs#1 is in state down",
-        "INFO SVC start monitor action 'switch'",
-    ]
-    assert asked.slept == [1.0]
-    assert asked.requests_sent == [[["fs#1", "down", ""]]]
-
-
-def test_monitor_command_reports_when_no_monitor_action_is_configured(site):
-    site.service("svc", BASE + "monitor_action = none\n" + HEARTBEAT + RESOURCE)
-    asked = Asked(site)
-    assert asked.run() == 0
-    assert site.log == ["INFO SVC Would TOC but no (or unknown) resource monitor action set."]
-    assert asked.requests_sent == []
-
-
-def test_monitor_command_fails_if_daemon_is_unreachable(site):
-    site.answers["monitor"] = {"ok": False, "error": "it starts"}
-    site.service("svc", BASE + HEARTBEAT + RESOURCE)
-    with pytest.raises(HbError, match="nothing moves: it starts"):
-        Asked(site).run()
 
 
 @pytest.mark.parametrize(("ready_after", "status"), [(0.01, 0), (1, 0), (9, 1)])
