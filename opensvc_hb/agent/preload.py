@@ -60,8 +60,6 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
     with contextlib.suppress(OSError):
         boot_identity()
     find_script_service(root, "")  # fills the cache of the services file
-    # A file is cached only after it was seen unchanged for a while, so read these now, before workers fork.
-    _ = loader.node_configuration, loader.cluster_nodes
     return NodeAdapter(root, node, loader.renewed())
 
 

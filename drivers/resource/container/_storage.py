@@ -9,6 +9,7 @@ from typing import Sequence
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.data_paths import is_below
 
 from .._path_mounts import fs_mounts
 
@@ -22,7 +23,7 @@ FOLDERS_WITH_MOUNTS = (
 def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
     """Return a message if a file system above or below `data_root` is not up; the innermost counts first."""
     for resource, mnt in sorted(fs_mounts(resources), key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
-        if not _holds_data_root(mnt, data_root) and not _is_below(mnt, data_root):
+        if not is_below(data_root, [mnt]) and not _is_below(mnt, data_root):
             continue
         saved_messages = list(resource.messages)
         status = resource.status()
@@ -36,7 +37,7 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
 
 
 def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
-    return any(_holds_data_root(mount_dir, data_root) for _, mount_dir in fs_mounts(resources))
+    return is_below(data_root, (mount_dir for _, mount_dir in fs_mounts(resources)))
 
 
 def leftover_mounts(
@@ -47,12 +48,8 @@ def leftover_mounts(
     mount_points = [mount.mount_point for mount in read_mounts()]
     stale = [path for path in mount_points if any(_is_below(path, folder) for folder in engine_dirs)]
     service_mounts = [folder for _, folder in fs_mounts(resources) if _is_below(folder, data_root)]
-    stale = [path for path in stale if not any(path == mnt or _is_below(path, mnt) for mnt in service_mounts)]
+    stale = [path for path in stale if not is_below(path, service_mounts)]
     return tuple(sorted(stale, key=len, reverse=True))
-
-
-def _holds_data_root(mount_point: str, data_root: str) -> bool:
-    return mount_point == data_root or _is_below(data_root, mount_point)
 
 
 def _is_below(path: str, folder: str) -> bool:

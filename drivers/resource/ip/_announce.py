@@ -21,7 +21,8 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import open_lock, try_lock
 from opensvc_hb.linux.network import addresses
 from opensvc_hb.linux.network.addresses import Address, Interface, IpRecord, NetState, all_records
-from opensvc_hb.linux.process.detached import package_folder, spawn_detached
+from opensvc_hb.linux.process.child import HOME
+from opensvc_hb.linux.process.detached import spawn_detached
 
 from ._arp_socket import ArpSocket
 from ._frames import ETHERTYPE_ARP, ON_LINK_HOPS, arp_announcements, neighbour_advertisement
@@ -69,7 +70,7 @@ def start_announcer(runtime_dir: str) -> None:
         return  # the running announcer will find the new record
     try:
         os.set_inheritable(lock_fd, True)  # the child keeps the lock, so no second announcer starts
-        import_dirs = [str(Path(__file__).resolve().parents[1]), package_folder()]
+        import_dirs = [str(Path(__file__).resolve().parents[1]), HOME]
         spawn_detached(_BOOTSTRAP_CODE, [*import_dirs, runtime_dir, str(lock_fd)])
     finally:
         os.close(lock_fd)

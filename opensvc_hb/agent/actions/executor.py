@@ -377,7 +377,7 @@ class ActionExecutor:
         members = [
             member
             for member in self.service.members
-            if _is_in_group(member, group_name) and self.options.selects(member)
+            if group_name in (member.family, member.resource.type_name) and self.options.selects(member)
         ]
         candidates = (
             members if action != "startstandby" else [resource for resource in members if resource.standby]
@@ -446,11 +446,6 @@ def _split_after_programs(groups: Sequence[str]) -> tuple[Sequence[str], Sequenc
     """Return the families up to the last one that writes data, and the families after it."""
     count = max((index + 1 for index, group in enumerate(groups) if group in WRITING_GROUPS), default=0)
     return groups[:count], groups[count:]
-
-
-def _is_in_group(member: ServiceResource, group_name: str) -> bool:
-    type_name = member.resource.type_name
-    return type_name == group_name or (member.group == group_name and type_name != SCSIRESERV_TYPE)
 
 
 def sort_for_verb(resources: Sequence[ServiceResource], verb: str) -> list[ServiceResource]:

@@ -17,14 +17,14 @@ from typing import Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, is_builtin
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.tagging import set_resource_tag
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import GRACE_S, pid_list
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
-from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
 DATA_GROUPS = ("disk", "fs")
@@ -168,11 +168,10 @@ def _may_run(member: ServiceResource) -> bool:
 
 
 def _real_mount_points(resources: Sequence[ServiceResource]) -> tuple[str, ...]:
-    holds: list[Holding] = []
+    mount_points: list[str] = []
     for member in resources:
         if member.group == "fs" and not member.disable:
-            holds += member.resource.holds()
-    mount_points = [holding.name for holding in holds if holding.kind is HoldingKind.MOUNT_POINT]
+            mount_points += names_of(member.resource.holds(), HoldingKind.MOUNT_POINT)
     return tuple(os.path.realpath(mount_point) for mount_point in mount_points)
 
 
@@ -188,9 +187,7 @@ def hidden_data_warning(resource: ServiceResource) -> str:
 def _mount_points(member: ServiceResource) -> tuple[str, ...]:
     if member.group != "fs" or not _is_storage(member):
         return ()
-    return tuple(
-        holding.name for holding in member.resource.holds() if holding.kind is HoldingKind.MOUNT_POINT
-    )
+    return tuple(names_of(member.resource.holds(), HoldingKind.MOUNT_POINT))
 
 
 def mark_resources_idle(resources: Sequence[ServiceResource]) -> None:
@@ -218,7 +215,7 @@ def _probe_file(root: Root, svcname: str) -> str:
 
 
 def _is_storage(member: ServiceResource) -> bool:
-    return member.group in DATA_GROUPS and not member.standby and member.resource.type_name != SCSIRESERV_TYPE
+    return member.family in DATA_GROUPS and not member.standby
 
 
 def _is_running(member: ServiceResource) -> bool:

@@ -6,12 +6,10 @@ to resources goes through `ResourceContext`. Called by the commands and by the d
 
 from __future__ import annotations
 
-import functools
 from pathlib import Path
 from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent import run_tool
-from opensvc_hb.agent.config.file_cache import FileCache
 from opensvc_hb.agent.config.names import cluster_nodes, duplicate_files, list_services, service_file
 from opensvc_hb.agent.config.node_config import NodeConfiguration, read_node_configuration
 from opensvc_hb.agent.config.own_disks import has_disk_on_each_node, own_disks_line
@@ -95,26 +93,19 @@ class Loader:
         return self._get_cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
 
     def renewed(self) -> Loader:
-        """Return a loader that shares the drivers, but rereads node.conf and `nodes` if they changed."""
+        """Return a loader that shares the drivers, but rereads node.conf and `nodes`."""
         cache = {name: value for name, value in self._cache.items() if name not in ("node", "cluster")}
         return self._copy_with(self.send, self.write_log, cache)
 
     @property
-    def _file_cache(self) -> FileCache:
-        return self._get_cached("unchanged", FileCache)
-
-    @property
     def node_configuration(self) -> NodeConfiguration:
         """The valid settings of node.conf, read at first use."""
-        make_value = functools.partial(read_node_configuration, self.root)
-        path = f"{self.root.etc}/node.conf"
-        return self._get_cached("node", lambda: self._file_cache.get(path, make_value))
+        return self._get_cached("node", lambda: read_node_configuration(self.root))
 
     @property
     def cluster_nodes(self) -> tuple[str, ...]:
         """The cluster's nodes, read at first use; empty if the `nodes` file is missing or invalid."""
-        make_value = functools.partial(cluster_nodes, self.root)
-        return self._get_cached("cluster", lambda: self._file_cache.get(f"{self.root.hb}/nodes", make_value))
+        return self._get_cached("cluster", lambda: cluster_nodes(self.root))
 
     def log(self, svcname: str) -> ServiceLog:
         return ServiceLog(svcname, self.root.log, self.write_log)

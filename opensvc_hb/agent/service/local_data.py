@@ -20,6 +20,7 @@ from typing import Iterator, Mapping, Sequence
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sync_schedule import split_sources
+from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import PROJECT, Containers, is_one_off, processes_of, service_of
@@ -231,9 +232,7 @@ def excluded_paths(config: ResolvedConfig) -> Iterator[str]:
 
 
 def read_paths(config: ResolvedConfig, section: str, keyword: str) -> tuple[str, ...]:
-    with contextlib.suppress(ValueError):  # validation of the file reports a bad value
-        return tuple(split_sources(config.value(section, scoped(keyword, "", kind=Kind.PATHS)) or ""))
-    return ()
+    return tuple(split_sources(value_of(config, section, keyword, Kind.PATHS)))
 
 
 @functools.lru_cache(maxsize=1)

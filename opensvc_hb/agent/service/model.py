@@ -57,6 +57,11 @@ class ServiceResource(NamedTuple):
         return self.resource.group
 
     @property
+    def family(self) -> str:
+        """Its step in a start or a stop: the group, except that reservations have a step of their own."""
+        return SCSIRESERV_TYPE if self.resource.type_name == SCSIRESERV_TYPE else self.group
+
+    @property
     def restarts_in_place(self) -> bool:
         """Whether it is restarted without `monitor`, and never moves its service."""
         is_left_alone = self.standby or self.removed or "noaction" in self.tags

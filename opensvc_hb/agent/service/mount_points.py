@@ -30,7 +30,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd, names_in
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.unit_quoting import quoted_word
 from opensvc_hb.linux.safe_paths import pinned_entry
-from opensvc_hb.linux.storage.hidden_data import stale_users
+from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
 from opensvc_hb.linux.storage.mount_namespaces import binding_pids
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, volume_of
@@ -68,7 +68,7 @@ class MountPoints:
     def provide(self) -> list[Trouble]:
         """Make the missing ones before a start mounts anything; the caller has the service's lock."""
         troubles = []
-        for path in _unmounted(self._paths):
+        for path in unmounted(self._paths):
             try:
                 self._make(Path(path))
             except OSError as error:
@@ -112,9 +112,7 @@ class MountPoints:
         Nothing is deleted. A directory stays if anything of this node may need it.
         """
         rules = bytes_of(self._rules_file)  # a path that is new in the file may be about to move to the disk
-        filled = [
-            path for path in _unmounted(self._own(of_others)) if _rule(path) in rules and names_in(path)
-        ]
+        filled = [path for path in unmounted(self._own(of_others)) if _rule(path) in rules and names_in(path)]
         if not filled or busy_packager():
             return []
         kept = [*excluded_paths(self._config), *read_paths(self._config, DEFAULT, "accept_differences")]
@@ -145,7 +143,7 @@ class MountPoints:
 
     def filled(self) -> list[Trouble]:
         """Name those that have files although nothing is mounted, and that `set_aside` has left."""
-        paths = list(filter(_has_files, _unmounted(self._paths)))
+        paths = list(filter(_has_files, unmounted(self._paths)))
         of_others = self.of_other_services() if paths else []
         problem = "is not mounted, and has files of this node, perhaps from a package's upgrade"
         return [
@@ -169,7 +167,7 @@ class MountPoints:
 
     def _unused(self) -> list[str]:
         rules = bytes_of(self._rules_file).splitlines(keepends=True)
-        paths = [path for path in _unmounted(self._paths) if _rule(path) in rules]
+        paths = [path for path in unmounted(self._paths) if _rule(path) in rules]
         return [path for path in paths if _is_directory(path) and not names_in(path)]
 
     def _make(self, path: Path) -> None:
@@ -216,7 +214,7 @@ def is_guarded(root: Root, service: Service) -> bool:
 
 def _bound_directories(paths: list[str], bound: Mapping[str, int]) -> Iterator[Trouble]:
     """Name the empty mount points that stay although nothing is mounted on them."""
-    for path in _unmounted(paths):
+    for path in unmounted(paths):
         if path in bound and not _has_files(path):
             problem = f"the empty {path} stays, because process {bound[path]} has bound it"
             yield Trouble(path, f"{problem}. A job may take it for the data: give each job its guard")
@@ -265,11 +263,6 @@ def _is_directory(path: str) -> bool:
 
 def _mounted() -> set[str]:
     return {mount.mount_point for mount in read_mounts()}
-
-
-def _unmounted(paths: list[str]) -> list[str]:
-    mounted = _mounted() if paths else set()
-    return [path for path in paths if path not in mounted]
 
 
 def _rule(path: str) -> bytes:

@@ -30,9 +30,5 @@ def start_sequence(service: Service) -> list[ServiceResource]:
     """Return the resources that a start of the whole service starts, the first one first."""
     sequence = []
     for family in group_order(START_ORDER, {member.group for member in service.members}):
-        sequence += [member for member in service.enabled if _family_of(member) == family]
+        sequence += [member for member in service.enabled if member.family == family]
     return sequence
-
-
-def _family_of(member: ServiceResource) -> str:
-    return SCSIRESERV_TYPE if member.resource.type_name == SCSIRESERV_TYPE else member.group

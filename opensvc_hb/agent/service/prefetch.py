@@ -9,9 +9,9 @@ Runs in: a worker of the runner.
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import Optional
 
-from opensvc_hb.agent.config.file_cache import file_stamp
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.drivers import is_builtin
 from opensvc_hb.agent.service.loader import Loader
@@ -60,3 +60,12 @@ def _drivers_version(loader: Loader, service: Service) -> object:
     if not site_stamp:
         return site_stamp
     return [file_stamp(f"{site_dir}/{member.group}") for member in service.members]
+
+
+def file_stamp(path: str) -> Optional[tuple[int, ...]]:
+    """Return a value that changes with the file."""
+    try:
+        file_stat = os.stat(path)  # noqa: PTH116  # pathlib is too slow here
+    except OSError:
+        return None
+    return file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns

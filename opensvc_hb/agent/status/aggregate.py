@@ -36,7 +36,6 @@ class Merged(enum.IntEnum):
 
 
 _SHOWN_STATUSES = (*(Status(int(merged)) for merged in Merged if merged < 8), Status.UP, Status.STDBY_UP)
-_MERGED_BY_VALUE = tuple(Merged)
 
 _U = Merged.UP
 _D = Merged.DOWN
@@ -60,11 +59,8 @@ _MERGE_TABLE: Mapping[Merged, tuple[Merged, ...]] = {
 }
 
 
+@functools.cache  # one service's status takes dozens of merges
 def merge_statuses(left_status: Merged, right_status: Merged) -> Merged:
-    return _MERGE_CACHE[left_status][right_status]
-
-
-def _merge_by_table(left_status: Merged, right_status: Merged) -> Merged:
     """Merge two statuses by the agents' table; undef and n/a are neutral, but n/a with todo is warn."""
     if left_status is Merged.UNDEF:
         return right_status
@@ -76,10 +72,6 @@ def _merge_by_table(left_status: Merged, right_status: Merged) -> Merged:
         other_status = right_status if left_status is Merged.NA else left_status
         return _W if other_status is _T else other_status
     return _MERGE_TABLE[left_status][_TABLE_COLUMNS.index(right_status)]
-
-
-# All merges are precomputed for speed: one service's status takes dozens of them.
-_MERGE_CACHE = tuple(tuple(_merge_by_table(left, right) for right in Merged) for left in Merged)
 
 
 def merge_all(statuses: Iterable[Merged], start: Merged = Merged.UNDEF) -> Merged:
@@ -176,10 +168,10 @@ def _cached_aggregate(resource_keys: tuple[_ResourceKey, ...]) -> StatusTotals:
 
 def overall_status(avail: Status, hb_status: Status, sync_statuses: Iterable[Status]) -> Status:
     """Return the overall status from avail, hb and syncs; a sync not up, n/a or undef counts as warn."""
-    overall = merge_statuses(_MERGED_BY_VALUE[avail], _MERGED_BY_VALUE[hb_status])
+    overall = merge_statuses(Merged(avail), Merged(hb_status))
     for sync_status in sync_statuses:
         if sync_status in (Status.NA, Status.UNDEF):
-            overall = merge_statuses(overall, _MERGED_BY_VALUE[sync_status])
+            overall = merge_statuses(overall, Merged(sync_status))
         elif sync_status is not Status.UP:
             overall = merge_statuses(overall, Merged.WARN)
     return overall.shown
@@ -201,5 +193,5 @@ def _merge_groups(resource_keys: tuple[_ResourceKey, ...]) -> dict[str, Merged]:
         members = sets_by_group[group]
         merged_so_far = members.setdefault(set_name, Merged.UNDEF)
         if not is_disabled and not is_in_guest:
-            members[set_name] = merge_statuses(merged_so_far, _MERGED_BY_VALUE[status])
+            members[set_name] = merge_statuses(merged_so_far, Merged(status))
     return {group: merge_all(members.values(), start=Merged.NA) for group, members in sets_by_group.items()}

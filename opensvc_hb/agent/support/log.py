@@ -10,7 +10,6 @@ the file `YYYY-MM-DD HH:MM:SS,mmm - NAME - LEVEL - message`. Runs in: the proces
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import sys
 import time
@@ -52,7 +51,7 @@ class ServiceLog(NamedTuple):
         safe_lines = [sanitize(without_middle(message, ENTRY_CHARS_MAX)) for message in messages]
         name = f"{self.svcname.upper()}.{resource}" if resource else self.svcname.upper()
         now = time.time()
-        date_text, time_text = _format_second(int(now))
+        date_text, time_text = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(now)).split()
         width = len(self.svcname) + 8
         self.write("".join([f"{time_text} {level:<7} {name:<{width}} {message}\n" for message in safe_lines]))
         prefix = f"{date_text} {time_text},{int(now * 1000) % 1000:03d} - {name} - {level} - "
@@ -95,13 +94,6 @@ def keep_output(log_folder: Union[str, Path], svcname: str, source: str, output:
     log = ServiceLog(svcname, Path(log_folder, OUTPUT_FOLDER), lambda _text: None)
     if output.strip():
         log.lines(INFO, output.strip().splitlines(), source.upper())
-
-
-@functools.lru_cache(maxsize=1)
-def _format_second(now: int) -> tuple[str, str]:
-    """Return a second as text; cached, because many lines are written in one second."""
-    date_text, time_text = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(now)).split()
-    return date_text, time_text
 
 
 def _open_log(path: str) -> int:

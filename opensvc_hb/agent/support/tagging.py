@@ -8,7 +8,9 @@ time.
 
 from __future__ import annotations
 
+import contextlib
 import os
+from typing import Iterator
 
 from opensvc_hb.linux.tracking import process_tags
 from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, SERVICE_TAG, TAGS, TOKEN_TAG, action_tags
@@ -18,32 +20,25 @@ _runtime_dir = ""  # the run directory of the current action's root; "" before a
 _tagged_rid = ""  # the resource that this action tagged last
 
 
-class tagged:  # noqa: N801  # used like a function after `with`; a class is faster than a generator
+@contextlib.contextmanager
+def tagged(root: Root, svcname: str, verb: str, per_resource: bool = False) -> Iterator[None]:
     """Tag the programs started in this context with the service and the verb.
 
     With `per_resource`, the caller must call `set_resource_tag` before it starts a program.
     """
-
-    def __init__(self, root: Root, svcname: str, verb: str, per_resource: bool = False) -> None:
-        self._tags_per_resource = per_resource
-        self._tag_variables = action_tags(root.top, svcname, verb)
-        self._run_dir = str(root.run)
-        self._saved_env: dict[str, str] = {}
-
-    def __enter__(self) -> None:
-        global _runtime_dir, _tagged_rid  # noqa: PLW0603  # process-wide, like the environment
-        if os.getenv(SERVICE_TAG) is not None:
-            self._saved_env = {name: os.environ[name] for name in TAGS if name in os.environ}
-        os.environ.update(self._tag_variables)
-        _runtime_dir = self._run_dir
-        _tagged_rid = ""
-        if not self._tags_per_resource:
-            _update_tag()
-
-    def __exit__(self, *_error: object) -> None:
+    global _runtime_dir, _tagged_rid  # noqa: PLW0603  # process-wide, like the environment
+    outer_tags = {name: os.environ[name] for name in TAGS if name in os.environ and SERVICE_TAG in os.environ}
+    os.environ.update(action_tags(root.top, svcname, verb))
+    _runtime_dir = str(root.run)
+    _tagged_rid = ""
+    if not per_resource:
+        _update_tag()
+    try:
+        yield
+    finally:
         for name in TAGS:
             os.environ.pop(name, None)
-        os.environ.update(self._saved_env)
+        os.environ.update(outer_tags)
         process_tags.stop_tagging()
 
 

@@ -151,7 +151,7 @@ class SyncRun:
         selected_syncs = filter(self.options.selects, sync_resources)
         due = []
         for member in selected_syncs:
-            has_targets = any(_as_sync(member).targets(kind) for kind in target_kinds)
+            has_targets = any(as_sync(member).targets(kind) for kind in target_kinds)
             if has_targets and self._may_send(member):
                 due.append(member)
         if self._was_refused and not due and not self.quiet:
@@ -159,7 +159,7 @@ class SyncRun:
                 self.log.info("nothing was sent: run this command on the node that runs the service")
             return 1
         for target_kind in target_kinds:
-            self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])
+            self._sync_to(target_kind, [member for member in due if as_sync(member).targets(target_kind)])
         if not self.options.dry_run and any(member.rid not in IMPLICIT_SYNCS for member in due):
             # The daemon's finding about the copies follows the next status.
             self.loader.ask_daemon({"request": "changed", "service": self.service.name})
@@ -167,7 +167,7 @@ class SyncRun:
 
     def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
-        resource = _as_sync(member)
+        resource = as_sync(member)
         self._is_down = resource.rest not in (Status.UP, Status.WARN)
         skip_reasons: list[str] = []
         if not self.options.force:
@@ -193,12 +193,12 @@ class SyncRun:
         """Send resources to all `nodes` or all `drpnodes`."""
         all_targets: set[str] = set()
         for member in resources:
-            all_targets.update(_as_sync(member).targets(target_kind))
+            all_targets.update(as_sync(member).targets(target_kind))
         nodes = sorted(all_targets)
         if self.options.dry_run:
             for member in resources:
                 self._run_triggers("pre", target_kind, member)
-                for node in _as_sync(member).targets(target_kind):
+                for node in as_sync(member).targets(target_kind):
                     member.resource.context.info(f"send {member.resource.label} to {node}")
                 self._run_triggers("post", target_kind, member)
             return
@@ -213,7 +213,7 @@ class SyncRun:
         with working_routes(self.loader, nodes, has_heartbeats=target_kind == "nodes"):
             sent_stamps = self._exchange(target_kind, resources, nodes)
         for member in resources:
-            target_nodes = _as_sync(member).targets(target_kind)
+            target_nodes = as_sync(member).targets(target_kind)
             for node in nodes:
                 if node in target_nodes and member.rid not in IMPLICIT_SYNCS:
                     self._note_result(member, node, is_sent=member.rid in sent_stamps.get(node, ()))
@@ -232,7 +232,7 @@ class SyncRun:
             with contextlib.suppress(OSError):
                 path.unlink()
         else:
-            self._write_stamp(path, _as_sync(member).stamp())
+            self._write_stamp(path, as_sync(member).stamp())
 
     def _leave_to_daemon(self, nodes: Sequence[str]) -> None:
         """Have the daemon send the service's own files to these nodes later."""
@@ -288,7 +288,7 @@ class SyncRun:
 
     def _send_sync(self, target_kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
         """Send one resource to its nodes in parallel; return the stamp of each node that received it."""
-        resource = _as_sync(member)
+        resource = as_sync(member)
         target_peers = [peer for peer in peers if peer.node in resource.targets(target_kind)]
         if not target_peers or not self._run_triggers("pre", target_kind, member):
             return {}
@@ -398,7 +398,7 @@ class SyncRun:
         self.failed = True
 
 
-def _as_sync(member: ServiceResource) -> SyncResource:
+def as_sync(member: ServiceResource) -> SyncResource:
     assert isinstance(member.resource, SyncResource), "only these are selected"
     return member.resource
 

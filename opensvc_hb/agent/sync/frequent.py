@@ -24,7 +24,7 @@ from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
-from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigterm
+from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, as_sync, raise_on_sigterm
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
@@ -40,7 +40,7 @@ def frequent_copies(service: Service) -> list[ServiceResource]:
 
 
 def interval_s(members: Sequence[ServiceResource]) -> float:
-    windows = (window for member in members for window in _schedule(_as_sync(member)))
+    windows = (window for member in members for window in _schedule(as_sync(member)))
     return min([TIMER_S, *(60 * window.interval_min for window in windows)])
 
 
@@ -48,16 +48,11 @@ def _schedule(resource: SyncResource) -> Schedule:
     return EACH_MINUTE if resource.is_each_minute else schedule_of(resource.options)
 
 
-def _as_sync(member: ServiceResource) -> SyncResource:
-    assert isinstance(member.resource, SyncResource), "only copies are selected"
-    return member.resource
-
-
 def send_due(loader: Loader, service: Service, nodes: Sequence[str], is_urgent: bool) -> bool:
     """Tell whether all that was due is sent; raises HbError, OSError and PreemptedError."""
     members = frequent_copies(service)
     slack_s = interval_s(members) / 2  # a copy that is nearly due must not wait for a further round
-    due = [member for member in members if _is_due(_as_sync(member), nodes, slack_s, is_urgent)]
+    due = [member for member in members if _is_due(as_sync(member), nodes, slack_s, is_urgent)]
     if not due:
         return True
     with (

@@ -229,10 +229,6 @@ class Engine:
         with parsing_docker_reply():
             return str(self._connect(self._query_limit_s).request("GET", "/info")["DockerRootDir"])
 
-    def cgroup_driver(self) -> str:
-        with parsing_docker_reply():
-            return str(self._connect(self._query_limit_s).request("GET", "/info").get("CgroupDriver", ""))
-
     def volume_path(self, name: str) -> str:
         """Return the directory of a volume; "" if the volume does not exist."""
         volume = self._connect(self._query_limit_s).request("GET", f"/volumes/{quote(name)}")

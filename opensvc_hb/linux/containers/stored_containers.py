@@ -18,8 +18,6 @@ from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import SHORT_ID_DIGITS, Container, parse_entry
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 
-_LASTING_POLICIES = ("always", "unless-stopped")
-
 
 class Bind(NamedTuple):
     """A path of the node that a container mounts, directly or through a volume."""

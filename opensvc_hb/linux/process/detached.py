@@ -29,8 +29,3 @@ def spawn_detached(python_code: str, arguments: Sequence[str]) -> int:
         inherited_fds=None,
     )
     return disown(process)
-
-
-def package_folder() -> str:
-    """Return the folder that holds the package `opensvc_hb`."""
-    return str(Path(__file__).resolve().parents[3])

@@ -22,7 +22,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime, wait_until
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.locks import open_existing, open_lock_in_new_folder, pid_in, try_lock
-from opensvc_hb.linux.process.detached import package_folder
+from opensvc_hb.linux.process.child import HOME
 from opensvc_hb.linux.process.programs import DEVNULL, Program, disown, start_detached
 
 FIRST_PAUSE_S = 1.0  # each further pause is twice as long
@@ -84,7 +84,7 @@ class RetriedCommand(NamedTuple):
             run_file.put(self._result_path, b"")
             order = json.dumps([self, argv, limit_s])
             process = start_detached(
-                [sys.executable, "-I", "-S", "-c", _BOOTSTRAP_CODE, package_folder()],
+                [sys.executable, "-I", "-S", "-c", _BOOTSTRAP_CODE, HOME],
                 environment={**environment, _ORDER_VARIABLE: order},
                 inherited_fds=(lock_fd,),
             )

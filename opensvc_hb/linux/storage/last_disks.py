@@ -58,10 +58,6 @@ def write_last_disk(path: Path, last: LastDisk) -> None:
             remove_file(path)
 
 
-def has_last_disks(var: str, svcname: str) -> bool:
-    return record_path(var, svcname, "").exists()
-
-
 def forget_last_disks(var: str, svcname: str) -> None:
     shutil.rmtree(record_path(var, svcname, ""), ignore_errors=True)
 

@@ -33,7 +33,7 @@ from opensvc_hb.linux.process.priority import make_process_urgent
 from opensvc_hb.linux.process.table import Process, Processes, list_user_processes, read_pid, signal_process
 from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
 from opensvc_hb.node import ownership
-from opensvc_hb.node.ownership import UNIT_KINDS, WHOLE_SCRIPT, Holding, HoldingKind, scope_part
+from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind, scope_part
 
 KILL_ROUNDS_MAX = 4  # how often the search for newly forked processes is repeated before SIGKILL
 _ROOT_ENV_PREFIX = f"{ownership.ROOT_TAG}=".encode()
@@ -206,16 +206,11 @@ class ServiceProcesses:
 
     def _recorded_containers(self, svcnames: frozenset[str]) -> Iterator[tuple[str, str]]:
         """Yield the containers that drivers have started, such as those of a private docker daemon."""
-        # Skip the records that release 0.2.0 only guessed: those that hold a rid, or cover a whole script.
         if not self.runtime:
             return
         for name in svcnames:
-            folder = ownership.container_notes(self.runtime, name)
-            is_whole_script = WHOLE_SCRIPT in self._holdings_by_name.get(name, ())
-            for file_name in names_in(folder):
-                note = bytes_of(folder / file_name)
-                if note == ownership.OWN_ENGINE_NOTE or not (is_whole_script or b"#" in note):
-                    yield file_name, name
+            for container_id in names_in(ownership.container_notes(self.runtime, name)):
+                yield container_id, name
 
     def _lock_holders(self, processes: Processes) -> dict[int, str]:
         """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""

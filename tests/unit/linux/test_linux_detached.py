@@ -1,9 +1,12 @@
 """A small process that an action leaves behind."""
 
+from __future__ import annotations
+
 import os
 from pathlib import Path
 
-from opensvc_hb.linux.process.detached import package_folder, spawn_detached
+from opensvc_hb.linux.process.child import HOME
+from opensvc_hb.linux.process.detached import spawn_detached
 from opensvc_hb.node.ownership import action_tags
 
 TELLS = """
@@ -20,7 +23,7 @@ def test_detached_helper_process_is_not_counted_as_part_of_service_that_spawned_
     for name, value in action_tags(Path("/srv/n1"), "web", "start").items():
         monkeypatch.setenv(name, value)
     record = tmp_path / "record"
-    assert os.waitpid(spawn_detached(TELLS, [package_folder(), str(record)]), 0)[1] == 0
+    assert os.waitpid(spawn_detached(TELLS, [HOME, str(record)]), 0)[1] == 0
     lines = record.read_text().splitlines()
     assert lines[:4] == ["/dev/null"] * 3 + ["True"]
     marks = action_tags(Path("/srv/n1"), "(errand)", "stop")
