@@ -1,12 +1,21 @@
-"""Short ways to make findings. Shared by drivers; not a driver."""
+"""Helps drivers to make findings. Shared by drivers; not a driver."""
 
 from __future__ import annotations
 
-from typing import Iterable
+import os
+import shutil
+from typing import Iterable, Optional
 
 from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 
 def findings_of(severity: Severity, messages: Iterable[str], keyword: str = "") -> list[Finding]:
     """Return a finding for each message that is not empty."""
     return [Finding(message, severity=severity, keyword=keyword) for message in messages if message]
+
+
+def is_installed(program: str, path: Optional[str] = None) -> bool:
+    """Tell whether a program is in `path`, by default in PATH or the system's directories."""
+    search_path = f"{os.environ.get('PATH', '')}:{SYSTEM_PATH}"
+    return shutil.which(program, path=search_path if path is None else path) is not None

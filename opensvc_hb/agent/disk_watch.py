@@ -1,4 +1,4 @@
-"""Does this node still hold its services' disk reservations? Are replicas up to date and connected?
+"""Checks that this node still holds its disk reservations, and that replicas are current and connected.
 
 A query to a hung disk blocks and cannot be interrupted, so the daemon leaves the polling to this process,
 which has a thread for each service. Each input line is a JSON object that replaces the list to watch:

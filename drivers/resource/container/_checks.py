@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Iterator, Optional
 
 from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext, Severity
+from opensvc_hb.linux.containers.clients import is_pinned
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
-from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.managers.remedies import install_command
 

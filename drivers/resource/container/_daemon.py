@@ -36,8 +36,15 @@ from opensvc_hb.linux.tracking.holdings import describe
 
 from .._commands import os_errors_as
 from . import _network as network
-from ._containerd import CONTAINERD, configuration_path, socket_path, write_configuration
-from ._daemon_paths import DaemonPaths, forget_container, recorded_containers
+from ._daemon_paths import (
+    CONTAINERD,
+    DaemonPaths,
+    configuration_path,
+    forget_container,
+    recorded_containers,
+    socket_path,
+    write_configuration,
+)
 from ._processes import EngineProcess, EngineProcesses, Role, kill_all, relay_socket, terminate_in_order
 from ._settings import NODE_BRIDGE, DaemonSettings, daemon_settings, pop_option
 from ._storage import leftover_mounts, missing_file_system, moves_with_service

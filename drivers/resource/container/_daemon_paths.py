@@ -1,12 +1,17 @@
-"""Names the files and directories of a service's own docker daemon.
+"""Names the files and directories of a service's own docker daemon, and configures its containerd.
 
 Two services never share a path, and two roots on one machine neither. Socket and pid file are where the
 agents had them, since operators' scripts name them, but in /run on a node whose /var cannot be written.
+
+The containerd is private: in the system's, the containers would not start and stop with the service. Its
+configuration equals the one that a docker daemon writes when it starts a containerd itself, so existing data
+remain usable. Source: containerd-config.toml(5), version 2.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +22,13 @@ from opensvc_hb.linux.kernel_files import names_in
 
 _SOCKET_NAME = "docker.sock"
 _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path below the exec root
+CONTAINERD = "containerd"
+# The Kubernetes plugins: the first name is that in containerd 1, the others are those in containerd 2.
+DISABLED_PLUGINS = [
+    "io.containerd.grpc.v1.cri",
+    "io.containerd.cri.v1.images",
+    "io.containerd.cri.v1.runtime",
+]
 
 
 @dataclass(frozen=True)
@@ -87,3 +99,37 @@ def recorded_containers(records_dir: Path) -> frozenset[str]:
 
 def forget_container(records_dir: Path, container_id: str) -> None:
     (records_dir / container_id).unlink(missing_ok=True)
+
+
+def socket_path(exec_root: str) -> str:
+    return f"{exec_root}/containerd/containerd.sock"
+
+
+def configuration_path(exec_root: str) -> str:
+    """Return the path of containerd's configuration, which also appears in its command line."""
+    return f"{exec_root}/containerd/containerd.toml"
+
+
+def configuration(paths: DaemonPaths) -> str:
+    """Return the text of containerd's configuration, without settings that docker does not use."""
+    containerd_dir = f"{paths.exec_root}/containerd"
+    # json.dumps quotes the paths: a JSON string is also a valid TOML string
+    return f"""version = 2
+root = {json.dumps(f"{paths.data_root}/containerd/daemon")}
+state = {json.dumps(f"{containerd_dir}/daemon")}
+disabled_plugins = {json.dumps(DISABLED_PLUGINS)}
+oom_score = 0
+
+[grpc]
+address = {json.dumps(socket_path(paths.exec_root))}
+
+[debug]
+address = {json.dumps(f"{containerd_dir}/containerd-debug.sock")}
+"""
+
+
+def write_configuration(paths: DaemonPaths) -> None:
+    """Write containerd's configuration file; raises OSError."""
+    path = Path(configuration_path(paths.exec_root))
+    path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+    path.write_text(configuration(paths), encoding="utf-8")

@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import contextlib
 import math
+import time
 from pathlib import Path
 from typing import ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
     Resource,
+    ResourceContext,
     container_notes,
 )
-from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.clock import boottime, wait_until
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, known_without_engine, processes_of
 from opensvc_hb.linux.containers.direct_stop import GRACE_S, end_containers
 from opensvc_hb.linux.containers.docker_api import EngineDownError, EngineRefusedError, EngineTimeout
@@ -28,14 +30,13 @@ from opensvc_hb.linux.tracking.holdings import describe
 
 from .._commands import run_ok
 from ._container_spec import ContainerSpec
-from ._containerd import CONTAINERD
 from ._daemon import PrivateDaemon, container_name, container_names, program_path
-from ._daemon_paths import forget_container, private_daemon_paths, recorded_containers
+from ._daemon_paths import CONTAINERD, forget_container, private_daemon_paths, recorded_containers
 from ._processes import EngineProcess, EngineProcesses, kill_all
 from ._settings import SYSTEM_DAEMON_JSON, stop_grace_s
-from ._wait_for_state import is_down_within, wait_until_up
 
 KILL_WAIT_S = 10.0
+STATE_POLL_S = 0.2
 
 
 class DockerActions(Resource):
@@ -346,3 +347,35 @@ class DockerActions(Resource):
                 f"container {container_id[:12]} is not started, because its ID cannot be recorded; the "
                 f"record is needed if docker dies: {error.filename}: {error.strerror}"
             ) from error
+
+
+def wait_until_up(engine: Engine, container: Container, context: ResourceContext) -> None:
+    """Wait until the container runs; raises ActionError if it has ended or the time is over."""
+    deadline = boottime() + context.limit_s("start")
+    while True:
+        try:
+            inspected = engine.inspect(container.id)
+        except EngineTimeout:
+            if boottime() >= deadline:
+                raise
+            continue
+        if inspected is None:
+            raise ActionError(f"container {container.short_id} has vanished after its start")
+        if inspected.state == "running":
+            return
+        if inspected.state in ("exited", "dead"):
+            raise ActionError(
+                f"container {container.short_id} has ended at once with exit code {inspected.exit_code}: "
+                f"see svcmgr -s {context.svcname} docker logs {container.name}"
+            )
+        if boottime() >= deadline:
+            raise ActionError(f"container {container.short_id} is {inspected.state} after start_timeout")
+        time.sleep(STATE_POLL_S)
+
+
+def is_down_within(engine: Engine, container: Container, limit_s: float) -> bool:
+    def is_down() -> bool:
+        inspected = engine.inspect(container.id)
+        return inspected is None or not inspected.is_alive
+
+    return wait_until(is_down, limit_s, STATE_POLL_S)

@@ -27,6 +27,7 @@ from opensvc_hb.agent.resource import (
     Named,
     Names,
     Occasion,
+    ResourceContext,
     Severity,
     Status,
     absolute_path,
@@ -34,12 +35,14 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, ComposeFileError, paths_of
-from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
+from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, is_one_off, service_of
 from opensvc_hb.linux.containers.deployments import running_deployment
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Engine, restart_warnings
 from opensvc_hb.linux.containers.docker_networks import Networks
+from opensvc_hb.linux.containers.node_engine import engine_folders
 from opensvc_hb.linux.containers.stack import Stack
+from opensvc_hb.linux.containers.stored_containers import stored_container
 from opensvc_hb.linux.hangs.record import read_hangs
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.package_manager import busy_packager
@@ -50,7 +53,7 @@ from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter, required_path, word_list
 from .._path_mounts import file_error, locate, unmounted_points
 from ._checks import ENGINE_DOWN
-from ._left_out import left_out_containers, outside_facts
+from ._needs import files_elsewhere, hardware_facts
 from ._project import Project
 
 _ARG_KEYS = ("file", "directory", "overrides", "env_files", "profiles")  # the keywords that `Compose` takes
@@ -340,3 +343,31 @@ class ComposeProject(ExternallyManagedResource):
             if (container.stop_grace_s or 0) > limit_s:
                 times = f"{container.stop_grace_s} s to stop, the service {limit_s:.0f} s"
                 yield f"compose gives {container.name} {times}: raise stop_timeout in [DEFAULT]"
+
+
+def outside_facts(project: Project, context: ResourceContext) -> Iterator[Fact]:
+    """Yield the further files of compose that are not on the service's disk, devices, and own addresses."""
+    running = [container for container in project.existing() if container.is_alive]
+    if not running:
+        return
+    compose = project.compose
+    for file in compose.files:
+        for path in files_elsewhere(context, str(file), str(compose.folder)):
+            yield Fact("file", path, fix=f"{Path(file).name} of {project.name} needs it", must_exist=True)
+    data_dir = engine_folders().data
+    stored = [stored_container(data_dir, container.id) for container in running]
+    yield from hardware_facts(context, list(filter(None, stored)))
+
+
+def left_out_containers(project: Project) -> Iterator[Finding]:
+    """Yield each running container whose profile the section lacks; the project's files have been read."""
+    started = project.config["services"] if project.config else {}
+    running = [each for each in project.existing() if each.is_alive and not is_one_off(each)]
+    left_out = [container for container in running if service_of(container) not in started]
+    services = project.compose.config(all_profiles=True)["services"] if left_out else {}
+    for container in left_out:
+        for profile in services.get(service_of(container), {}).get("profiles", ())[:1]:
+            profiles = " ".join([*project.compose.profiles, profile])
+            problem = f"{container.name} runs, and a move would not start it"
+            remedy = f"write  profiles = {profiles}  into this section"
+            yield Finding(f"{problem}: {remedy}", "", Severity.WARNING, "profiles", is_advisory=True)

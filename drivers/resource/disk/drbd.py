@@ -45,7 +45,7 @@ from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
-from .._installed_programs import is_installed
+from .._findings import is_installed
 from .._keywords import regex_converter, required_word
 from ._drbd_settings import config_problems, unit_problems, units_argv
 

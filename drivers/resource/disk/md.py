@@ -33,7 +33,7 @@ from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.device_use import is_claimed
 
 from .._commands import require_ok, run_ok, run_retrying
-from .._installed_programs import is_installed
+from .._findings import is_installed
 from .._keywords import required_word
 from .._reservation_check import require_reservation
 

@@ -30,7 +30,7 @@ from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.disk_names import distinct_disks
 
 from .._commands import require_ok, run_logged, run_retrying
-from .._installed_programs import is_installed
+from .._findings import is_installed
 from .._keywords import regex_converter, required_word
 from .._reservation_check import require_reservation
 

@@ -35,7 +35,7 @@ from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points
 from opensvc_hb.linux.storage.writable import is_given_up
 
 from .._commands import os_errors_as, require_ok, run_logged, run_ok
-from .._installed_programs import is_installed
+from .._findings import is_installed
 from .._keywords import required_path
 from .._path_mounts import locate, sibling_mounts_of
 from .._reservation_check import require_reservation

@@ -3,11 +3,15 @@
 Mounts on top of it go first. Then the force grows: try; sync; make the kernel's NFS server release it; end
 the processes that use it, TERM before KILL. Each obstacle is logged. The same applies to mounts in other
 namespaces, and to file systems that only open files keep alive.
+
+A process may have mounts of its own: a container, a program of systemd with `PrivateMounts`. An unmount
+reaches those that follow ours; one that was copied stays, and keeps the file system alive.
 """
 
 from __future__ import annotations
 
 import signal
+import sys
 import time
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
@@ -27,12 +31,11 @@ from opensvc_hb.linux.storage.mount_users import (
     mount_user_test,
     signal_holders,
 )
-from opensvc_hb.linux.storage.mounts import Mount, hidden_by, read_mounts, unmount_order
+from opensvc_hb.linux.storage.mounts import Mount, hidden_by, parse_mountinfo, read_mounts, unmount_order
 from opensvc_hb.linux.tracking.busy import stop_obstacles
 
 from .._commands import run_logged
 from ..share._exports import ETAB
-from ._namespaces import read_ns_mounts, unmount_in
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
@@ -41,6 +44,8 @@ URGENT_GRACE_S = 0.5  # the wait after SIGTERM when the lease ends; a longer one
 SIGNAL_SEQUENCE = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
 # A system call holds a mount until it returns, for example after a thaw. /proc does not show such a holder.
 UNSEEN_HOLDER_PAUSES_S = (0.1, 0.4, 1.5)
+HELPER_ARGV = (sys.executable, "-IS", str(Path(__file__).with_name("_enter_namespace.py")))
+QUERY_TIMEOUT_S = 60.0
 
 
 class Unmounter:
@@ -185,3 +190,26 @@ class Unmounter:
         except ActionError as error:
             self._context.warning(str(error))
         return True
+
+
+def read_ns_mounts(context: ResourceContext, namespaces: Sequence[Namespace]) -> tuple[Namespace, ...]:
+    """Return the namespaces with complete mount tables, read from inside; ActionError on timeout."""
+    if not namespaces:
+        return ()
+    args = []
+    for namespace in namespaces:
+        for arg in (namespace.pid, namespace.inode):
+            args.append(str(arg))
+    helper_output = context.run([*HELPER_ARGV, "list", *args], QUERY_TIMEOUT_S).stdout
+    mountinfos: list[tuple[int, int, list[str]]] = []
+    for line in helper_output.splitlines():
+        if line.startswith("# "):
+            mountinfos.append((int(line.split()[1]), int(line.split()[2]), []))
+        elif mountinfos:
+            mountinfos[-1][2].append(line)
+    return tuple(Namespace(pid, inode, parse_mountinfo("\n".join(lines))) for pid, inode, lines in mountinfos)
+
+
+def unmount_in(context: ResourceContext, namespace: Namespace, mnt: str, timeout_s: float) -> CommandResult:
+    context.info(f"umount {mnt} in the mounts of process {namespace.pid}")
+    return context.run([*HELPER_ARGV, "umount", str(namespace.pid), str(namespace.inode), mnt], timeout_s)

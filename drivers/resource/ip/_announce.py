@@ -21,8 +21,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import open_lock, try_lock
 from opensvc_hb.linux.network import addresses
 from opensvc_hb.linux.network.addresses import Address, Interface, IpRecord, NetState, all_records
-from opensvc_hb.linux.process.child import HOME
-from opensvc_hb.linux.process.detached import spawn_detached
+from opensvc_hb.linux.process.child import HOME, spawn_detached
 
 from ._arp_socket import ArpSocket
 from ._frames import ETHERTYPE_ARP, ON_LINK_HOPS, arp_announcements, neighbour_advertisement

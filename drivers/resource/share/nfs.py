@@ -35,7 +35,7 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 
-from .._installed_programs import is_installed
+from .._findings import is_installed
 from .._path_mounts import PathMounts, locate
 from . import _exports as exports
 from ._client_record import PLAIN_PATH, ClientRecord

@@ -12,8 +12,7 @@ import subprocess
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
-from opensvc_hb.linux.containers.clients import DockerClient
-from opensvc_hb.linux.containers.image_names import is_pinned
+from opensvc_hb.linux.containers.clients import DockerClient, is_pinned
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 
 from ._rsync import RsyncCopy

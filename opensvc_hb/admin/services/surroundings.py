@@ -23,9 +23,8 @@ from opensvc_hb.admin.host.units import listening_units, ports_text
 from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.jobs import ServiceNames, node_jobs, unguarded_jobs
-from opensvc_hb.agent.service.local_data import excluded_paths, read_paths
+from opensvc_hb.agent.service.local_data import excluded_paths, is_accepted, read_paths
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import unit_text

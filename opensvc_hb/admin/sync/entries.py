@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.admin.sync.messages import Entry, FileType
-from opensvc_hb.agent.service.exclusions import is_accepted
+from opensvc_hb.agent.service.local_data import is_accepted
 from opensvc_hb.linux.safe_paths import owner_name, pinned_entry
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.file_trees import IGNORED_FILE, is_node_identity

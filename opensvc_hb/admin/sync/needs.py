@@ -12,10 +12,9 @@ from opensvc_hb.agent.config.named import Named, named_in
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, KEYWORD_BY_NAME
 from opensvc_hb.agent.resource import Names
 from opensvc_hb.agent.service.declared_keywords import CHECK_SECTION
-from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.holdings import file_holdings, service_holdings
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.local_data import excluded_paths, read_paths
+from opensvc_hb.agent.service.local_data import excluded_paths, is_accepted, read_paths
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.prerequisites import named_by_resource, provided_by
 from opensvc_hb.errors import HbError

@@ -20,8 +20,8 @@ from opensvc_hb.agent.adapters.comparison.node_addresses import address_lines
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
-from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.local_data import is_accepted
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.linux.kernel_files import names_in

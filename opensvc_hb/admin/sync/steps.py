@@ -24,8 +24,7 @@ from opensvc_hb.admin.sync.requests import (
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.containers.clients import client_of
-from opensvc_hb.linux.containers.image_names import is_pinned
+from opensvc_hb.linux.containers.clients import client_of, is_pinned
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
 from opensvc_hb.linux.tracking.last_equal import MISSING

@@ -19,9 +19,8 @@ from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service import early_processes
-from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource, patient_rids
 from opensvc_hb.agent.service.mount_points import MountPoints
 from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, WRITING_GROUPS, group_order
 from opensvc_hb.agent.support import saved_config

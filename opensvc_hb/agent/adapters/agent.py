@@ -23,10 +23,9 @@ from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.monitoring.checks import SharedResults
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
-from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, file_holdings, protect
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.model import Service, patient_rids
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.sync.move_copy import MoveCopy

@@ -17,10 +17,9 @@ from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource, Severity
-from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
+from opensvc_hb.agent.service.local_data import has_records, is_accepted, local_data_warnings, read_paths
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.mount_points import MountPoints, rules_file
 from opensvc_hb.agent.service.node_named_data import named_data_findings

@@ -47,7 +47,7 @@ from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.managers.unit_ties import ordering_cycle
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.comparison_records import DescribedFact

@@ -5,8 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import Sequence
 
-from opensvc_hb.linux.containers.clients import CLIENTS
-from opensvc_hb.linux.containers.image_names import is_pinned
+from opensvc_hb.linux.containers.clients import CLIENTS, is_pinned
 from opensvc_hb.linux.tracking.file_trees import is_node_identity
 from opensvc_hb.node.comparison_records import DescribedFact
 

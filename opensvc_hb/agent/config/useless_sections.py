@@ -1,13 +1,19 @@
-"""Finds the sections that are valid, but cannot do what their writer wants."""
+"""Finds the sections that cannot do what their writer wants, such as two resources in one section.
+
+If a section is copied without renaming it, or the header between two sections is commented out, a resource is
+silently lost. A single repeated keyword is only an override: its last value applies. Pure. Called by
+`service/builder`.
+"""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Iterator, NamedTuple
+from typing import AbstractSet, Iterator, NamedTuple
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
+from opensvc_hb.parsing.ini import Configuration
 
 _CALLS = ("start", "stop", "check", "info")
 
@@ -52,3 +58,18 @@ def _of_copy(config: ResolvedConfig, section: str) -> Iterator[UselessSection]:
 def _is_never_called(config: ResolvedConfig, section: str) -> bool:
     has_calls = any(config.file.lookup(section, call, config.scopes) for call in _CALLS)
     return bool(words_of(config, section, "script")) and not has_calls
+
+
+def find_merged_resources(file: Configuration, section: str, needed: AbstractSet[str]) -> tuple[int, str]:
+    """Return the line where two resources seem to share one section, and the error; or (0, "")."""
+    duplicate_keys = {repeat.key.partition("@")[0]: repeat for repeat in file.repeated_in.get(section, ())}
+    diff_keys = sorted(name for name, repeat in duplicate_keys.items() if name in needed and repeat.differs)
+    spans_headers = any(repeat.across_headers for repeat in duplicate_keys.values())
+    is_full_copy = spans_headers and needed <= set(duplicate_keys)
+    if not diff_keys or (len(duplicate_keys) < 2 and not is_full_copy):
+        return 0, ""
+    duplicate = duplicate_keys[diff_keys[0]]
+    return duplicate.line, (
+        f"says another {' and '.join(diff_keys)} than line {duplicate.first_line}: these are two resources, "
+        "and each needs a section of its own"
+    )

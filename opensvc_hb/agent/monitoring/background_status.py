@@ -1,4 +1,4 @@
-"""What does the daemon want to know of a service, now and then? Its status, and what a start would lack.
+"""Gives the daemon a service's status, and what a start would lack.
 
 Runs in: a worker of the daemon's runner.
 """

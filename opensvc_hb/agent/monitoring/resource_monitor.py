@@ -10,27 +10,27 @@ import fcntl
 import os
 import time
 from dataclasses import replace
-from typing import Callable, Iterator, Optional, Sequence
+from typing import Callable, Iterable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.config.monitor_policy import CONTAINER_RESTARTS
-from opensvc_hb.agent.config.sections import is_stated
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import is_stated, read_setting
 from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.failing_checks import start_limit_s
-from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
-from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.model import Service, ServiceResource, patient_rids
 from opensvc_hb.agent.service.order import START_ORDER, group_order
 from opensvc_hb.agent.support.lock import SYNC_ACTIONS
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.core.model.config import NO_MONITORING, Monitored, Monitoring
+from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT
 
 # The pause between probes of a restarted resource that is not up yet: a share of the time waited so far.
 READY_POLL_SHARE = 0.2
@@ -197,3 +197,37 @@ def is_svc_busy(root: Root, svcname: str) -> bool:
         return len(lock_fields) < 2 or lock_fields[1] not in SYNC_ACTIONS
     finally:
         os.close(lock_fd)
+
+
+def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> Monitoring:
+    """Raises ConfigurationError."""
+    has_grace = is_stated(config, DEFAULT, "recovery_stop_timeout")
+    return Monitoring(
+        resources=tuple(_with_retries(config, _with_link_wait(config, each)) for each in resources),
+        action=MonitorAction(read_setting(config, DEFAULT, "monitor_action")),
+        restart_window_s=float(read_setting(config, DEFAULT, "restart_window")),
+        moves_max=int(read_setting(config, DEFAULT, "max_moves")),
+        move_window_s=float(read_setting(config, DEFAULT, "move_window")),
+        prepares=bool(read_setting(config, DEFAULT, "pre_monitor_action")),
+        is_moves_max_stated=is_stated(config, DEFAULT, "max_moves"),
+        stop_grace_s=float(read_setting(config, DEFAULT, "recovery_stop_timeout")) if has_grace else None,
+        disk_wait_s=float(read_setting(config, DEFAULT, "disk_timeout")),
+    )
+
+
+def _with_retries(config: ResolvedConfig, resource: Monitored) -> Monitored:
+    """Decide whether a resource is restarted beyond `restart` while its service cannot move."""
+    if resource.moves and read_setting(config, DEFAULT, "monitor_action") == MonitorAction.NONE.value:
+        return resource
+    if resource.restart_count_max > 0:
+        return replace(resource, is_retried=True)
+    # Storage is mounted again under a running application only if the file asks for it.
+    is_harmless = resource.is_program or resource.is_address
+    return replace(resource, is_retried=is_harmless and not is_stated(config, resource.rid, "restart"))
+
+
+def _with_link_wait(config: ResolvedConfig, resource: Monitored) -> Monitored:
+    if not resource.is_address or not is_stated(config, resource.rid, "ready_timeout"):
+        return resource
+    ready_limit_s = float(read_setting(config, resource.rid, "ready_timeout"))
+    return replace(resource, link_wait_s=ready_limit_s * resource.restart_count_max)

@@ -15,9 +15,9 @@ from opensvc_hb.agent.config import foreign_keywords, sections
 from opensvc_hb.agent.config.data_copies import is_backup, is_each_minute
 from opensvc_hb.agent.config.keywords import Keyword, boolean, scoped, valid_node_list, value_kind_of
 from opensvc_hb.agent.config.late_writes import undecided_sections
-from opensvc_hb.agent.config.merged_sections import find_merged_resources
 from opensvc_hb.agent.config.resolve import ENV_SECTION, SCOPE_GROUPS, ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS, RESERVATION_KEYWORDS, subset_name
+from opensvc_hb.agent.config.useless_sections import find_merged_resources
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, format_fault
 from opensvc_hb.agent.resource import Resource, ResourceContext, SyncResource
 from opensvc_hb.agent.service import declared_keywords

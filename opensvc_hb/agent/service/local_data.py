@@ -14,6 +14,7 @@ import glob
 import os
 import shlex
 from collections import Counter
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Iterator, Mapping, Sequence
 
@@ -242,3 +243,8 @@ def _tagged_pids(runtime_dir: str, _period: int) -> Mapping[str, list[int]]:
     for pid, tag in tags_of_starts(runtime_dir):
         pids_by_service.setdefault(tag.svcname, []).append(pid)
     return pids_by_service
+
+
+def is_accepted(name: str, accepted: Sequence[str]) -> bool:
+    """Tell whether one of the words of `accept_differences` covers a path or a name."""
+    return is_below(name, accepted) or any(fnmatch(name, pattern) for pattern in accepted)

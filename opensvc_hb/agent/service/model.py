@@ -6,7 +6,7 @@ Records only; `builder` makes them of a file.
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
+from typing import Any, Collection, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.config.monitor_policy import PROGRAM_FAMILIES, default_restarts, is_monitored_by_default
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -15,7 +15,7 @@ from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.hangs.record import NO_RESTART_TAG, RESTART_TAG
-from opensvc_hb.parsing.ini import section_name
+from opensvc_hb.parsing.ini import DEFAULT, section_name
 
 # The resource type of SCSI reservations. Each action handles them in a step apart from the other disks.
 SCSIRESERV_TYPE = "disk.scsireserv"
@@ -243,3 +243,12 @@ def subset_names(resource: ServiceResource) -> tuple[str, ...]:
         if resource.subset
         else (resource.set_name,)
     )
+
+
+def patient_rids(service: Service, failed_rids: Collection[str]) -> frozenset[str]:
+    """Return the healthy programs, which keep their `stop_timeout` in a recovery unless the file says not."""
+    if is_stated(service.config, DEFAULT, "recovery_stop_timeout"):
+        return frozenset()
+    programs = service.of_group("app", "container")
+    # A compose project has failed if one container has. Each container has a grace period of its own.
+    return frozenset(each.rid for each in programs if each.rid not in failed_rids or each.resource.is_stack)

@@ -23,10 +23,15 @@ from opensvc_hb.linux.containers.docker_engine import QUERY_S, SHORT_ID_DIGITS
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.tracking import observed
-from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
 from opensvc_hb.linux.tracking.application import Application, container_spec
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
-from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredFinder, UndeclaredProcess
+from opensvc_hb.linux.tracking.undeclared_processes import (
+    Place,
+    UndeclaredFinder,
+    UndeclaredProcess,
+    may_be_adopted,
+    note_adoption,
+)
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import printable

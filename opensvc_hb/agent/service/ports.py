@@ -10,8 +10,7 @@ import re
 from functools import cached_property
 from typing import Iterator, Mapping, Sequence
 
-from opensvc_hb.agent.service.exclusions import is_accepted
-from opensvc_hb.agent.service.local_data import service_pids
+from opensvc_hb.agent.service.local_data import is_accepted, service_pids
 from opensvc_hb.linux.containers.declared import Containers, processes_of
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.kernel_files import open_files

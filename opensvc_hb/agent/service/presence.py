@@ -19,8 +19,7 @@ from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 from opensvc_hb.agent.resource import ActionError, CommandResult, Named, Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import tool_environment
 from opensvc_hb.agent.support.findings import DriverFinding
-from opensvc_hb.linux.containers.clients import client_of
-from opensvc_hb.linux.containers.image_names import is_pinned
+from opensvc_hb.linux.containers.clients import client_of, is_pinned
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.storage.disk_names import disk_name, disks_with

@@ -13,7 +13,6 @@ from datetime import datetime
 from typing import Any, ClassVar, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.containers.image_names import name_to_save
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.bounded_io import CommandResult
 
@@ -194,3 +193,16 @@ CLIENTS: Mapping[str, type[Client]] = {client.engine: client for client in (Dock
 def client_of(engine: str, run: Run, limit_s: float = LIMIT_S) -> Client:
     """Return the client of an engine. A site's driver may name another program that takes docker's words."""
     return CLIENTS.get(engine, DockerClient)(run, limit_s, (engine,))
+
+
+def is_pinned(name: str) -> bool:
+    """Tell whether a name has a digest. Most engines learn such a name only by a pull, and not by a load."""
+    return "@" in name
+
+
+def name_to_save(name: str, image_id: str) -> str:
+    """Return a name for exactly one image: without a tag, `docker save` takes all tags of the repository."""
+    has_tag = ":" in name.rpartition("/")[2]
+    digits = image_id.removeprefix("sha256:")
+    is_id = digits.startswith(name) or name.startswith(digits)
+    return name if has_tag or is_id else f"{name}:latest"

@@ -1,4 +1,4 @@
-"""Which processes does a docker daemon with its own data directory have, whoever has started it?
+"""Finds the processes of a docker daemon with its own data directory, whoever has started it.
 
 Only /proc is read, so the answer holds if the daemon or its disk has failed. Such a daemon may use the node's
 containerd, and its containers then do not descend from it. But each has files of that directory mounted.

@@ -1,14 +1,17 @@
-"""Finds the dependencies that tie a service's units to units of the node, or of another service.
+"""Finds the dependencies that tie a service's units to other units, and ordering cycles at boot.
 
 systemd passes a stop on to the units that require the stopped one. And a unit that the node pulls in runs on
 each node. Each such tie is reported with the line that settles it.
 Changes nothing. Runs in: the process of a query. Source: systemd.unit(5).
+
+With a cycle, systemd drops one of its units, perhaps our daemon, and says so only in its journal.
 """
 
 from __future__ import annotations
 
 from typing import Collection, Iterator, NamedTuple, Sequence
 
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, parse_units
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.linux.managers.unit_graph import STOP_SETTINGS, UnitGraph, has_node_unit_name
 from opensvc_hb.node.ownership import UNIT_SUFFIXES
@@ -113,3 +116,28 @@ def _stop_chains(
         if unit in pulled_in:  # another service that only wants this unit keeps running, but loses the unit
             for dependent in filter(kind_of_drop_in, graph.values_of(unit, "WantedBy")):
                 yield (*chains[unit], _Link(dependent, "Wants", unit))
+
+
+def ordering_cycle(run_tool: Run) -> str:
+    """Describe an ordering cycle that includes our daemon, "" if there is none; raises HbError."""
+    result = run_tool(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
+    after_by_unit = {name: unit.get("After", "").split() for name, unit in parse_units(result.stdout).items()}
+    cycle = _find_cycle(OUR_UNIT, after_by_unit)
+    if not cycle:
+        return ""
+    order_text = ", ".join(f"{one} starts after {prior}" for one, prior in zip(cycle, (*cycle[1:], cycle[0])))
+    problem_text = "systemd leaves out one of these units at a boot, perhaps the daemon"
+    return f"{problem_text}: {order_text}: systemctl edit {cycle[-1]}"
+
+
+def _find_cycle(unit: str, after_by_unit: dict[str, list[str]]) -> tuple[str, ...]:
+    unit_chains: list[tuple[str, ...]] = [(unit,)]
+    seen_units = {unit}
+    for path in unit_chains:  # the list grows during the loop
+        for earlier_unit in after_by_unit.get(path[-1], ()):
+            if earlier_unit == unit:
+                return path
+            if earlier_unit not in seen_units:
+                seen_units.add(earlier_unit)
+                unit_chains.append((*path, earlier_unit))
+    return ()

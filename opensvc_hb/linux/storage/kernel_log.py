@@ -1,4 +1,4 @@
-"""Has the kernel just logged that a disk or a file system fails? A line is only a reason to look.
+"""Reports the kernel's log lines about a failing disk or file system. A line is only a reason to look.
 
 No other event covers a disk that is taken offline. Source: the kernel's ABI document of /dev/kmsg.
 """

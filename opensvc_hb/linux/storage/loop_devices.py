@@ -1,4 +1,4 @@
-"""Which loop devices are bound to a file, read from sysfs: the answer needs no working disk."""
+"""Lists the loop devices that are bound to a file. Only sysfs is read, so no disk needs to work."""
 
 from __future__ import annotations
 

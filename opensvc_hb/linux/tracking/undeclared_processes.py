@@ -4,31 +4,40 @@ Such a process descends from one of the service's units, uses one of its file sy
 its addresses. A process that only reads, as a backup does, is left out.
 Only /proc is read. The result is reported; nothing is stopped because of it.
 Runs in: a worker of the daemon's runner.
+
+A script that somebody else has run, such as OpenHA before a migration, leaves processes without a tag.
+Nothing shows that its stop would leave such an adopted process, so no warning may say that.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import re
 from dataclasses import dataclass
 from typing import Collection, Iterator, Optional, Sequence
 
+from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import command_line, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import is_linked_to_target
 from opensvc_hb.linux.managers.unit_drop_ins import UNIT_FOLDER
 from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
 from opensvc_hb.linux.managers.unit_groups import unit_of_group, units_of
 from opensvc_hb.linux.network.listeners import TCP, read_listeners
-from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.process.table import Process, read_pid, ticks_now
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mount_users import is_open_for_writing
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below, link_of
 from opensvc_hb.linux.tracking.escaped import escaped_from
+from opensvc_hb.linux.tracking.process_tags import has_tag
+from opensvc_hb.linux.tracking.started_flag import started_at
 from opensvc_hb.node.ownership import Holding, HoldingKind, addresses_of, names_of
 
 _CONTAINER_GROUP = re.compile(r"/(docker|libpod)[-/](?:conmon-|payload-)?([0-9a-f]{64})")
 _JOB_RUNNER = re.compile(r"(crond?|anacron|atd|sshd?|rsyncd?)\.service")
+# The units from which OpenHA, an agent or a person runs scripts. Any other unit has started its own program.
+_SCRIPT_RUNNER = re.compile(r"(opensvc.*|openha|ezha|rc-local|sshd?)\.service")
 
 
 @dataclass(frozen=True)
@@ -148,3 +157,28 @@ def _uses_mount(usage: _Usage, mount: Mount) -> bool:
         return True
     prefix = f"{mount.mount_point}/"
     return mount.mount_point in usage.files or any(name.startswith(prefix) for name in usage.files)
+
+
+def note_adoption(runtime: str, svcname: str, holdings: Sequence[Holding]) -> Optional[int]:
+    """Return the clock tick at which this run was first observed; None if no script of it is adopted."""
+    if all(has_tag(runtime, svcname, rid) for rid in names_of(holdings, HoldingKind.LAUNCHER)):
+        return None
+    path = f"{runtime}/{svcname}.adopted"
+    this_run = str(started_at(runtime, svcname))
+    noted_run, _, noted_ticks = text_of(path).partition(" ")
+    if noted_run == this_run and noted_ticks.isdigit():
+        return int(noted_ticks)
+    ticks = ticks_now()
+    with contextlib.suppress(OSError):  # the next observation tries again
+        run_file.put(path, f"{this_run} {ticks}".encode())
+    return ticks
+
+
+def may_be_adopted(found: UndeclaredProcess, adopted_ticks: Optional[int]) -> bool:
+    place = found.place
+    has_manager = bool(place.engine or (place.unit and not _SCRIPT_RUNNER.fullmatch(place.unit)))
+    if adopted_ticks is None or has_manager or found.is_descendant:
+        return False
+    process = found.process
+    parent = read_pid(process.parent) if process.parent > 1 else None  # a server replaces its workers
+    return (parent or process).started_ticks <= adopted_ticks

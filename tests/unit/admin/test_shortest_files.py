@@ -12,8 +12,8 @@ from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service import mount_points
-from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import patient_rids
 from opensvc_hb.agent.sync.frequent import frequent_copies, interval_s
 from opensvc_hb.node.paths import Root
 

@@ -40,7 +40,7 @@ from opensvc_hb.linux.managers.systemd_unit import (
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import unit_of_group
-from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.managers.unit_ties import ordering_cycle
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.linux.tracking import started_flag

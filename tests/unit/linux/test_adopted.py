@@ -4,8 +4,12 @@ import pytest
 
 from opensvc_hb.linux.process.table import Process, ticks_now
 from opensvc_hb.linux.tracking import process_tags, started_flag
-from opensvc_hb.linux.tracking.adopted import may_be_adopted, note_adoption
-from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredProcess
+from opensvc_hb.linux.tracking.undeclared_processes import (
+    Place,
+    UndeclaredProcess,
+    may_be_adopted,
+    note_adoption,
+)
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from opensvc_hb.linux.process.child import HOME
-from opensvc_hb.linux.process.detached import spawn_detached
+from opensvc_hb.linux.process.child import HOME, spawn_detached
 from opensvc_hb.node.ownership import action_tags
 
 TELLS = """

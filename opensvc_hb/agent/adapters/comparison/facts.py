@@ -26,10 +26,9 @@ from opensvc_hb.agent.adapters.comparison.stacks import (
 from opensvc_hb.agent.adapters.installed_names import Unchecked
 from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.jobs import job_facts
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
+from opensvc_hb.agent.service.local_data import excluded_paths, is_accepted, read_paths, service_pids
 from opensvc_hb.agent.service.ports import ServicePorts
 from opensvc_hb.linux.containers.declared import is_one_off
 from opensvc_hb.linux.containers.node_engine import ENGINE

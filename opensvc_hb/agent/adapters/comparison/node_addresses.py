@@ -1,4 +1,4 @@
-"""Do a service's settings name an address that only one node has? A copy would not work on the others.
+"""Finds an address of only one node in a service's settings. A copy would not work on the others.
 
 No file format is known here, so each answer is a guess: it may warn, or have a sync ask.
 """

@@ -1,4 +1,4 @@
-"""Have a service's settings changed since its programs last started or reloaded?
+"""Finds the settings of a service that have changed since its programs last started or reloaded.
 
 A file has only the wall clock's time, so the answer is a note, and decides nothing.
 """

@@ -16,9 +16,9 @@ from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.clients import name_to_save
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
-from opensvc_hb.linux.containers.image_names import name_to_save
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackMount, StackService
 from opensvc_hb.linux.tracking import outside_needs, settings
 from opensvc_hb.node.ownership import UsedDisk

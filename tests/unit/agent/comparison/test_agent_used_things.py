@@ -11,12 +11,12 @@ import pytest
 from opensvc_hb.admin.services import move_outcome
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
+from opensvc_hb.agent.service.node_named_data import NamedDataFinder
 from opensvc_hb.drivers.resource.fs._space import FullDiskNote, space_findings
 from opensvc_hb.linux.containers.docker_engine import parse_entry
 from opensvc_hb.linux.network.listeners import Listener, read_listeners
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import recent_writes, used_files
-from opensvc_hb.linux.tracking.named_data import NamedDataFinder
 from opensvc_hb.linux.tracking.used_files import UsedFiles
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.entries import make_entries
