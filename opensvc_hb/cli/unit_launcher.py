@@ -25,7 +25,7 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Unit, unit_name
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 
@@ -103,9 +103,9 @@ def _start_unit(unit: Unit, svcname: str) -> None:
     unit_belongings.restart_containers(svcname, READY_LIMIT_S, print_error)
 
 
-def _belongings(unit: Unit) -> Belongings:
+def _belongings(unit: Unit) -> ManagedParts:
     root = paths.root()
-    return Belongings(Application(unit.names, has_section=False), str(root.run), run, str(root.var))
+    return ManagedParts(Application(unit.names, has_section=False), str(root.run), run, str(root.var))
 
 
 def _container_failure(unit: Unit) -> str:

@@ -41,8 +41,8 @@ from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
-from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
+from opensvc_hb.linux.tracking.still_held import NodeHoldings, describe
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 _SCAN_CPU_SHARE = 0.1  # of the time in which a stop, a release or a device's query runs, or a replica waits

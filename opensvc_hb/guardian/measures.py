@@ -17,8 +17,8 @@ from opensvc_hb.guardian.release import Release, storage_among
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.guardian.wire import Know
-from opensvc_hb.linux.tracking.holdings import describe
 from opensvc_hb.linux.tracking.started_flag import revoke_ticket
+from opensvc_hb.linux.tracking.still_held import describe
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 KILL_RETRY_S = 0.005

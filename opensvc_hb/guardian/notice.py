@@ -15,7 +15,7 @@ from typing import Callable, Mapping, Optional, Sequence
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.edge import RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
-from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.linux.tracking.still_held import describe
 
 
 @dataclass(eq=False)

@@ -34,9 +34,9 @@ from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.locks import lock_singleton, pid_in
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.process.kept_code import KEPT_CODE
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.started_flag import is_started, set_terminated, was_proven_stopped
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node import atomic_file  # noqa: F401  # the kept modules import it
 from opensvc_hb.node.paths import Root
 

@@ -33,7 +33,7 @@ from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import SYS, DiskKind, active_volumes
 from opensvc_hb.linux.storage.loop_devices import loop_devices_of
 from opensvc_hb.linux.storage.queueing import Queues, maps_of
-from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
+from opensvc_hb.linux.tracking.still_held import NodeHoldings, describe
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 FLUSH_SHARE = 0.6  # the part of the remaining time in which cached data may be written

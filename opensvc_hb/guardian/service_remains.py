@@ -24,8 +24,8 @@ from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess, ServiceProcesses, ServiceProcs
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_KINDS, Holding, HoldingKind, names_of
 
 HoldingsMap = Mapping[str, tuple[Holding, ...]]  # the resources that each service may hold, by svcname

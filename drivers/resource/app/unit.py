@@ -30,22 +30,22 @@ from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, 
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES
-from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.ended_programs import unit_wait_limit_s
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.started_flag import is_flagged
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, required_word
-from ._belongings import (
+from ._managed_parts import (
     KEYWORDS,
     active_of,
-    belongings_of,
     container_status,
     dangers_of,
     has_heartbeat,
     is_all_declared,
     keep_containers_up,
+    managed_parts_of,
     resume_containers,
     service_holdings,
 )
@@ -131,8 +131,8 @@ class UnitApp(ExternallyManagedResource):
         return super()._run_check_command(status)
 
     @functools.cached_property
-    def belongings(self) -> Belongings:
-        return belongings_of(self, self.managed.names)
+    def belongings(self) -> ManagedParts:
+        return managed_parts_of(self, self.managed.names)
 
     def wait_limit_s(self) -> float:
         return unit_wait_limit_s(self.managed, self.belongings, self.context.svcname)

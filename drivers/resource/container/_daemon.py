@@ -32,7 +32,7 @@ from opensvc_hb.linux.process.programs import (
     start_detached,
 )
 from opensvc_hb.linux.process.table import SYSTEM_PATH
-from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.linux.tracking.still_held import describe
 
 from .._commands import os_errors_as
 from . import _network as network

@@ -26,7 +26,7 @@ from opensvc_hb.linux.containers.docker_api import EngineDownError, EngineRefuse
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, Snapshot
 from opensvc_hb.linux.process.read_ahead import read_ahead
 from opensvc_hb.linux.process.secret_words import without_quotations
-from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.linux.tracking.still_held import describe
 
 from .._commands import run_ok
 from ._container_spec import ContainerSpec

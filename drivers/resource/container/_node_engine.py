@@ -34,7 +34,7 @@ from opensvc_hb.linux.network.addresses import read_network, subnet_of
 from opensvc_hb.linux.process.table import Process, read_pid, signal_process
 from opensvc_hb.linux.process.terminate import wait_for_exit
 from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.linux.tracking.holdings import describe
+from opensvc_hb.linux.tracking.still_held import describe
 
 from ._daemon import KILL_LIMIT_S, NODE_PID_FILE
 from ._layers import Layers

@@ -42,7 +42,7 @@ from opensvc_hb.linux.storage.drbd import (
 from opensvc_hb.linux.storage.drbd_doubt import COMMAND_TIMEOUT_S, Doubt, ReplicaHistory
 from opensvc_hb.linux.storage.drbd_verification import DAY_S, last_verified
 from opensvc_hb.linux.storage.lvm import scanned_disks
-from opensvc_hb.linux.tracking.holdings import drbd_primaries
+from opensvc_hb.linux.tracking.still_held import drbd_primaries
 
 from .._commands import run_logged
 from .._findings import is_installed

@@ -23,8 +23,8 @@ from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.managers.unit_triggers import Trigger
-from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.application import Application
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -93,12 +93,12 @@ class NewService:
             return service_holdings(self.service)
         return all_holdings(self.declared_holdings(), self._belongings())
 
-    def _belongings(self) -> list[belongings.Belongings]:
+    def _belongings(self) -> list[ManagedParts]:
         if self.service is not None:
             return [resource.belongings for resource in self.resources("app") if resource.belongings]
         runtime = str(self.loader.root.run)
         applications = [Application((unit,), has_section=False) for unit in self.units]
-        return [belongings.Belongings(application, runtime, run) for application in applications]
+        return [ManagedParts(application, runtime, run) for application in applications]
 
     def loose_triggers(self) -> tuple[Trigger, ...]:
         triggers: list[Trigger] = []

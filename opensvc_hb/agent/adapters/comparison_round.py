@@ -27,7 +27,7 @@ from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.agent.support.daemon_link import STACK_ALLOWANCE_S
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.node_engine import ENGINE
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.comparison_records import (
     Description,
     RoundResults,
@@ -42,7 +42,7 @@ from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import HoldingKind, UsedDisk, names_of
 
 Result = TypeVar("Result")
-ApplicationsOf = Callable[[str], Mapping[str, Belongings]]
+ApplicationsOf = Callable[[str], Mapping[str, ManagedParts]]
 COMPARE_LIMIT_S = 15.0
 _NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 

@@ -36,8 +36,8 @@ from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     all_holdings,
-    belongings_of,
     file_holdings,
+    managed_parts_of,
     run_limited,
     shared_mounts,
 )
@@ -235,7 +235,7 @@ def _query_managers(
     limit_s: float,
 ) -> dict[str, tuple[Declaration, tuple[ExclusiveUse, ...]]]:
     """Add what the managers report to the declarations, and return the further claims with each."""
-    app_belongings = [app for _, service in parsed.values() for app in belongings_of(service).values()]
+    app_belongings = [app for _, service in parsed.values() for app in managed_parts_of(service).values()]
     units = dict.fromkeys(unit for app in app_belongings for unit in app.units)
     unit_graph = UnitGraph(loader.run, units)
     for app in app_belongings:
@@ -245,12 +245,12 @@ def _query_managers(
         declaration = decls[svcname]
         config, checked_service = parsed[svcname]
         service = loader.completed(checked_service)
-        if belongings_of(service):
+        if managed_parts_of(service):
             unit_graph.fetch(units)  # one query to systemd serves all services
         started_service = loader.started_version(svcname)  # may have since removed resources
         merged_service = service if started_service is None else with_removed(service, started_service)
         from_file = declaration.holds if merged_service is checked_service else file_holdings(merged_service)
-        holds = all_holdings(from_file, belongings_of(merged_service).values())
+        holds = all_holdings(from_file, managed_parts_of(merged_service).values())
         monitoring = valid_monitoring(service, query_managers=True)
         units_of_systemd = tuple(self_restarting_units(service, monitoring, holds))
         full_decl = replace(declaration, holds=holds, monitoring=monitoring, self_restarting=units_of_systemd)
@@ -363,7 +363,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         read_timeout_s(config, "start_timeout") + loader.start_allowance_s(config),
         read_timeout_s(config, "stop_timeout"),
         valid_monitoring(service),
-        holds=all_holdings(file_holdings(service), belongings_of(service).values()),
+        holds=all_holdings(file_holdings(service), managed_parts_of(service).values()),
         file=file_digest(config),
         file_at=file_mtime(config),
         uses_proven_file=_is_proven_copy(loader, config),

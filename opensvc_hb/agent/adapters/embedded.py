@@ -17,7 +17,7 @@ from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.drivers import is_builtin
 from opensvc_hb.agent.monitoring.background_status import background_status, holdings_fields
 from opensvc_hb.agent.monitoring.resource_monitor import restart_resource
-from opensvc_hb.agent.service.holdings import belongings_of
+from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, can_prefetch
 from opensvc_hb.agent.service.prefetch import PrefetchCache
@@ -125,7 +125,9 @@ class EmbeddedAgent(Agent):
         self._renew_loader()
         try:
             service = self._loader.running(svcname, cluster=True)
-            self._graphs_of_stop = {(svcname, rid): app.graph for rid, app in belongings_of(service).items()}
+            self._graphs_of_stop = {
+                (svcname, rid): app.graph for rid, app in managed_parts_of(service).items()
+            }
         except HbError as error:
             self._log_error(svcname, error)
             return 1
@@ -188,7 +190,7 @@ class EmbeddedAgent(Agent):
         self._renew_loader()
         try:
             service = self._loader.running(svcname, was_stopped=True)
-            for rid, app in belongings_of(service).items():
+            for rid, app in managed_parts_of(service).items():
                 app.graph = self._graphs_of_stop.pop((svcname, rid), app.graph)
             return probe_leftovers(service)
         except HbError as error:

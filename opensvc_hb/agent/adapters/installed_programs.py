@@ -19,8 +19,8 @@ from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.process.terminate import command_of, end_after
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord, script_wait_limit_s, unit_wait_limit_s
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node.ownership import RESOURCE_TAG, Holding, HoldingKind
 
@@ -42,10 +42,10 @@ class AgentProgram(ForeignResource):
     is_only_program = False  # True if the service has no other application, no container and no trigger
 
     @functools.cached_property
-    def belongings(self) -> Optional[Belongings]:
+    def belongings(self) -> Optional[ManagedParts]:
         if self.application is None:
             return None
-        return Belongings(self.application, self.context.runtime, self._run, self.context.var)
+        return ManagedParts(self.application, self.context.runtime, self._run, self.context.var)
 
     def _run(self, argv: Sequence[str], limit_s: float) -> CommandResult:
         return self.context.run(argv, limit_s, {"OPENSVC_SVCNAME": self.context.svcname})
@@ -138,7 +138,9 @@ class AgentProgram(ForeignResource):
         self.launch_record.remove()
         belongings = self.belongings
         if self.containers:
-            belongings = Belongings(Application(containers=self.containers), self.context.runtime, self._run)
+            belongings = ManagedParts(
+                Application(containers=self.containers), self.context.runtime, self._run
+            )
         if belongings is not None and not belongings.units:  # a unit's own stop ends all of it
             belongings.stop(boottime() + max(GRACE_S, _left_s(self)), self.context.warning)
 

@@ -32,7 +32,7 @@ from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     QUICK_LOOKUP_S,
-    belongings_of,
+    managed_parts_of,
     run_limited,
 )
 from opensvc_hb.agent.service.loader import Loader
@@ -53,7 +53,7 @@ from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.storage.queueing import Queues, maps_of
 from opensvc_hb.linux.storage.system_mounts import system_mounts
 from opensvc_hb.linux.tracking import busy, started_flag
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.mount_blocks import blocking_conditions
 from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 from opensvc_hb.node.finding.file_errors import (
@@ -355,8 +355,8 @@ class NodeAdapter:
     def compare(self) -> dict[str, object]:
         loader = self._agent.loader(is_thorough=True)
 
-        def applications_of(svcname: str) -> Mapping[str, Belongings]:
-            return belongings_of(loader.service(svcname))
+        def applications_of(svcname: str) -> Mapping[str, ManagedParts]:
+            return managed_parts_of(loader.service(svcname))
 
         return run_comparisons(loader, applications_of, partial(round_document, loader))
 

@@ -27,7 +27,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node import services_table
 from opensvc_hb.node.installed_agent import Driver, choose_agent
@@ -76,9 +76,9 @@ def declare_states(root: Root, state_by_svc: Mapping[str, str]) -> None:
             (started_flag.set_started if state == "STARTED" else started_flag.clear_started)(root, svcname)
 
 
-def script_belongings(root: Root, script: str) -> Belongings:
-    """Return the belongings of a start script that has no section of ours."""
-    return Belongings(Application(command=(script, "start"), has_section=False), str(root.run), run)
+def script_belongings(root: Root, script: str) -> ManagedParts:
+    """Return the managed units and containers of a start script that has no section of ours."""
+    return ManagedParts(Application(command=(script, "start"), has_section=False), str(root.run), run)
 
 
 class ScriptService:

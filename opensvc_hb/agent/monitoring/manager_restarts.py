@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Iterator, Sequence
 
 from opensvc_hb.agent.config.sections import is_stated
-from opensvc_hb.agent.service.holdings import belongings_of
+from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.core.model.config import Monitoring
 from opensvc_hb.linux.containers.node_engine import ENGINE, UNITS
@@ -31,7 +31,7 @@ def self_restarting_units(
     for member in service.of_group("container") if ENGINE in holds else ():
         if ENGINE in member.resource.holds() and is_allowed(member.rid):
             yield from UNITS  # docker itself takes care of what its last run has left
-    for rid, app in belongings_of(service).items():
+    for rid, app in managed_parts_of(service).items():
         if not app.units:
             continue
         has_containers = app.restarts_container or any(held.kind in CONTAINER_KINDS for held in app.holdings)

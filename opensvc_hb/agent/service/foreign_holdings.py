@@ -1,7 +1,7 @@
 """Lists what belongs to a service of an installed agent, or of scripts only: no driver of ours runs it.
 
 Its file cannot have our keywords, so comments in its scripts and units have them
-(`linux/tracking/belongings`).
+(`linux/tracking/managed_parts`).
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import contextlib
 from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.agent.service.foreign_resource import still_active
-from opensvc_hb.agent.service.holdings import all_holdings, belongings_of, file_holdings
+from opensvc_hb.agent.service.holdings import all_holdings, file_holdings, managed_parts_of
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import Holding, comparable_names
 from opensvc_hb.node.paths import Root
@@ -27,15 +27,15 @@ class ExternalUse(NamedTuple):
     """The holdings of such a service, and its applications by rid."""
 
     holdings: tuple[Holding, ...]
-    applications: Mapping[str, Belongings]
+    applications: Mapping[str, ManagedParts]
 
     @classmethod
-    def lookup(cls, declared: Sequence[Holding], app_belongings: Mapping[str, Belongings]) -> ExternalUse:
+    def lookup(cls, declared: Sequence[Holding], app_belongings: Mapping[str, ManagedParts]) -> ExternalUse:
         return cls(all_holdings(declared, app_belongings.values()), app_belongings)
 
     @classmethod
     def of_service(cls, service: Service) -> ExternalUse:
-        return cls.lookup(file_holdings(service), belongings_of(service))
+        return cls.lookup(file_holdings(service), managed_parts_of(service))
 
     def dangers(self) -> Iterator[tuple[str, str]]:
         """Yield each alarm with its rid."""

@@ -7,7 +7,7 @@ from typing import Sequence
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock, wait_for_release
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 

@@ -14,7 +14,7 @@ from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, Holding, HoldingKind
 
 T = TypeVar("T")
@@ -84,8 +84,8 @@ def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
     return (Holding(HoldingKind.LAUNCHER, member.rid),) if is_script else ()
 
 
-def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
-    """Return the belongings of a service's applications, by rid."""
+def managed_parts_of(service: Optional[Service]) -> dict[str, ManagedParts]:
+    """Return the managed units and containers of a service's applications, by rid."""
     by_rid = {}
     for member in _movable_resources(service):
         belongings = None if "noaction" in member.tags else member.resource.belongings
@@ -94,7 +94,7 @@ def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
     return by_rid
 
 
-def all_holdings(from_file: Sequence[Holding], applications: Iterable[Belongings]) -> tuple[Holding, ...]:
+def all_holdings(from_file: Sequence[Holding], applications: Iterable[ManagedParts]) -> tuple[Holding, ...]:
     """Complete the holdings of a file with those of its applications; mark them if a manager is silent."""
     holds = dict.fromkeys(from_file)
     applications = list(applications)
@@ -128,7 +128,7 @@ def run_limited(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> dict[st
 
 
 def service_holdings(service: Service) -> tuple[Holding, ...]:
-    return all_holdings(file_holdings(service), belongings_of(service).values())
+    return all_holdings(file_holdings(service), managed_parts_of(service).values())
 
 
 def protect(service: Service) -> None:

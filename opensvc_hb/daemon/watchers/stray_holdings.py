@@ -26,7 +26,7 @@ from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import device_number
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind, identity_of
 
 log = logging.getLogger("daemon")

@@ -4,7 +4,7 @@ Where to look:
 
 - `application.py`, `declared_holdings.py`: what a service declares of an application, and which units and
   containers that gives it
-- `belongings.py`: how those are permitted, protected and stopped
+- `managed_parts.py`: how those are permitted, protected and stopped
 - `undeclared_work.py`: which work for other managers no declaration covers, and which line would declare it
 - `outside_needs.py`: which of the paths of a whole docker's containers move, and which are compared
 - `jobs.py`, `agent/service/jobs.py`: which scheduled jobs use a service, and whether they have a guard

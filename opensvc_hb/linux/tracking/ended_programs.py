@@ -16,7 +16,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.table import Process, age_s
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import TagReader
 
 # The wait for a start script whose processes have ended. They may have asked a manager that we do not know,
@@ -26,7 +26,7 @@ LASTING_S = 3.0  # a process of a start that is seen at this age counts as its p
 UNWATCHED_TEXT = "no process of its start is known: write a check, or check = false if no program stays"
 
 
-def unit_wait_limit_s(unit: Unit, belongings: Belongings, svcname: str) -> float:
+def unit_wait_limit_s(unit: Unit, belongings: ManagedParts, svcname: str) -> float:
     """Return 0 if a unit has ended, or a container that it has started has; otherwise infinity."""
     try:
         if unit.has_ended():
@@ -76,7 +76,7 @@ class LaunchRecord:
     def has_lasted(self) -> bool:
         return os.access(self._lasting_path, os.F_OK)
 
-    def is_running(self, processes: Sequence[Process], belongings: Belongings) -> Optional[bool]:
+    def is_running(self, processes: Sequence[Process], belongings: ManagedParts) -> Optional[bool]:
         """Judge a script without a check by the processes of its start; None if they tell nothing.
 
         A start may leave only a short helper, or give its work to another manager. Their end is no failure.
@@ -109,7 +109,7 @@ def is_allocated_between(pid: int, first_pid: int, last_pid: int) -> bool:
     return pid > first_pid or pid <= last_pid
 
 
-def script_wait_limit_s(belongings: Belongings, svcname: str, has_launched: bool) -> float:
+def script_wait_limit_s(belongings: ManagedParts, svcname: str, has_launched: bool) -> float:
     """Return how long after its start a script may still come up, if none of its processes is left."""
     try:
         if belongings.unseen(tuple):
@@ -122,6 +122,6 @@ def script_wait_limit_s(belongings: Belongings, svcname: str, has_launched: bool
     return NO_PROCESS_WAIT_S if has_launched else math.inf
 
 
-def _containers_wait_limit_s(belongings: Belongings, svcname: str) -> float:
+def _containers_wait_limit_s(belongings: ManagedParts, svcname: str) -> float:
     crash = belongings.crash_report(svcname, must_run=True, was_just_started=True)
     return 0.0 if crash.reason else math.inf

@@ -11,7 +11,7 @@ from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.paths import Root
 from tests.lab.driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name
 from tests.unit.driver_loader import alarms_of

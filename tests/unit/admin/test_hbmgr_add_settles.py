@@ -14,7 +14,7 @@ from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.changes.add import wanted_service
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from tests.unit.admin.add_cluster import EXT4, Cluster
 from tests.unit.fake_systemd import SPECIAL, FakeSystemd
 
@@ -72,7 +72,7 @@ def test_failed_add_gives_the_socket_back_and_never_touches_a_unit_of_the_node(c
 
 
 def test_units_that_are_enabled_again_give_one_alarm_with_the_commands_of_add(tmp_path):
-    belongings = Belongings(Application(("cups.service",)), str(tmp_path), FakeSystemd(tmp_path, CUPS).run)
+    belongings = ManagedParts(Application(("cups.service",)), str(tmp_path), FakeSystemd(tmp_path, CUPS).run)
     (alarm,) = belongings.dangers(tuple)
     assert alarm.endswith(" && ".join(BINDING))
 

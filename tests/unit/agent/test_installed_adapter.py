@@ -28,8 +28,8 @@ from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.linux.locks import try_lock
 from opensvc_hb.linux.managers.unit_groups import is_permitted
 from opensvc_hb.linux.tracking import started_flag
-from opensvc_hb.linux.tracking.belongings import Belongings
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.installed_agent import find_agent
@@ -550,7 +550,7 @@ def test_failed_resource_is_restarted_through_installed_agent(tmp_path, monkeypa
 @pytest.mark.parametrize("may_run", [True, False])
 def test_unit_may_be_started_by_hand_after_a_failed_restart(tmp_path, monkeypatch, may_run):
     monkeypatch.setattr("opensvc_hb.agent.adapters.installed_loader.READY_TIMEOUT_S", 0.0)
-    monkeypatch.setattr(Belongings, "pulled_in", [])
+    monkeypatch.setattr(ManagedParts, "pulled_in", [])
     site = _monitored(tmp_path)
     link = tmp_path / "shop.service"
     link.symlink_to(shutil.copy("/bin/true", tmp_path / "hbmgr"))

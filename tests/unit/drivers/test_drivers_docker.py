@@ -459,7 +459,7 @@ def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
 
 def test_private_containerd_config_uses_only_service_directories(top):
     service = Service(top, private=True)
-    text = module("container._containerd").configuration(service.first.daemon.paths)
+    text = module("container._daemon_paths").configuration(service.first.daemon.paths)
     assert 'root = "/nowhere/data/containerd/daemon"\n' in text
     assert f'state = "{top}/run/opensvc/svc1.docker/containerd/daemon"\n' in text
     assert f'[grpc]\naddress = "{top}/run/opensvc/svc1.docker/containerd/containerd.sock"\n' in text

@@ -528,5 +528,5 @@ def test_running_container_of_a_later_profile_is_a_finding(node):
     project = node.resource().managed
     project.config = {"services": {"db": {}}}
     node.config["services"]["web"]["profiles"] = ["front"]
-    (finding,) = module("container._left_out").left_out_containers(project)
+    (finding,) = module("container.compose").left_out_containers(project)
     assert "web runs, and a move would not start it: write  profiles = front" in finding.text

@@ -19,7 +19,7 @@ from opensvc_hb.linux.containers.docker_api import Conversation, EngineRefusedEr
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.mounts import parse_mountinfo
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.docker_service import Service, engine, named
 from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
@@ -111,7 +111,7 @@ def compose_stop(node):
 
 def application_stop(node):
     application = Application(containers=(Holding(HoldingKind.CONTAINER, f"docker:{NAME}"),))
-    belongings = Belongings(application, str(node.top / "run/opensvc"), None)
+    belongings = ManagedParts(application, str(node.top / "run/opensvc"), None)
     belongings.stop(boottime() + 30, print)
     return belongings.held()
 

@@ -11,7 +11,7 @@ import pytest
 from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
-from opensvc_hb.agent.service.holdings import belongings_of
+from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.errors import TimedOutError
@@ -174,7 +174,7 @@ def test_which_units_keep_their_own_restarts(tmp_path, default, section, command
     site.service("svc", f"{BASE}{default}[app#1]\nunit = {NAME}\n{section}")
     service = site.loader.service("svc")
     systemd = FakeSystemd(tmp_path, {NAME: {"text": f"ExecStart={command}"}})
-    belongings_of(service)["app#1"].graph = UnitGraph(systemd.run)
+    managed_parts_of(service)["app#1"].graph = UnitGraph(systemd.run)
     assert list(self_restarting_units(service, monitoring_of(service), ())) == [NAME] * keeps_restart
 
 

@@ -44,7 +44,7 @@ from opensvc_hb.linux.managers.unit_ties import ordering_cycle
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.linux.tracking import started_flag
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.protocol.status_codec import resource_reports

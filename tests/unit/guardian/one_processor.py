@@ -11,8 +11,8 @@ from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.process.table import read_pid
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 
 T, LONG_T = 10.0, 60.0
 WEB = (("web", "web"),)

@@ -12,8 +12,8 @@ from opensvc_hb.guardian.observer import Observer
 from opensvc_hb.guardian.queries import ServiceDevice
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import Process, ticks_now
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 ORDER = schedule.GuardOrder(until=1000.0, timeout_s=15.0, services=(("web", "web"),))

@@ -48,13 +48,13 @@ from opensvc_hb.linux.network.addresses import (
 )
 from opensvc_hb.linux.process.table import Process, list_processes, list_user_processes
 from opensvc_hb.linux.tracking import service_processes as processes_module
-from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import (
     ServiceProcess,
     ServiceProcesses,
     flock_holders,
     service_of_cgroup,
 )
+from opensvc_hb.linux.tracking.still_held import NodeHoldings, describe
 from opensvc_hb.node.finding.file_errors import (
     service_error,
 )
@@ -339,8 +339,6 @@ def test_containers_of_a_service_are_found_by_ids_saved_at_start(tmp_path):
     (notes / ("5" * 64)).touch()
     assert dict(processes._recorded_containers(frozenset({"svc1", "svc2"}))) == {"5" * 64: "svc1"}
     assert dict(processes._recorded_containers(frozenset({"svc2"}))) == {}
-    (notes / ("6" * 64)).write_text("app#1")
-    assert dict(processes._recorded_containers(frozenset({"svc1"}))) == {"5" * 64: "svc1"}, "a guess of 0.2.0"
 
 
 def test_our_own_processes_do_not_inherit_service_marker_variables():

@@ -14,8 +14,8 @@ from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import EscapedProcess
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.waiting import LIMIT_S
 

@@ -11,7 +11,7 @@ from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.storage.lockouts import LastingDisks
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard
 

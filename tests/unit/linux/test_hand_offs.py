@@ -7,7 +7,7 @@ import pytest
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.linux.tracking.application import Application, container_list
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.agent_site import BASE, Site
 from tests.unit.fake_systemd import FakeSystemd
@@ -16,7 +16,7 @@ from tests.unit.fake_systemd import FakeSystemd
 def of_script(tmp_path, text, **declared):
     script = tmp_path / "web"
     script.write_text(f"#!/bin/sh\n{text}\n")
-    return Belongings(Application(command=(str(script), "start"), **declared), str(tmp_path), None)
+    return ManagedParts(Application(command=(str(script), "start"), **declared), str(tmp_path), None)
 
 
 def alarms(belongings, *of_service):
@@ -119,7 +119,7 @@ def test_unit_that_starts_processes_through_external_process_manager_is_reported
     script = tmp_path / "up.sh"
     script.write_text("#!/usr/bin/env bash\ndocker start web\n")
     systemd = FakeSystemd(tmp_path, {"app.service": {"text": text.replace("{script}", str(script))}})
-    found = alarms(Belongings(Application(("app.service",)), str(tmp_path), systemd.run))
+    found = alarms(ManagedParts(Application(("app.service",)), str(tmp_path), systemd.run))
     assert line.format(script=script) in found if line else found == ""
 
 

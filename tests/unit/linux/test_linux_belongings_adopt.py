@@ -4,7 +4,7 @@ import pytest
 
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 
 UNITS = ("app.service", "queue.service")
 
@@ -13,7 +13,7 @@ UNITS = ("app.service", "queue.service")
 def app(tmp_path):
     """A running application that pulls in a unit which has no permit yet."""
     unit_groups.permit(str(tmp_path), "app.service", "app")
-    made = Belongings(Application(UNITS[:1]), str(tmp_path), None)
+    made = ManagedParts(Application(UNITS[:1]), str(tmp_path), None)
     made.graph.pulled_in = lambda *_: ["queue.service"]
     return made
 

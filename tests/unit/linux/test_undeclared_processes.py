@@ -16,8 +16,8 @@ from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import observed, undeclared_processes
 from opensvc_hb.linux.tracking.application import Application, container_list
-from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import escaped_from
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.undeclared_processes import Place, UndeclaredProcess, place_of, volumes_in
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, timer_slack_of
 from opensvc_hb.node.paths import Root
@@ -125,7 +125,7 @@ def test_descendant_of_unit_is_found_outside_its_control_group(tmp_path, spawn, 
     assert f"descends from {unit}" in warning
     assert "untracked = su  into [app#1]" in warning
     systemd = FakeSystemd(tmp_path, {unit: {"text": "ExecStart=/srv/work"}})
-    belongings = Belongings(Application((unit,)), str(Root(tmp_path).run), systemd.run)
+    belongings = ManagedParts(Application((unit,)), str(Root(tmp_path).run), systemd.run)
     assert belongings.unseen(tuple) == (Holding(HoldingKind.UNSEEN, "su"),)
     survivor = f"process {descendant.pid} (sh, started by {unit} outside the unit)"
     assert belongings.held() == (f"{survivor}, which no further stop ends: end it by hand",)

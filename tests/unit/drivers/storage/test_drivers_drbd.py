@@ -15,7 +15,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE, parse
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
-from opensvc_hb.linux.tracking.holdings import drbd_primaries
+from opensvc_hb.linux.tracking.still_held import drbd_primaries
 from tests.unit.driver_loader import checked, converted, driver, module
 from tests.unit.drivers.storage.drbd_disk import DONE, LOST, disk, says
 

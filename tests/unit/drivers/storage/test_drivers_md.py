@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from tests.unit.driver_loader import Recorder, checked, context, converted, driver
 
 UUID = "c9b9b3c4:00d1e2f3:0a1b2c3d:4e5f6071"

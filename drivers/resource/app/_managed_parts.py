@@ -16,7 +16,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.tracking.application import Application, container_list, unit_list
-from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 
 from .._keywords import word_list
 
@@ -44,16 +44,16 @@ KEYWORDS = (
 )
 
 
-def belongings_of(
+def managed_parts_of(
     resource: Resource, units: tuple[str, ...] = (), command: tuple[str, ...] = ()
-) -> Belongings:
+) -> ManagedParts:
     options = {} if resource.takes_more else resource.options  # an OCF agent takes these as parameters
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
     application = Application(units, command, containers, node_units, untracked)
-    return Belongings(application, resource.context.runtime, resource.context.run, resource.context.var)
+    return ManagedParts(application, resource.context.runtime, resource.context.run, resource.context.var)
 
 
-def container_status(resource: Resource, belongings: Belongings, must_run: bool) -> Status:
+def container_status(resource: Resource, belongings: ManagedParts, must_run: bool) -> Status:
     """Return the status of an application that is up itself: down if one of its containers has crashed."""
     try:
         crash_reason, was_stopped = belongings.crash_report(
@@ -69,7 +69,7 @@ def container_status(resource: Resource, belongings: Belongings, must_run: bool)
     return Status.DOWN
 
 
-def resume_containers(resource: Resource, belongings: Belongings) -> bool:
+def resume_containers(resource: Resource, belongings: ManagedParts) -> bool:
     """Before a start, restart the failed containers of a running application; tell whether there were any."""
     if not resource.can_resume():
         return False
@@ -78,7 +78,7 @@ def resume_containers(resource: Resource, belongings: Belongings) -> bool:
     return True
 
 
-def keep_containers_up(resource: Resource, belongings: Belongings) -> None:
+def keep_containers_up(resource: Resource, belongings: ManagedParts) -> None:
     """Take over from the containers' restart policies until all containers stay up."""
     resource.protect()
     belongings.restart_containers(resource.context.svcname, resource.ready_limit_s, resource.context.info)
@@ -95,7 +95,7 @@ def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:
     return holdings
 
 
-def is_all_declared(resource: Resource, belongings: Belongings) -> bool:
+def is_all_declared(resource: Resource, belongings: ManagedParts) -> bool:
     """Tell whether an application is known to have no untracked work."""
     try:
         return not belongings.unseen(service_holdings(resource))
@@ -107,7 +107,7 @@ def has_heartbeat(resource: Resource) -> bool:
     return any(sibling.group == "hb" for sibling in resource.context.service_resources())
 
 
-def dangers_of(resource: Resource, belongings: Belongings) -> Iterator[Finding]:
+def dangers_of(resource: Resource, belongings: ManagedParts) -> Iterator[Finding]:
     """Yield the alarms for undeclared work and restart policies; only a service that moves has any."""
     if not has_heartbeat(resource):
         return
@@ -120,7 +120,7 @@ def dangers_of(resource: Resource, belongings: Belongings) -> Iterator[Finding]:
         yield Finding(text, severity=Severity.DANGER)
 
 
-def active_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
+def active_of(resource: Resource, belongings: ManagedParts) -> tuple[str, ...]:
     """Return what still runs for an application; untracked work may run until a stop has succeeded."""
     may_run = resource.is_unstopped and not resource.is_elsewhere
     opaque = belongings.unseen(service_holdings(resource)) if may_run else ()

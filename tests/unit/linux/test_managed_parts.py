@@ -17,10 +17,10 @@ from opensvc_hb.linux.managers.transient_unit import run_in_unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid
-from opensvc_hb.linux.tracking import belongings
+from opensvc_hb.linux.tracking import managed_parts
 from opensvc_hb.linux.tracking.application import Application, container_list
-from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import EscapedProcess
+from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from tests.unit.driver_loader import alarms_of, checked, context, converted, driver
 from tests.unit.fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 from tests.unit.fake_systemd import SPECIAL, FakeSystemd, shown_command
@@ -89,7 +89,9 @@ def node(tmp_path, monkeypatch):
     """A node with a redis of its own in docker, and another one as a unit."""
     with short_directory() as folder:
         engine = FakeEngine(folder / "docker.sock")
-        monkeypatch.setattr(belongings, "Containers", functools.partial(Containers, socket=str(engine.path)))
+        monkeypatch.setattr(
+            managed_parts, "Containers", functools.partial(Containers, socket=str(engine.path))
+        )
         monkeypatch.setattr(unit_drop_ins, "UNIT_FOLDER", tmp_path / "etc")
         InstantTime(monkeypatch, declared_containers)
         yield Node(tmp_path, engine)
@@ -548,7 +550,7 @@ def test_failed_stop_of_untracked_work_fails_each_automatic_retry(node, unit, en
     node.has({**units, "plain.service": {"after_stop": STOP_FAILS}})
     node.app(untracked="su").start()
     node.app("plain").start()
-    of_installed_agent = Belongings(
+    of_installed_agent = ManagedParts(
         Application(("app.service",), has_section=False), node.runtime, node.systemd.run
     )
     for reply in ({"by_operator": True}, {"by_operator": False}, {"ok": False, "running": False}):
@@ -612,7 +614,7 @@ def test_stopped_unit_does_not_start_next_to_a_survivor_of_its_last_run(node, mo
     node.app().stop()
     survivors = [EscapedProcess(read_pid(1), "legacy.service")]
     monkeypatch.setattr(
-        belongings, "escaped_from", lambda units: [it for it in survivors if it.unit in units]
+        managed_parts, "escaped_from", lambda units: [it for it in survivors if it.unit in units]
     )
     with pytest.raises(ActionError, match=r"process 1 .* second copy"):
         node.app("legacy").prepare()

@@ -51,7 +51,7 @@ class Dangers(NamedTuple):
     restarts: list[str]  # the restart policies of containers
 
 
-class Belongings(DeclaredHoldings):
+class ManagedParts(DeclaredHoldings):
     """The units and containers of one application, with what the actions do to them."""
 
     def __init__(self, application: Application, runtime: str, run: Run, var_dir: str = "") -> None:
