@@ -20,7 +20,7 @@ from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.journal_entry import FIRST_COPY
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import FAILED, State, Verb
 from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.newest_data import has_newest_data
@@ -425,24 +425,6 @@ class RequestHandler:
             requests.append(OperatorRequest(event, reply_collector.add))
         self._inbox.put(*requests)
 
-    def _handle_monitor(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
-        """Handle `{"request": "monitor", "service": S, "avail": A, "resources": [[rid, answer, detail]]}`."""
-        # The client has already tried in vain to restart the resources that are down.
-        name = _instance_named(self._state(), request).service
-        resources = request.get("resources")
-        try:
-            avail_status = Avail(str(request.get("avail")))
-            reports = tuple(
-                ev.ResourceReport(printable(str(rid)), ProbeStatus(answer), printable(str(detail)))
-                for rid, answer, detail in (resources if isinstance(resources, list) else ())
-            )
-        except (ValueError, TypeError) as error:
-            reason = printable(f"not a report on monitored resources: {error}")
-            raise _Refused(ExitCode.USAGE, reason) from None
-        self._journal_command(f"resources of {name} reported", client)
-        self._inbox.put(ev.ResourcesReported(name, avail_status, reports, restarts_spent=True))
-        reply({"ok": True})
-
     def _first_copy_ended(
         self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo
     ) -> None:
@@ -595,7 +577,6 @@ _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, 
 
 _COMMANDS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCredentials, ReplyTo], None]] = {
     "command": RequestHandler._command,
-    "monitor": RequestHandler._handle_monitor,
     "first-copy-ended": RequestHandler._first_copy_ended,
     "restart-begins": RequestHandler._restart_begins,
     "changed": RequestHandler._changed,

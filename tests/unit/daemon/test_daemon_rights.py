@@ -146,7 +146,6 @@ def test_command_refused_to_read_only_user_mentions_admin_group_setting():
         ({"request": "leave"}, "leave"),
         ({"request": "reload"}, "reload"),
         ({"request": "reload", "force": True}, "reload --force"),
-        ({"request": "monitor", "service": "svc1", "avail": "down"}, "resources of svc1 reported"),
     ],
 )
 def test_leave_reload_and_monitor_requests_are_journaled_with_their_user(request_, what):
@@ -241,8 +240,6 @@ def test_service_named_twice_in_request_is_handled_once():
     [
         {"request": "x\n" * 100_000},
         {"request": "instance", "service": "x\n" * 100_000},
-        {"request": "monitor", "service": "x\n" * 100_000},
-        {"request": "monitor", "service": "svc1", "avail": "x\n" * 100_000},
         {"request": "command", "verb": "x\n" * 100_000},
         {"request": "command", "verb": "off", "services": [f"{n}x\n" * 10_000 for n in range(99)]},
     ],
