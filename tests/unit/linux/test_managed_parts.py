@@ -616,7 +616,7 @@ def test_stopped_unit_does_not_start_next_to_a_survivor_of_its_last_run(node, mo
     monkeypatch.setattr(
         managed_parts, "escaped_from", lambda units: [it for it in survivors if it.unit in units]
     )
-    with pytest.raises(ActionError, match=r"process 1 .* second copy"):
+    with pytest.raises(ActionError, match=r"process 1 .* second instance"):
         node.app("legacy").prepare()
     assert not unit_groups.is_permitted(node.runtime, "legacy.service")
     node.app().prepare()
