@@ -123,7 +123,6 @@ def remove_service(cluster, monkeypatch):
     status = {"services": {"web": {"service": "web"}}}
     monkeypatch.setattr("opensvc_hb.admin.data.parts.query_status", lambda _root: status)
     monkeypatch.setattr(remove, "give_order", lambda *_: "")
-    monkeypatch.setattr(remove, "nodes_running", lambda *_: [])
     cluster.drbd.ran.clear()
     return [line for line in cluster.type("remove").output if line.startswith("warning")]
 
