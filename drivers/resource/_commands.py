@@ -22,7 +22,13 @@ def run_logged(
     """Run a command, and log its command line and output; the caller checks the exit status."""
     context.info(" ".join(argv))
     result = start_command(context, argv, timeout_s, environment)()
-    return log_output(context, result._replace(stdout=masked(result.stdout), stderr=masked(result.stderr)))
+    result = result._replace(stdout=masked(result.stdout), stderr=masked(result.stderr))
+    if result.stdout.strip():
+        context.info(f"output:\n{result.stdout}")
+    if result.stderr.strip():
+        log_line = context.info if result.status == 0 else context.warning
+        log_line(f"stderr:\n{result.stderr}")
+    return result
 
 
 def start_command(
@@ -36,15 +42,6 @@ def start_command(
     if context.begin is None:
         return lambda: context.run(list(argv), timeout_s, **run_kwargs)
     return context.begin(list(argv), timeout_s, **run_kwargs)
-
-
-def log_output(context: ResourceContext, result: CommandResult) -> CommandResult:
-    if result.stdout.strip():
-        context.info(f"output:\n{result.stdout}")
-    if result.stderr.strip():
-        log_line = context.info if result.status == 0 else context.warning
-        log_line(f"stderr:\n{result.stderr}")
-    return result
 
 
 def run_ok(

@@ -106,10 +106,9 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
 
 
 def take_lock(root: Root) -> Optional[int]:
-    lock_fds = lock_singleton(root.guardian_lock)
-    if lock_fds is None:
+    lock_fd = lock_singleton(root.guardian_lock)
+    if lock_fd is None:
         return None
-    lock_fd = lock_fds[0]
     os.ftruncate(lock_fd, 0)
     os.pwrite(lock_fd, f"{os.getpid()}\n".encode(), 0)
     return lock_fd

@@ -67,34 +67,15 @@ def lock_within(lock_fd: int, limit_s: float, poll_s: float, kind: int = fcntl.L
     return wait_until(lambda: try_lock(lock_fd, kind), limit_s, poll_s)
 
 
-def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> Optional[tuple[int, int]]:
-    """Take a single-instance lock; return two descriptors that hold it, None if our other process has it.
-
-    A hidden file next to `path` decides, because no other user can hold its lock.
-    """
-    hidden_lock_fd = open_lock(path.with_name(f".{path.name}"))
-    visible_lock_fd = None
-    try:
-        visible_lock_fd = _lock_visible_file(path, take) if try_lock(hidden_lock_fd) else None
-    finally:
-        if visible_lock_fd is None:
-            os.close(hidden_lock_fd)
-    return None if visible_lock_fd is None else (visible_lock_fd, hidden_lock_fd)
-
-
-def _lock_visible_file(path: Path, take_lock: Callable[[int], bool]) -> Optional[int]:
-    """Take the visible lock; if only another user holds it, replace the file and try again."""
-    for is_retry in (False, True):
-        with contextlib.ExitStack() as exit_stack:
-            lock_fd = open_lock(path)
-            exit_stack.callback(os.close, lock_fd)
-            if take_lock(lock_fd):
-                exit_stack.pop_all()
-                return lock_fd
-            if is_retry or is_held_by_ours(lock_fd):
-                return None
-        path.unlink()
-    return None
+def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> Optional[int]:
+    """Take a single-instance lock, and return its descriptor; None if another process has it."""
+    with contextlib.ExitStack() as exit_stack:
+        lock_fd = open_lock(path)
+        exit_stack.callback(os.close, lock_fd)
+        if not take(lock_fd):
+            return None
+        exit_stack.pop_all()
+    return lock_fd
 
 
 def is_held_by_ours(lock_fd: int) -> bool:

@@ -65,13 +65,13 @@ def take_lock(path: Path, root: Optional[Path] = None) -> DaemonLock:
     # holds the lock, HbError if the file cannot be made or locked.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        lock_fds = lock_singleton(path, _try_lock)
-        if lock_fds is None:
+        lock_fd = lock_singleton(path, _try_lock)
+        if lock_fd is None:
             raise AlreadyRunning(pid_in(path), root or path)
     except OSError as error:
         raise HbError(f"{path}: cannot be locked: {error.strerror or error}") from error
     # The pid in the file is only informative, so a full disk must not keep the daemon from starting.
     with contextlib.suppress(OSError):
-        os.ftruncate(lock_fds[0], 0)
-        os.pwrite(lock_fds[0], f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(*lock_fds)
+        os.ftruncate(lock_fd, 0)
+        os.pwrite(lock_fd, f"{os.getpid()}\n".encode(), 0)
+    return DaemonLock(lock_fd)

@@ -125,31 +125,16 @@ def test_process_that_only_tests_lock_is_not_its_holder(tmp_path):
     os.close(descriptor)
 
 
-def test_daemon_lock_is_exclusive_and_other_users_cannot_block_it(tmp_path):
+def test_daemon_lock_is_exclusive_and_other_users_cannot_open_it(tmp_path):
     path = tmp_path / "hb.lock"
     taken = lock_singleton(path)
     assert taken is not None
     assert lock_singleton(path) is None
-    for descriptor in taken:
-        os.close(descriptor)
-
-    with path.open() as earlier:  # of this user: a daemon of the release before
+    assert mode_of(path) == 0o600
+    os.close(taken)
+    with path.open() as earlier:  # a daemon of the release before
         fcntl.flock(earlier, fcntl.LOCK_EX)
         assert lock_singleton(path) is None
-
-    refused = []
-
-    def is_held_by_a_stranger(descriptor):
-        """The first file is locked, and no process of ours has it."""
-        refused.append(os.fstat(descriptor).st_ino)
-        return len(refused) > 1
-
-    taken = lock_singleton(path, is_held_by_a_stranger)
-    assert taken is not None
-    assert os.path.samestat(os.fstat(taken[0]), path.stat())
-    assert mode_of(path) == 0o600
-    for descriptor in taken:
-        os.close(descriptor)
 
 
 def test_service_lock_is_retaken_at_once_only_if_nobody_held_it_in_between(tmp_path):
