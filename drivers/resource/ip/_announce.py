@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Iterable, Optional, Sequence
 
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.locks import open_lock, try_lock
+from opensvc_hb.linux.locks import lock_singleton
 from opensvc_hb.linux.network import addresses
 from opensvc_hb.linux.network.addresses import Address, Interface, IpRecord, NetState, all_records
 from opensvc_hb.linux.process.child import HOME, spawn_detached
@@ -64,7 +64,7 @@ def announce(
 
 def start_announcer(runtime_dir: str) -> None:
     """Start the process that repeats the announcements of all recorded addresses, unless it runs."""
-    lock_fd = _lock_announcer(runtime_dir)
+    lock_fd = lock_singleton(Path(runtime_dir, _LOCK_NAME))
     if lock_fd is None:
         return  # the running announcer will find the new record
     try:
@@ -96,7 +96,7 @@ def main(runtime_dir: str, lock_fd: str) -> None:
     last_run = boottime() - REPEAT_AFTER_S[0]  # the first repetition may have fallen due during our start
     next_due_at: Optional[float] = last_run
     while next_due_at is not None:
-        held_lock_fd = _lock_announcer(runtime_dir) if held_lock_fd is None else held_lock_fd
+        held_lock_fd = lock_singleton(Path(runtime_dir, _LOCK_NAME)) if held_lock_fd is None else held_lock_fd
         if held_lock_fd is None:
             return
         contested_records: tuple[IpRecord, ...] = ()
@@ -169,12 +169,3 @@ def _send_probes(
             probes[record] = interface, Probe(arp_sockets[sock_id], record.address, own_macs, with_ping=False)
             probes[record][1].send()
     return probes
-
-
-def _lock_announcer(runtime_dir: str) -> Optional[int]:
-    """Take the announcer's lock; None if another process holds it. Raises OSError."""
-    lock_fd = open_lock(Path(runtime_dir, _LOCK_NAME))
-    if try_lock(lock_fd):
-        return lock_fd
-    os.close(lock_fd)
-    return None
