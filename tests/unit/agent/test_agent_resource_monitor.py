@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
@@ -14,7 +16,9 @@ from opensvc_hb.agent.monitoring.resource_monitor import (
     restart_until_up,
 )
 from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.agent.support.frozen import freeze
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.cli.svcmgr import _SvcmgrCommand
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.linux.tracking.process_tags import started_by
@@ -250,3 +254,15 @@ def test_address_waits_longer_for_its_link_only_if_the_file_states_a_time(site, 
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
         (Monitored("ip#1", 2, must_be_seen_up=True, link_wait_s=wait_s, is_retried=True),)
     )
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_monitor_command_has_the_daemon_check_a_service_that_is_not_frozen(site, is_frozen):
+    site.service("svc", BASE)
+    requests = []
+    if is_frozen:
+        freeze(site.root, "svc")
+    loader = site.loader.with_sender(requests.append)
+    command = SimpleNamespace(loader=loader, line=SimpleNamespace(has=lambda _option: False))
+    assert _SvcmgrCommand._run_resource_monitor(command, "svc") == int(is_frozen)
+    assert requests == ([] if is_frozen else [{"request": "changed", "service": "svc"}])

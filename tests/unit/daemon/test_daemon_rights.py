@@ -130,7 +130,7 @@ def test_connected_user_loses_revoked_rights_at_next_request():
 
 def test_command_refused_to_read_only_user_mentions_admin_group_setting():
     peer = PeerCredentials(1, 65534, LOOKS)
-    for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
+    for request in ("command", "confirm-dead", "leave", "reload"):
         replies, events = handled({"request": request, "verb": "stop"}, peer, AccessRights(LOOKS, ACTS))
         assert not events
         assert replies[0]["code"] == ExitCode.REFUSED
