@@ -144,13 +144,16 @@ class Replicated(ReplicatedService):
         node.run(f"hbmgr {word} {WEB}", STATE_LIMIT_S).check()
         return next((each for each in self.bed.nodes if each.state(WEB) == "STARTED"), None)
 
-    def differing_blocks(self, active):
-        """Wait until both nodes are fit, and compare their disks from outside."""
+    def wait_protected(self):
         for node in self.bed.nodes:
             node.wait_for(
                 lambda node=node: self.drbd(node).count("disk:UpToDate") == 2, "both are up to date"
             )
             self.wait_fit(node)
+
+    def differing_blocks(self, active):
+        """Wait until both nodes are fit, and compare their disks from outside."""
+        self.wait_protected()
         size_bytes = int(active.run("blockdev --getsize64 /dev/drbd0").check().out)
         active.run(f"fsfreeze --freeze {MOUNT_POINT}").check()
         first, second = (block_sums(node.disks[0], size_bytes) for node in self.bed.nodes)

@@ -41,14 +41,13 @@ def times_of_boot(node):
     def times(pattern):
         return [float(text) for text in re.findall(rf"(?m)^\[ *([\d.]+)\].*{pattern}", log)]
 
-    attached_at = times(r"disk\( Diskless -> Attaching")[0]
-    resynced_at = times(r" disk\( \w+ -> UpToDate")[0]
+    resync_s = re.findall(r"Resync done \(total (\d+) sec", log)[0]
     started_at = times("Starting opensvc-hb.service")[0]
     running_at = times("Started opensvc-hb.service")[0]
     ready_at = max([running_at, *times("is up to date again")])
     return (
         f"{node.name} is ready {ready_at - started_at:.1f} s after its daemon's start, which took "
-        f"{running_at - started_at:.1f} s; DRBD alone took {resynced_at - attached_at:.1f} s"
+        f"{running_at - started_at:.1f} s; DRBD's own resync took {resync_s} s"
     )
 
 
@@ -61,9 +60,7 @@ def cut_and_boot(cluster, node, is_back_at_once=False):
     node.power_on()
     cluster.wait_fit(node)
     cluster.writes(cluster.active())
-    for each in cluster.bed.nodes:
-        each.wait_for(lambda each=each: cluster.drbd(each).count("disk:UpToDate") == 2, "both are up to date")
-        cluster.wait_fit(each)
+    cluster.wait_protected()
 
 
 @pytest.mark.parametrize(("gib", "cuts"), [(10, 10), (100, 2)])
@@ -82,8 +79,8 @@ def test_power_cuts_in_a_row_lose_nothing_and_cost_no_full_resync(make_bed, tell
     cluster.boot_both()
     active = cluster.active()
     cluster.writes(active)
+    cluster.wait_protected()
     for node in bed.nodes:
-        cluster.wait_fit(node)
         tell(times_of_boot(node))
         assert cluster.full_comparisons(node) == 0
     tell(f"both have lost power, and {active.name} runs it with a spare")
@@ -133,9 +130,7 @@ def test_snapshot_of_a_node_that_ran_alone_and_an_attachment_by_hand_lose_nothin
     deb1.run("drbdadm down web; rm -r /var/lib/opensvc/hb/replicas/web/*").check()  # as if restored too
     copy_disk(snapshots[0], deb1.disks[0])
     deb1.run("hbmgr replica attach web").check()
-    for node in bed.nodes:
-        node.wait_for(lambda node=node: cluster.drbd(node).count("disk:UpToDate") == 2, "both are up to date")
-        cluster.wait_fit(node)
+    cluster.wait_protected()
     active = cluster.turn("on", deb1)
     active.run(f"test -e {MOUNT_POINT}/after-solo").check()
     assert cluster.differing_blocks(active) == 0
@@ -149,9 +144,7 @@ def test_snapshot_of_a_node_that_ran_alone_and_an_attachment_by_hand_lose_nothin
     spare.wait_for(lambda: "cstate:Connecting" not in cluster.drbd(spare), "the good replica stays apart")
     copy_disk(snapshot, active.disks[0])
     active.run("drbdadm up web").check()
-    for node in bed.nodes:
-        node.wait_for(lambda node=node: cluster.drbd(node).count("disk:UpToDate") == 2, "both are up to date")
-        cluster.wait_fit(node)
+    cluster.wait_protected()
     active = cluster.turn("on", active)
     active.run(f"test -e {MOUNT_POINT}/before-drbdadm").check()
     assert cluster.differing_blocks(active) == 0
