@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Collection, Mapping, Optional, TypeVar
+from typing import Any, Callable, Mapping, Optional, TypeVar
 
 from opensvc_hb.core.model.config import (
     FenceFallback,
@@ -167,154 +167,34 @@ def _path(text: str) -> Optional[Path]:
     return Path(text) if text else None
 
 
-@dataclass(frozen=True)
-class Option:
-    """One keyword of hb.conf: its text goes into the documentation."""
-
-    name: str
-    convert: Callable[[str], Any]
-    default: str
-    text: str
-
-
-OPTIONS: tuple[Option, ...] = (
-    Option(
-        "protocol",
-        _enum_parser(Protocol),
-        "native",
-        "The heartbeats' format: openha is the C program's structure, both is a native heartbeat after "
-        "it, for a cluster with a node that runs the C program; neither holds a lease.",
-    ),
-    Option(
-        "wait_for_peer",
-        _time_parser(0, 86400),
-        "90",
-        "Seconds from the daemon's start during which a peer that was never heard is waited for "
-        "before anything is started; 0 waits for the timeout only.",
-    ),
-    Option(
-        "takeover",
-        _enum_parser(TakeoverPolicy),
-        "automatic",
-        "ask: a takeover from a silent peer waits for an operator.",
-    ),
-    Option(
-        "takeover_frozen",
-        _parse_bool,
-        "no",
-        "yes: take over from a silent peer even what an operator froze started there.",
-    ),
-    Option(
-        "lease",
-        _enum_parser(LeasePolicy),
-        "auto",
-        "Whether what runs here needs the lease of the shared disk or etcd: auto is yes where every node has "
-        "a dio, disk or etcd line; yes without them is an error; no takes over as OpenHA does.",
-    ),
-    Option(
-        "reset",
-        _enum_parser(ResetKind),
-        "auto",
-        "How this node is reset when an instance cannot be ended before the other node may start it: "
-        "auto is the watchdog when one is named, and sysrq.",
-    ),
-    Option(
-        "watchdog",
-        _parse_device,
-        "",
-        "Watchdog device, opened and fed while an instance is guarded: it also resets a node that "
-        "hangs. With reset = auto a node that wakes and was taken over from is reset at once.",
-    ),
-    Option(
-        "heal",
-        _enum_parser(HealPolicy),
-        "freeze",
-        "What becomes of the side that yields after a double start: freeze leaves it FROZEN_STOP.",
-    ),
-    Option(
-        "restart_within",
-        _time_parser(1, 3600),
-        "60",
-        "Seconds that the peers are asked to wait when this daemon stops and its services run on.",
-    ),
-    Option(
-        "leave_within",
-        _time_parser(1, 86400),
-        "600",
-        "Seconds that the instances have to end when this node leaves.",
-    ),
-    Option(
-        "fence_delay",
-        _time_parser(0, 3600),
-        "5",
-        "Without a lease, the least time in seconds that a node lets the other one go first, before it has "
-        "that one powered off. The node always waits as long as the devices may take (within), plus 6 s.",
-    ),
-    Option(
-        "fence_fallback",
-        _enum_parser(FenceFallback),
-        "none",
-        "lease: if no device can power a silent node off, its expired lease permits the takeover.",
-    ),
-    Option(
-        "agent",
-        _choice_parser(AUTO, *(driver.value for driver in Driver)),
-        AUTO,
-        "Who starts and stops the services: auto is the OpenSVC agent that is installed here, else the "
-        "embedded one; none has services of scripts alone.",
-    ),
-    Option("status_interval", _time_parser(1, 86400), "55", "Seconds between evaluations of a service."),
-    Option(
-        "status_max_age", _time_parser(1, 86400), "120", "svcmon shows no result older than this, in seconds."
-    ),
-    Option(
-        "monitor_interval",
-        _time_parser(1, 3600),
-        "10",
-        "Seconds between evaluations of a service that runs here and has monitored resources.",
-    ),
-    Option("max_parallel", _parse_action_count, "0", "The most actions at a time; 0 is no bound."),
-    Option(
-        "control_group",
-        _parse_group,
-        "",
-        "Group whose members may read the status and the journal.",
-    ),
-    Option(
-        "control_admin_group",
-        _parse_group,
-        "",
-        "Group whose members may also give orders.",
-    ),
-    Option(
-        "openha_tree",
-        _path,
-        "",
-        "Directory with OpenHA's layout whose state files are kept up to date; set by hbmgr compat install.",
-    ),
-    Option(
-        "notify", _path, "", "Command that is run at each change of a service's state, takeover and alarm."
-    ),
-    Option("notify_user", partial(_account, "user"), "", "User as whom that command runs; empty: root."),
-    Option(
-        "metrics_directory",
-        _path,
-        "",
-        "Directory of node_exporter's textfile collector, where the daemon keeps opensvc_hb.prom fresh.",
-    ),
-    Option(
-        "accept_unprotected",
-        _parse_names,
-        "",
-        "Services that need no ready standby node: the verdict stays green without one.",
-    ),
-    Option(
-        "health_warns_of",
-        _enum_parser(HealthScope),
-        "all",
-        "Which findings make hbmgr health warn: all, or only faults.",
-    ),
-)
+# The reader of each keyword's value. Its default is that of its field in `Settings` or `Policies`.
+OPTIONS: Mapping[str, Callable[[str], Any]] = {
+    "protocol": _enum_parser(Protocol),
+    "wait_for_peer": _time_parser(0, 86400),
+    "takeover": _enum_parser(TakeoverPolicy),
+    "takeover_frozen": _parse_bool,
+    "lease": _enum_parser(LeasePolicy),
+    "reset": _enum_parser(ResetKind),
+    "watchdog": _parse_device,
+    "heal": _enum_parser(HealPolicy),
+    "restart_within": _time_parser(1, 3600),
+    "leave_within": _time_parser(1, 86400),
+    "fence_delay": _time_parser(0, 3600),
+    "fence_fallback": _enum_parser(FenceFallback),
+    "agent": _choice_parser(AUTO, *(driver.value for driver in Driver)),
+    "status_interval": _time_parser(1, 86400),
+    "status_max_age": _time_parser(1, 86400),
+    "monitor_interval": _time_parser(1, 3600),
+    "max_parallel": _parse_action_count,
+    "control_group": _parse_group,
+    "control_admin_group": _parse_group,
+    "openha_tree": _path,
+    "notify": _path,
+    "notify_user": partial(_account, "user"),
+    "metrics_directory": _path,
+    "accept_unprotected": _parse_names,
+    "health_warns_of": _enum_parser(HealthScope),
+}
 
 
 def read_settings(directory: Path, under_root: bool = False, allows_late: bool = False) -> Settings:
@@ -322,8 +202,7 @@ def read_settings(directory: Path, under_root: bool = False, allows_late: bool =
     # `under_root`: the node has its own root directory (OSVC_ROOT), and shares its machine. `allows_late`: an
     # unavailable group or certificate is no error, but goes into `late`. Raises ConfigurationErrors with
     # every error of all files, each with file, line and keyword.
-    values: dict[str, Any] = {option.name: option.convert(option.default) for option in OPTIONS}
-    values.update(etcd=NO_ACCESS, fences=())
+    values: dict[str, Any] = {"fences": ()}
     errors: list[ConfigurationError] = []
     late: list[ConfigurationError] = []
     contradictions: list[str] = []
@@ -334,7 +213,7 @@ def read_settings(directory: Path, under_root: bool = False, allows_late: bool =
         raise ConfigurationErrors(errors)
     fence_devices = reject_shared_devices(values["fences"])
     contradictions += (device.refusal for device in fence_devices if device.wrong)
-    values["resets_at_once"] = _resets_at_once(values["reset"], values["watchdog"])
+    values["resets_at_once"] = _resets_at_once(_build_record(Settings, values))
     values.update(
         fences=fence_devices, nonfatal_errors=tuple(contradictions), late=tuple(located_errors(late))
     )
@@ -349,9 +228,8 @@ def _read_file(
     late_errors: list[ConfigurationError],
 ) -> tuple[str, ...]:
     """Read the settings of one file into `option_values`; return the file's contradictions."""
-    known = {option.name: option for option in OPTIONS}
     try:
-        config_file = read(path, known=Keywords(frozenset(known)))
+        config_file = read(path, known=Keywords(frozenset(OPTIONS)))
     except ConfigurationErrors as read_errors:
         errors.extend(read_errors.errors)
         return ()
@@ -369,33 +247,32 @@ def _read_file(
             continue
         for entry in config_file.entries(section):
             entry_error = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
-            option = known.get(entry.key)
-            if section != HB_SECTION or option is None:
-                errors.append(entry_error(_why_unknown(section, entry.key, known)))
+            if section != HB_SECTION or entry.key not in OPTIONS:
+                errors.append(entry_error(_why_unknown(section, entry.key)))
                 continue
             try:
-                option_values[option.name] = _parse_option(option, entry.value, has_own_root)
+                option_values[entry.key] = _parse_option(entry.key, entry.value, has_own_root)
             except _UnknownAccountError as error:
-                option_values[option.name] = one_word(entry.value)
+                option_values[entry.key] = one_word(entry.value)
                 late_errors.append(entry_error(str(error)))
             except ValueError as error:
                 errors.append(entry_error(f"{error}{non_ascii_hint(entry.value)}"))
     return tuple(str(contradiction) for contradiction in config_file.conflicting_repeats)
 
 
-def _why_unknown(section: str, keyword: str, known_keywords: Collection[str]) -> str:
+def _why_unknown(section: str, keyword: str) -> str:
     if section != HB_SECTION:
         text = f"unknown section [{section}]; only [{HB_SECTION}], [etcd] and [fence#N] are read here"
         return tie_breaker_refusal(section) or text
-    return tie_breaker_refusal(keyword) or f"unknown keyword (have {', '.join(sorted(known_keywords))})"
+    return tie_breaker_refusal(keyword) or f"unknown keyword (have {', '.join(sorted(OPTIONS))})"
 
 
-def _parse_option(option: Option, text: str, has_own_root: bool) -> object:
+def _parse_option(keyword: str, text: str, has_own_root: bool) -> object:
     """Return the value of an option; raises ValueError or _UnknownAccountError."""
-    _check_notify_value(option.name, text)
-    is_list = option.convert is _parse_names
-    value = option.convert(text if is_list else one_word(text))
-    _check_reset(option.name, value, has_own_root)
+    _check_notify_value(keyword, text)
+    is_list = OPTIONS[keyword] is _parse_names
+    value = OPTIONS[keyword](text if is_list else one_word(text))
+    _check_reset(keyword, value, has_own_root)
     return value
 
 
@@ -424,11 +301,13 @@ def _check_reset(option_name: str, value: Any, has_own_root: bool) -> None:
         )
 
 
-def _resets_at_once(reset_kind: ResetKind, watchdog: str) -> bool:
+def _resets_at_once(settings: Settings) -> bool:
     """Tell whether a node that missed its own takeover is reset at once, without stopping services."""
     # Configuring a watchdog, or `reset = process1`, implies consent to resets. `reset = watchdog` is
     # excluded, because only the guardian process can use the watchdog device.
-    return reset_kind is ResetKind.PROCESS1 or (reset_kind is ResetKind.AUTO and bool(watchdog))
+    return settings.reset is ResetKind.PROCESS1 or (
+        settings.reset is ResetKind.AUTO and bool(settings.watchdog)
+    )
 
 
 def _build_record(record_type: Callable[..., Record], values: Mapping[str, Any]) -> Record:

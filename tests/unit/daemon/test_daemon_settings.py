@@ -64,7 +64,7 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
     assert settings.metrics_directory == Path("/var/lib/prometheus/node-exporter")
     assert settings.accept_unprotected == {"web", "Mail", "db"}
     assert settings.health_warns_of.value == "faults"
-    assert {o.name for o in OPTIONS} == {line.split(" =")[0] for line in text.splitlines()[1:]}
+    assert set(OPTIONS) == {line.split(" =")[0] for line in text.splitlines()[1:]}
 
 
 def test_drop_in_file_overrides_main_config_per_keyword(tmp_path):

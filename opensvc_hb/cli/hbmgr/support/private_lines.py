@@ -21,7 +21,7 @@ _PRIVATE_KEYWORD = re.compile(
     r"|^(check|start|stop|info|notify|comment)$"
     r"|^(blocking_)?(pre|post)_|^ocf_"
 )
-_FURTHER_KEYWORDS = {keyword.name for keyword in CHECK_KEYWORDS} | {option.name for option in OPTIONS}
+_FURTHER_KEYWORDS = {keyword.name for keyword in CHECK_KEYWORDS} | set(OPTIONS)
 # The harmless keywords of sections that have no table of keywords: fence devices, etcd, node.conf.
 _OTHER_PUBLIC_KEYWORD = re.compile(
     r"node|agent|level|within|ip|ipaddr|ipport|port|plug|login|username|lanplus|method|delay|ssl\w*"
