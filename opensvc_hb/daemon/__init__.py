@@ -11,6 +11,7 @@ From the bottom to the top; each part imports only from the lines before it:
 - `control/`: the socket
 - `notifications/`: events for programs
 - `incidents/`: the messages to a person
+- `observer.py`: passes events and findings to these two
 - `openha/`: coexistence with OpenHA
 - `process/`: lock, signals and priority
 - `clients/`: resets connections

@@ -42,8 +42,9 @@ from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.reader import last_ran_elsewhere
 from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
 from opensvc_hb.daemon.journal_exchange import JournalExchange
-from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
+from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.daemon.observer import Observer
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
 from opensvc_hb.daemon.process import crash_mark
@@ -151,15 +152,9 @@ class Components:
             self._root.var / RUN_TIME_NAME, lambda: self.board.state, self._inbox.put
         )
         self._state_files = StateFiles(settings.openha_tree)
-        self._notifier = EventDispatcher(
-            node,
-            settings,
-            self._runner.notify,
-            self._sight,
-            self.board.svcname_of,
-            self._root,
-            self._messenger,
-        )
+        notifications = NotificationQueue(settings.notify, self._runner.notify, settings.notify_user)
+        self._observer = Observer(self._root, node, self._sight, notifications, self._messenger)
+        self._observer.use(settings)
 
     def _create_status_sources(self, loaded: Loaded, action_env: Mapping[str, str]) -> None:
         """Create the components that learn whether the services' resources are up."""
@@ -285,7 +280,7 @@ class Components:
             self.guardian,
             self._reset_node,
             self._kill_stop_program,
-            self._notifier.dispatch,
+            lambda record: self._observer.dispatch(record, self.board.svcname_of(record.service)),
             self._fences.request,
         )
 
@@ -362,7 +357,9 @@ class Components:
         """Return the workers in the order of their start, except the control socket and the recorders."""
         workers: list[Worker] = [
             self.errands,
-            *self._notifier.workers,
+            self._observer.metrics,
+            self._observer.notified,
+            self._observer,
             self._messenger,
             self._run_time,
             self._state_files,
@@ -441,7 +438,6 @@ class Components:
         self._control_server.close()
         for worker in reversed(self._workers):
             worker.close()
-        self._notifier.close()
         self._runner.close()
         self._journal.close()
         self._store.close()
@@ -455,7 +451,7 @@ class Components:
             self._file_check.errors = ()
         self._file_check.recheck_findings()
         self._state_files.use(loaded.files.settings.openha_tree)
-        self._notifier.use(loaded.files.settings)
+        self._observer.use(loaded.files.settings)
         rights = rights_of(loaded.files.settings.control_group, loaded.files.settings.control_admin_group)
         self._request_handler.use(rights)
         self._control_server.use(rights)
@@ -515,7 +511,7 @@ class Components:
         self._reports.wake()
 
     def _observe_soon(self) -> None:
-        self._notifier.observer.check_soon()
+        self._observer.check_soon()
 
     def _on_sign_of_failure(self, svcname: str) -> None:
         self._status_cache.probe_next(svcname, invalidate=False)
@@ -626,10 +622,10 @@ class Components:
             compared_copies=self._frequent_copies.compared,
             pid=os.getpid(),
             awaited_programs=self._awaited_programs.find(self.board.state, boottime()),
-            takeovers=self._notifier.takeovers,
-            notify=self._notifier.statistics(),
+            takeovers=self._observer.takeovers,
+            notify=self._observer.statistics(),
             messages=self._messenger.findings,
-            metrics=self._notifier.metrics_problem,
+            metrics=self._observer.metrics.problem,
             fences=self._fences.statuses,
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),

@@ -14,28 +14,22 @@ from pathlib import Path
 from typing import Optional, Sequence
 
 from opensvc_hb.daemon.notifications.changes import Inherited
-from opensvc_hb.daemon.workers.worker import Worker
+from opensvc_hb.daemon.workers.file_writer import FileWriter
 from opensvc_hb.linux import run_file
-from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.paths import Root
 
 FILE_NAME = "hb.notified"
-WRITE_RETRY_S = 60.0
 
 
-class NotifiedFile(Worker):
+class NotifiedFile(FileWriter):
     """The writer of the open findings."""
 
-    close_wait_s = 1.0
-
     def __init__(self, root: Root) -> None:
-        super().__init__("open-alarms")
         self._lasting_path = root.var / FILE_NAME
         self._handover_path = root.run / FILE_NAME
-        self._offered: Optional[bytes] = None  # empty if no finding is open
-        self._written: Optional[bytes] = None
+        super().__init__("open-alarms", self._lasting_path, 0o600)
 
     def take(self, command: Optional[Path]) -> Inherited:
         """Return the findings that the last daemon has sent to this command."""
@@ -51,29 +45,9 @@ class NotifiedFile(Worker):
         with contextlib.suppress(OSError):
             run_file.put(str(self._handover_path), _encode(command, findings), 0o600)
 
-    def offer(self, command: Optional[Path], findings: Sequence[Finding]) -> None:
-        """Have the open findings written, if they have changed. Never blocks."""
-        content = _encode(command, findings) if findings else b""
-        if content != self._offered:
-            self._offered = content
-            self.wake()
-
-    def work(self) -> Optional[float]:
-        content = self._offered
-        if content == self._written:
-            return None
-        try:
-            if content:
-                replace_file(self._lasting_path, content)
-            else:
-                self._lasting_path.unlink(missing_ok=True)
-        except (OSError, WriteError):  # a disk that cannot be written has its own alarm
-            return WRITE_RETRY_S
-        self._written = content
-        return None
-
-    def finish(self) -> None:
-        self.work()
+    def keep_open(self, command: Optional[Path], findings: Sequence[Finding]) -> None:
+        """Have the findings written whose ends this command still has to get. Never blocks."""
+        self.offer(_encode(command, findings) if findings else b"")
 
 
 def _encode(command: Optional[Path], findings: Sequence[Finding]) -> bytes:

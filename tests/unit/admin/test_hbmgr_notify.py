@@ -14,10 +14,9 @@ from opensvc_hb.admin.requests import REQUESTS, answer_other_node, import_reques
 from opensvc_hb.cli.hbmgr.changes.notify import COMMANDS
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.daemon.incidents import messenger, wording
-from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
-from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.daemon.observer import Observer
 from opensvc_hb.errors import HbError, WrongInvocation
 from opensvc_hb.linux import apprise
 from opensvc_hb.node.notify_url import read_url, url_path
@@ -134,7 +133,7 @@ class Daemon:
 
     def start(self, environment=os.environ):
         queue = NotificationQueue(None, pytest.fail)
-        observer = Observer("n1", lambda: self.sight, queue, MetricsFile(None), settle_s=0.0)
+        observer = Observer(self.root, "n1", lambda: self.sight, queue, None, settle_s=0.0)
         self.worker = messenger.Messenger(
             self.root, observer.step, environment, lambda: None, lambda: self.now
         )

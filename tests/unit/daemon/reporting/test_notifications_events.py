@@ -18,6 +18,7 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.daemon_itself import delivery_alarms
 from opensvc_hb.daemon.configuration.self_check import notify_findings
 from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.daemon.incidents.messenger import Messenger
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 from opensvc_hb.daemon.notifications.changes import FindingChanges
 from opensvc_hb.daemon.notifications.events import (
@@ -29,11 +30,13 @@ from opensvc_hb.daemon.notifications.events import (
     finding_event,
     summary_of,
 )
-from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
-from opensvc_hb.daemon.notifications.observer import Observer
+from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.daemon.observer import Observer
+from opensvc_hb.daemon.workers.file_writer import FileWriter
 from opensvc_hb.node.finding.encoding import encode_alarm
 from opensvc_hb.node.finding.record import ERROR, Finding
+from opensvc_hb.node.paths import Root
 from tests.unit.alarm_builders import findings_of_alarms
 from tests.waiting import wait_for
 
@@ -159,25 +162,29 @@ def test_two_alarms_on_same_subject_begin_and_end_separately():
 
 
 def test_metrics_alarm_ends_when_metrics_file_is_no_longer_configured(tmp_path):
-    metrics = MetricsFile(tmp_path / "missing")
+    metrics = FileWriter("metrics", tmp_path / "missing/opensvc_hb.prom", 0o644)
     metrics.start()
-    metrics.offer("opensvc_hb_up 1")
+    metrics.offer(b"opensvc_hb_up 1")
     wait_for(lambda: metrics.problem, "the write fails")
     metrics.use(None)
     wait_for(lambda: not metrics.problem, "the alarm ends")
     metrics.close()
 
 
-class Ear:
-    """Stands for the teller."""
-
-    command = Path("/somewhere")
+class Ear(NotificationQueue):
+    """Keeps the events of the command."""
 
     def __init__(self):
+        super().__init__(Path("/somewhere"), pytest.fail)
         self.heard = []
 
     def put(self, event):
         self.heard.append(event["text"])
+
+
+def observer_in(folder, sight, ear, **times_s):
+    root = Root(folder)
+    return Observer(root, "n2", sight, ear, Messenger(root, pytest.fail, {}, pytest.fail), **times_s)
 
 
 def status(*alarms):
@@ -199,9 +206,10 @@ def status(*alarms):
 def test_observer_thread_sends_alarm_notifications_and_writes_metrics(tmp_path):
     document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
     ear, folder = Ear(), tmp_path / "textfile"
-    metrics = MetricsFile(folder)
+    observer = observer_in(tmp_path, lambda: Sight(document), ear, settle_s=0.01)
+    observer.use(Settings(notify=ear.command, metrics_directory=folder))
+    metrics = observer.metrics
     metrics.start()
-    observer = Observer("n2", lambda: Sight(document), ear, metrics, settle_s=0.01)
     observer.start()
     wait_for(lambda: ear.heard and metrics.problem, "it looks")
     assert ear.heard == ["n1 is silent"]
@@ -327,13 +335,13 @@ def takeover_events(last_state="STARTED"):
 
 
 @pytest.mark.parametrize(("state", "subject"), [("STARTED", "3 services up"), ("START_FAILED", "db DOWN")])
-def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(state, subject):
+def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(tmp_path, state, subject):
     sent, checks = [], []
     ear = Ear()
     ear.put = sent.append
     document = status(alarm("n1 is silent"))
-    observer = Observer(
-        "n2", lambda: checks.append(1) or Sight(document), ear, MetricsFile(None), settle_s=0.01, quiet_s=0.0
+    observer = observer_in(
+        tmp_path, lambda: checks.append(1) or Sight(document), ear, settle_s=0.01, quiet_s=0.0
     )
     *events, last = takeover_events(state)
     for event in events:
@@ -349,10 +357,10 @@ def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(
     assert summary["details"].splitlines()[2:] == [last["text"], "n1 is silent"]
 
 
-def test_stopping_daemon_sends_its_pending_summary_notification():
+def test_stopping_daemon_sends_its_pending_summary_notification(tmp_path):
     """The events would otherwise reach no mail."""
     ear = Ear()
-    observer = Observer("n2", status, ear, MetricsFile(None))
+    observer = observer_in(tmp_path, status, ear)
     observer.gather(next(takeover_events()))
     observer.close()
     assert ear.heard == ["takeover from n1: web DOWN"]
@@ -368,13 +376,13 @@ def test_summary_notification_has_id_of_most_severe_alarm_in_its_subject():
     assert summary_of(events[2:])["text"] == "over: peer-silent n1"
 
 
-def test_notification_of_an_alarm_has_the_agents_name_of_the_service():
+def test_notification_of_an_alarm_has_the_agents_name_of_the_service(tmp_path):
     """`name` in [hb#0] may differ from it, and a notify command passes `svcname` to svcmgr."""
     document = {**status(alarm("failed", "www")), "services": {"www": {"service": "web"}}}
     events = []
     ear = Ear()
     ear.put = events.append
-    observer = Observer("n2", lambda: Sight(document), ear, MetricsFile(None), settle_s=0.01)
+    observer = observer_in(tmp_path, lambda: Sight(document), ear, settle_s=0.01)
     observer.start()
     wait_for(lambda: events, "the alarm is sent")
     observer.close()

@@ -176,10 +176,10 @@ def test_next_daemon_repeats_nothing_and_sends_the_ends(root):
 
 def test_after_a_power_cut_lasting_findings_are_repeated_and_the_others_end(root):
     file = NotifiedFile(root)
-    file.offer(MAIL, [LINK, UNLIKE])
+    file.keep_open(MAIL, [LINK, UNLIKE])
     file.work()
     n2 = Notifier(NotifiedFile(root).take(MAIL))
     assert n2.sees(UNLIKE) + n2.sees() == ["unlike", "over: link", "over: unlike"]
-    file.offer(MAIL, n2.changes.counted)
+    file.keep_open(MAIL, n2.changes.counted)
     file.work()
     assert not NotifiedFile(root).take(MAIL).findings
