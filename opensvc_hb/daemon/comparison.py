@@ -69,13 +69,6 @@ class ReplyLine(NamedTuple):
     text: str
 
 
-class _Received(NamedTuple):
-    """A peer's newest document."""
-
-    incarnation: int
-    document: NodeDocument
-
-
 class _OwnInputs(NamedTuple):
     """If one of these values changes, this node describes and checks its services again."""
 
@@ -116,7 +109,7 @@ class NodeComparer(Worker):
         # The comparison thread replaces these three values as a whole, so any thread may read them.
         self.start_errors: Mapping[str, str] = {}  # by svcname, the first error of this node's last check
         self._own_document = _NO_DOCUMENT
-        self._peer_documents: Mapping[str, _Received] = {}
+        self._peer_documents: Mapping[str, tuple[int, NodeDocument]] = {}  # with the sender's incarnation
         self._request_id = os.urandom(8).hex()
         self._due_at = boottime()
         self._waiting_clients: list[Reply] = []
@@ -170,10 +163,10 @@ class NodeComparer(Worker):
     def _data_on_absent_peers(self, state: NodeState) -> Iterator[Finding]:
         """Yield the last warnings of data on the nodes that do not report."""
         documents = self._live_node_documents(state)
-        for node, received in self._peer_documents.items():
+        for node, (_incarnation, document) in self._peer_documents.items():
             if node not in state.peers or documents.get(node, _NO_DOCUMENT) is not _NO_DOCUMENT:
                 continue
-            for finding in filter(is_local_data, received.document.observed):
+            for finding in filter(is_local_data, document.observed):
                 yield finding._replace(node=node, variant="absent").with_facts(peer=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
@@ -202,11 +195,8 @@ class NodeComparer(Worker):
         for peer in state.peers.values():
             if peer.liveness is not Liveness.ALIVE:
                 continue
-            received = self._peer_documents.get(peer.node)
-            if received is not None and received.incarnation == peer.incarnation:
-                documents[peer.node] = received.document
-            else:
-                documents[peer.node] = _NO_DOCUMENT
+            incarnation, document = self._peer_documents.get(peer.node, (None, _NO_DOCUMENT))
+            documents[peer.node] = document if incarnation == peer.incarnation else _NO_DOCUMENT
         return documents
 
     def work(self) -> Optional[float]:
@@ -232,7 +222,7 @@ class NodeComparer(Worker):
         while not self._new_clients.empty():
             self._waiting_clients.append(self._new_clients.get())
             self._request_id = os.urandom(8).hex()
-        self._peer_documents = self._decode_peer_documents()
+        self._peer_documents = self.documents.received(lambda _node, encoded: decode_document(encoded))
         self._update_own_document(state)
         self._pace.note_findings(boottime(), self._open_findings(state))
         self._due_at = min(self._due_at, self._pace.due_at(self._interval_s(0.0)))
@@ -252,10 +242,6 @@ class NodeComparer(Worker):
                 keys.update((svcname, finding.key) for finding in findings)
         return keys
 
-    def _decode_peer_documents(self) -> dict[str, _Received]:
-        received = self.documents.received(lambda _node, encoded: decode_document(encoded))
-        return {node: _Received(incarnation, document) for node, (incarnation, document) in received.items()}
-
     def _have_peers_answered(self, state: NodeState) -> bool:
         for node, document in self._live_node_documents(state).items():
             if node == state.config.node or document is _NO_DOCUMENT:
@@ -274,7 +260,7 @@ class NodeComparer(Worker):
     def _update_own_document(self, state: NodeState) -> None:
         """Run a full round if one is due; if only a peer's description has changed, only compare."""
         key_id = self._published.loaded.files.keyring.sealing_key.id
-        peer_requests = {node: received.document.request for node, received in self._peer_documents.items()}
+        peer_requests = {node: document.request for node, (_, document) in self._peer_documents.items()}
         inputs = _OwnInputs(self._request_id, peer_requests, running_here(state), self._published.loaded)
         to_compare = self._peer_descriptions(state, key_id)
         is_full_round = inputs != self._last_inputs or boottime() >= self._due_at

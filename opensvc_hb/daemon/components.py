@@ -77,7 +77,6 @@ from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
 from opensvc_hb.daemon.watchers.systemd import SILENT_TEXT, SystemdWatch
 from opensvc_hb.daemon.watchers.writes import WriteWatch
 from opensvc_hb.daemon.workers.errands import Errands
-from opensvc_hb.daemon.workers.follower import ServiceFollower
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.fencing.tried import FenceLog
 from opensvc_hb.guardian.client import GuardianUpdate
@@ -100,6 +99,16 @@ from opensvc_hb.node.log_permissions import truncate_output_files
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.runner.client.api import Runner, environment_for_actions
+
+
+def _outline_of(state: NodeState) -> list[object]:
+    """Return a value that changes with a service, a peer or a link, but not with each heartbeat."""
+    outline: list[object] = [id(state.instances), id(state.config), state.phase, state.standby]
+    outline.append(state.last_write is None)
+    for peer in state.peers.values():
+        outline += (peer.liveness, peer.incarnation, peer.table_digest, peer.table_current)
+        outline += (link.up for link in peer.links.values())
+    return outline
 
 
 class Components:
@@ -126,6 +135,7 @@ class Components:
         access_rights = rights_of(settings.control_group, settings.control_admin_group)
         self._has_crashed = crash_mark.set_mark(root)
         self._acknowledged_at: Optional[float] = None
+        self._last_outline: object = None  # only the event loop uses this field
         self._messenger = Messenger(root, self._observe_soon, action_env, self.board.yield_to_actions)
         self._create_recorders(loaded, access_rights)
         self._create_status_sources(loaded, action_env)
@@ -319,7 +329,7 @@ class Components:
             lambda: self.configuration.reload(only_services=True),
         )
 
-    def _create_version_workers(self, action_env: Mapping[str, str]) -> list[ServiceFollower]:
+    def _create_version_workers(self, action_env: Mapping[str, str]) -> list[Worker]:
         if self._agent.is_installed:  # such an agent reads and sends the files itself
             return []
         return [
@@ -419,13 +429,13 @@ class Components:
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
         self._disk_trials.follow(state)
-        self._stale_mounts.follow(state)
         self._fences.follow(state)
         self._comparisons.follow(state)
-        self._reports.follow(state)
-        self._clients.follow(state)
-        for worker in self._version_workers:
-            worker.follow(state)
+        outline = _outline_of(state)
+        if outline != self._last_outline:
+            self._last_outline = outline
+            for worker in (self._stale_mounts, self._reports, self._clients, *self._version_workers):
+                worker.wake()
 
     def _protection_of(self, name: str) -> Optional[Protection]:
         verdict = self._reports.verdict

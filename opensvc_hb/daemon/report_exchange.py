@@ -51,20 +51,10 @@ class ReportExchange(Worker):
         self._published = published
         self._judge = judge
         self._reword = reword
-        self._last_inputs: object = None  # only the event loop writes this field
         # The thread replaces these two values as a whole, so any thread may read them.
         self._received: Mapping[str, _Received] = {}
         self.verdict: Optional[ClusterVerdict] = None
         self.documents = Documents(self.wake, REPORT_TOPIC)
-
-    def follow(self, state: NodeState) -> None:
-        """Wake the thread if a service, a peer or a link has changed. Runs in: the event loop."""
-        inputs: list[object] = [id(state.instances), state.phase, state.standby, state.last_write is None]
-        for peer in state.peers.values():
-            inputs += (peer.liveness, peer.table_digest, [link.up for link in peer.links.values()])
-        if inputs != self._last_inputs:
-            self._last_inputs = inputs
-            self.wake()
 
     def reports(self, state: NodeState, now: float) -> dict[str, NodeReport]:
         """Return the reports that are recent, and come from the present daemon of a live peer."""

@@ -43,7 +43,6 @@ class ClientExchange(Worker):
         self._use = AddressUse()
         self._refresh_at = 0.0
         self._sent: object = None  # the contents of this node's document; None before the first
-        self._last_inputs: object = None  # only the event loop writes this field
         self._has_news = False
         super().__init__("clients")
         self.documents = Documents(self.wake, CLIENTS_TOPIC)
@@ -51,15 +50,6 @@ class ClientExchange(Worker):
     def wake(self) -> None:
         self._has_news = True
         super().wake()
-
-    def follow(self, state: NodeState) -> None:
-        """Wake the thread if a service or a peer has changed. Runs in: the event loop."""
-        inputs: list[object] = [id(state.instances)]
-        for peer in state.peers.values():
-            inputs += (peer.liveness, peer.incarnation, peer.table_digest)
-        if inputs != self._last_inputs:
-            self._last_inputs = inputs
-            self.wake()
 
     def take_news(self, state: NodeState, holdings: Mapping[str, Sequence[Holding]], now: float) -> None:
         """Take note of the services' states and addresses, and of the lists that have arrived."""

@@ -22,7 +22,7 @@ class ServiceReport:
     target: Optional[TargetState]
     answer: Answer  # whether the rules would start the service on that node
     is_accepted: bool = False  # whether `accept_unprotected` names the service
-    unfreeze: str = ""  # the command that ends a FROZEN_START on that node; an older release sends none
+    unfreeze: str = ""  # the command that ends a FROZEN_START on that node
     # The incarnation of each node whose copied data are known to be current; None without such data.
     compared: Optional[Mapping[str, int]] = None
 

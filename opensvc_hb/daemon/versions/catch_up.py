@@ -22,8 +22,7 @@ from opensvc_hb.core.queries.file_versions import running_versions, version_on
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.daemon.alarms.service_files import missing_services
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.workers.follower import ServiceFollower
-from opensvc_hb.daemon.workers.worker import AGE_MAX_S
+from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node import unsent_files
@@ -88,7 +87,7 @@ def run_transfer(environment: Mapping[str, str], transfer: Transfer) -> None:
         log.warning("%s: its files were not sent to %s: %s", *transfer, last_line)
 
 
-class FileCatchUp(ServiceFollower):
+class FileCatchUp(Worker):
     """Does the open transfers, one in each round."""
 
     def __init__(
@@ -107,13 +106,10 @@ class FileCatchUp(ServiceFollower):
         with contextlib.suppress(OSError):  # a disk that cannot be written has its own alarm
             unsent_files.folder(root).mkdir(exist_ok=True)  # only an existing folder can be watched
 
-    def follow(self, state: NodeState) -> None:
-        if state.config.has_unsent_files:
-            super().follow(state)
-
     def work(self) -> Optional[float]:
         state = self._published.state
-        if state is None:
+        if state is None or not state.config.has_unsent_files:
+            self._retries = {}
             return None
         self._retries = self._possible_transfers(state)
         if not self._retries:

@@ -15,7 +15,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.workers.follower import ServiceFollower
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node.copy_pace import TIMER_S, pause_s
@@ -83,7 +83,7 @@ def _still_compared(state: NodeState, earlier: Mapping[str, Mapping[str, int]]) 
     return compared
 
 
-class FrequentCopies(ServiceFollower):
+class FrequentCopies(Worker):
     """Starts the senders, and notes their ends."""
 
     close_wait_s = 1.0
@@ -103,19 +103,15 @@ class FrequentCopies(ServiceFollower):
         # has not been away since. Other threads read it, so it is only replaced.
         self.compared: Mapping[str, Mapping[str, int]] = {}
 
-    def follow(self, state: NodeState) -> None:
-        if state.config.has_copies:
-            super().follow(state)
-
     def work(self) -> Optional[float]:
         state = self._published.state
-        occasions = {} if state is None else _occasions(state)
+        occasions = _occasions(state) if state is not None and state.config.has_copies else {}
         for svcname, job in list(self._jobs.items()):
             self._note_end(svcname, job)
             if job.process is None and svcname not in occasions:
                 del self._jobs[svcname]
         if state is not None:
-            self.compared = _still_compared(state, self.compared)
+            self.compared = _still_compared(state, self.compared) if state.config.has_copies else {}
         for svcname in occasions:
             self._jobs.setdefault(svcname, _Job())
         for svcname in sorted(occasions, key=lambda name: self._jobs[name].began_at):

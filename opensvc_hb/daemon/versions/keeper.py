@@ -17,8 +17,7 @@ from opensvc_hb.core.queries.file_versions import running_versions
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.watchers.inotify import DirectoryState
-from opensvc_hb.daemon.workers.follower import ServiceFollower
-from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S
+from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.node import proven_files
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.paths import Root
@@ -27,7 +26,7 @@ RETRY_S = 60.0
 PAUSE_PER_SERVICE_S = 0.005  # after each round, so that a stream of changes costs little
 
 
-class ProvenFileKeeper(ServiceFollower):
+class ProvenFileKeeper(Worker):
     """Saves and removes the copies. `reload` has the services' files read again."""
 
     def __init__(self, root: Root, published: PublishedState, reload: Callable[[], None]) -> None:

@@ -11,7 +11,7 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import OVERDUE, NodeState
 from opensvc_hb.core.model.states import RUNS_OR_CHANGES, UP, Avail
-from opensvc_hb.daemon.workers.follower import ServiceFollower
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.tracking.stale_mounts import StaleMount, StaleMounts
 
 POLL_S = 3.0
@@ -19,7 +19,7 @@ REST_S = 0.05  # between two rounds, because a start of many services changes th
 
 
 @dataclass(eq=False)
-class StaleMountWatch(ServiceFollower):
+class StaleMountWatch(Worker):
     """The thread that keeps the notes."""
 
     state: Callable[[], Optional[NodeState]]
