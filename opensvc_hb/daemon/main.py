@@ -26,7 +26,7 @@ from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.process import boot_detection, daemon_lock, logging_setup
 from opensvc_hb.daemon.process.inherited_state import load_inherited_state
 from opensvc_hb.daemon.process.logging_setup import Journald
-from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
+from opensvc_hb.daemon.process.sd_notify import Notifier
 from opensvc_hb.daemon.process.thread_priority import become_realtime
 from opensvc_hb.daemon.published_state import has_run
 from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest_state
@@ -52,7 +52,7 @@ def run(root: Root, node: str, renice_result: realtime.Grant) -> None:
     # daemon runs, or the configuration is wrong.
     KEPT_CODE.keep(KEPT_FOLDERS)
     logging_setup.set_up_logging(journald=Journald())
-    notifier = Notifier.from_environment()
+    notifier = Notifier(os.environ)
     singleton_lock = daemon_lock.take_lock(root.lock, root.top)
     root = separate_from_agent(root)
     cluster_files = read_cluster_files(root, node, may_be_late=lambda _link: True)
@@ -85,25 +85,24 @@ def _run_components(
     daemon = Components(root, runner, agent, inbox, loaded_config, inherited_state)
     if notifier.has_manager:
         daemon.expect_restart()
-    systemd = SystemdStatus(notifier)
-    _install_signals(inbox, daemon, systemd)
+    _install_signals(inbox, daemon, notifier)
     daemon.start()
     daemon.board.realtime = become_realtime(realtime_results)
     gc.freeze()
 
     def publish(state: NodeState) -> None:
         daemon.publish(state)
-        systemd.report(state)
+        notifier.report(state)
 
     state = new_node(loaded_config.config)
-    reason = EventLoop(state, inbox, daemon.executor, boottime, publish, systemd.feed, daemon.guardian).run()
+    reason = EventLoop(state, inbox, daemon.executor, boottime, publish, notifier.feed, daemon.guardian).run()
     realtime.drop_priority()  # the shutdown must not delay other programs
     log.info("the daemon ends: %s", reason)
     notifier.stopping(reason)
     daemon.close()
 
 
-def _install_signals(inbox: Inbox, daemon: Components, systemd_status: SystemdStatus) -> None:
+def _install_signals(inbox: Inbox, daemon: Components, notifier: Notifier) -> None:
     """Let signals end the daemon, reload the files, and change the log level; no handler waits."""
 
     def request_stop() -> None:
@@ -115,11 +114,11 @@ def _install_signals(inbox: Inbox, daemon: Components, systemd_status: SystemdSt
         daemon.errands.run("stop", request_stop)
 
     def on_reload(_signum: int, _frame: object) -> None:
-        if not systemd_status.is_ready:  # still starting: systemd must not be told READY=1 yet
+        if not notifier.is_ready:  # still starting: systemd must not be told READY=1 yet
             daemon.configuration.reload()
             return
-        systemd_status.notifier.reloading()
-        daemon.configuration.reload(lambda _loaded: systemd_status.notifier.ready())
+        notifier.reloading()
+        daemon.configuration.reload(lambda _loaded: notifier.ready())
 
     signal.signal(signal.SIGTERM, on_stop)
     signal.signal(signal.SIGINT, on_stop)

@@ -168,21 +168,14 @@ def _cached_index(path: Path, _stamp: tuple[int, ...]) -> _LineIndex:
 
 
 def _read_index(path: Path) -> _LineIndex:
-    line_by_name: dict[str, ServiceLine] = {}
+    lines = read_checked(path).lines
     line_by_link: dict[str, ServiceLine] = {}
-    try:
-        file_text = read(path)
-    except (FileNotFoundError, ConfigurationError):
-        file_text = ""
-    for line_number, columns in split_columns(file_text):
-        line = _parse_line(str(path), line_number, columns, [])
-        if line is not None:
-            line_by_name.setdefault(line.name, line)
-            stem, suffix, after_suffix = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
-            if suffix and not after_suffix:
-                line_by_link.setdefault(stem, line)
-    has_checks = any(line.check_script not in NO_OP_CHECKS for line in line_by_name.values())
-    return _LineIndex(line_by_name, line_by_link, has_checks)
+    for line in lines:
+        stem, suffix, after_suffix = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
+        if suffix and not after_suffix:
+            line_by_link.setdefault(stem, line)
+    has_checks = any(line.check_script not in NO_OP_CHECKS for line in lines)
+    return _LineIndex({line.name: line for line in lines}, line_by_link, has_checks)
 
 
 def name_problem(name: str) -> str:

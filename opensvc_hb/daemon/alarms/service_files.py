@@ -173,13 +173,12 @@ def _different_file_alarm(state: NodeState, instance: Instance, peer: Peer, file
     peer_entry = peer.table[instance.service]
     runs_here = instance.state in _UP_STATES
     runs_on_peer = peer_entry.state in _UP_STATES and not runs_here
-    has_mtimes = peer_entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
     facts = {
         "file": file,
         "time_there": _format_time(peer_entry.file_mtime),
         "time_here": _format_time(service.file_at),
     }
-    if service.file_at == peer_entry.file_mtime or not has_mtimes:
+    if service.file_at == peer_entry.file_mtime:
         facts.update(age="another", time_there="", time_here="")
         prefers_ours = not runs_on_peer
     else:

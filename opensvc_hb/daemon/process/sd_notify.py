@@ -34,37 +34,26 @@ STATUS_REFRESH_S = 60.0
 class Notifier:
     """Speaks to the service manager that started us, if one did."""
 
-    # `address`: a socket's path, with `@` in front for the abstract namespace; "" without systemd.
-    # `watchdog_s`: systemd kills the daemon if it is not fed for this long; None without a watchdog.
-    def __init__(self, address: str = "", watchdog_s: Optional[float] = None) -> None:
-        self._socket_address = "\0" + address[1:] if address.startswith("@") else address
+    def __init__(self, environment: MutableMapping[str, str]) -> None:
+        """Take systemd's variables out of the environment. Source: sd_notify(3), sd_watchdog_enabled(3)."""
+        address = environment.pop("NOTIFY_SOCKET", "")  # with `@` in front for the abstract namespace
+        watchdog_usec = environment.pop("WATCHDOG_USEC", "")
+        is_our_watchdog = environment.pop("WATCHDOG_PID", "") in ("", str(os.getpid()))
         self.has_manager = bool(address)
-        self.watchdog_s = watchdog_s
-
-    @classmethod
-    def from_environment(cls, environment: Optional[MutableMapping[str, str]] = None) -> Notifier:
-        """Create the notifier from systemd's environment variables, and remove these variables."""
-        # Source: sd_notify(3), sd_watchdog_enabled(3).
-        environ = os.environ if environment is None else environment
-        address = environ.pop("NOTIFY_SOCKET", "")
-        watchdog_usec = environ.pop("WATCHDOG_USEC", "")
-        watchdog_pid = environ.pop("WATCHDOG_PID", "")
-        watchdog_s = None
-        if watchdog_usec.isdecimal() and watchdog_pid in ("", str(os.getpid())):
-            watchdog_s = int(watchdog_usec) / 1e6 or None
-        return cls(address, watchdog_s)
-
-    @property
-    def watchdog_interval_s(self) -> Optional[float]:
-        """Return how often to call `feed_watchdog`: half the timeout, as sd_watchdog_enabled(3) advises."""
-        return None if self.watchdog_s is None else self.watchdog_s / 2
+        self.is_ready = False  # READY=1 has been sent
+        self._socket_address = "\0" + address[1:] if address.startswith("@") else address
+        # systemd kills the daemon if it is not fed for this long; 0 without a watchdog.
+        self._unit_limit_s = (
+            int(watchdog_usec) / 1e6 if is_our_watchdog and watchdog_usec.isdecimal() else 0.0
+        )
+        self._watchdog_limit_s: Optional[float] = None  # None while the unit's own limit has been enough
+        self._watchdog_fed_at = 0.0
+        self._status_sent_at = 0.0
+        self._reported_state: tuple[object, ...] = ()
 
     def ready(self, status: str = "") -> None:
         """Report that start-up, or a reload, is finished."""
         self._send_lines("READY=1", *_status_line(status))
-
-    def status(self, status: str) -> None:
-        self._send_lines(*_status_line(status))
 
     def reloading(self) -> None:
         """Report that the configuration is being read again; `ready` must follow."""
@@ -76,20 +65,45 @@ class Notifier:
         """Report that the daemon is ending."""
         self._send_lines("STOPPING=1", *_status_line(status))
 
-    def extend_timeout(self, seconds: float) -> None:
-        self._send_lines(f"EXTEND_TIMEOUT_USEC={seconds * 1e6:.0f}")
+    def report(self, state: NodeState) -> None:
+        """Report that the daemon is ready, and its status from time to time. Called after every turn."""
+        now = boottime()
+        self._follow_timeout(state.config.longest_timeout_s)
+        if state.phase is Phase.LEAVING:  # stopping the services may take longer than TimeoutStopSec
+            self._send_lines(f"EXTEND_TIMEOUT_USEC={STATUS_REFRESH_S * 1e6:.0f}")
+        if not self.is_ready and state.phase is Phase.RUNNING:
+            self.is_ready = True
+            self.ready(_status_summary(state, now))
+            log.info("ready: %s", _status_summary(state, now))
+            return
+        if now - self._status_sent_at <= STATUS_MIN_GAP_S:
+            return
+        state_snapshot = (state.instances, *(peer.liveness for peer in state.peers.values()))
+        if state_snapshot != self._reported_state or now - self._status_sent_at > STATUS_REFRESH_S:
+            self._status_sent_at = now
+            self._reported_state = state_snapshot
+            self._send_lines(*_status_line(_status_summary(state, now)))
 
-    def set_watchdog(self, seconds: float) -> None:
-        """Replace the unit's `WatchdogSec` until this daemon ends; that feeds the watchdog too."""
-        self._send_lines(f"WATCHDOG_USEC={seconds * 1e6:.0f}", "WATCHDOG=1")
+    def _follow_timeout(self, timeout_s: float) -> None:
+        """The services outlast a pause below the timeout only if systemd does not kill the daemon for it."""
+        limit_s = max(self._unit_limit_s, timeout_s + WATCHDOG_MARGIN_S)
+        if limit_s != (self._watchdog_limit_s or self._unit_limit_s):
+            self._watchdog_limit_s = limit_s
 
-    def feed_watchdog(self) -> None:
-        """Report that the event loop runs; do nothing without a watchdog."""
-        if self.watchdog_s is not None:
-            self._send_lines("WATCHDOG=1")
+    def feed(self) -> None:
+        """Feed systemd's watchdog if there is one, and if that is due."""
+        now = boottime()
+        # A stall of the machine may take all the time that the watchdog has left.
+        pause_s = min(self._unit_limit_s / 4, FEED_PAUSE_MAX_S)
+        if self._unit_limit_s and now - self._watchdog_fed_at >= pause_s:
+            self._watchdog_fed_at = now
+            if self._watchdog_limit_s is None:
+                self._send_lines("WATCHDOG=1")
+            else:  # this replaces the unit's `WatchdogSec`; each time, because a message may be dropped
+                self._send_lines(f"WATCHDOG_USEC={self._watchdog_limit_s * 1e6:.0f}", "WATCHDOG=1")
 
     def _send_lines(self, *lines: str) -> None:
-        if not self._socket_address or not lines:
+        if not self._socket_address:
             return
         message = "\n".join(lines).encode("utf-8", "replace")
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
@@ -100,60 +114,6 @@ class Notifier:
 def _status_line(status: str) -> list[str]:
     """Return a STATUS line with the text joined into one line; nothing for an empty text."""
     return [f"STATUS={' '.join(status.split())}"] if status else []
-
-
-class SystemdStatus:
-    """Reports readiness and status after every turn; the services are counted only after a change."""
-
-    def __init__(self, notifier: Notifier) -> None:
-        self.notifier = notifier
-        self.is_ready = False  # READY=1 has been sent
-        self._watchdog_fed_at = 0.0
-        self._watchdog_limit_s: Optional[float] = None  # None while the unit's own limit has been enough
-        self._status_sent_at = 0.0
-        self._reported_state: tuple[object, ...] = ()
-
-    def report(self, state: NodeState) -> None:
-        """Report to systemd that the daemon is ready, and its status from time to time."""
-        now = boottime()
-        self._follow_timeout(state.config.longest_timeout_s)
-        if state.phase is Phase.LEAVING:  # stopping the services may take longer than TimeoutStopSec
-            self.notifier.extend_timeout(STATUS_REFRESH_S)
-        if not self.is_ready and state.phase is Phase.RUNNING:
-            self.is_ready = True
-            self.notifier.ready(_status_summary(state, now))
-            log.info("ready: %s", _status_summary(state, now))
-            return
-        if now - self._status_sent_at <= STATUS_MIN_GAP_S:
-            return
-        state_snapshot = (state.instances, *(peer.liveness for peer in state.peers.values()))
-        if state_snapshot != self._reported_state or now - self._status_sent_at > STATUS_REFRESH_S:
-            self._status_sent_at = now
-            self._reported_state = state_snapshot
-            self.notifier.status(_status_summary(state, now))
-
-    def _follow_timeout(self, timeout_s: float) -> None:
-        """The services outlast a pause below the timeout only if systemd does not kill the daemon for it."""
-        unit_limit_s = self.notifier.watchdog_s
-        if unit_limit_s is None:
-            return
-        limit_s = max(unit_limit_s, timeout_s + WATCHDOG_MARGIN_S)
-        if limit_s != (self._watchdog_limit_s or unit_limit_s):
-            self._watchdog_limit_s = limit_s
-
-    def feed(self) -> None:
-        """Feed systemd's watchdog if that is due."""
-        feed_interval_s = self.notifier.watchdog_interval_s
-        now = boottime()
-        if feed_interval_s is None:
-            return
-        # A stall of the machine may take all the time that the watchdog has left.
-        if now - self._watchdog_fed_at >= min(feed_interval_s / 2, FEED_PAUSE_MAX_S):
-            self._watchdog_fed_at = now
-            if self._watchdog_limit_s is None:
-                self.notifier.feed_watchdog()
-            else:  # each time, because a message may be dropped
-                self.notifier.set_watchdog(self._watchdog_limit_s)
 
 
 def _status_summary(state: NodeState, now: float) -> str:

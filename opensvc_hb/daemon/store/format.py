@@ -304,7 +304,6 @@ class StoreContent:
     newest_index: int
     copy: Optional[Copy]
     has_right_size: bool
-    is_never_written: bool = False
     damaged: Optional[str] = None
 
 
@@ -336,6 +335,6 @@ def parse_store(raw_bytes: bytes) -> StoreContent:
     assert isinstance(copy2, UnreadableCopy), "a second copy that counts is found above"
     has_right_size = copy_size >= copy_size_for(0) and len(raw_bytes) % (2 * BLOCK_BYTES) == 0
     if has_right_size and copy1.never_written and copy2.never_written:
-        return StoreContent(copy_size, 1, None, has_right_size, is_never_written=True)
+        return StoreContent(copy_size, 1, None, has_right_size)
     problem = f"no copy can be read (first: {copy1.reason}; second: {copy2.reason})"
     return StoreContent(copy_size, 1, None, has_right_size, damaged=problem)

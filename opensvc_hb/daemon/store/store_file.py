@@ -45,7 +45,6 @@ class Store:
 
     def __init__(self, path: Path, sync: Callable[[int], None]) -> None:
         self.path = path
-        self.fresh = False  # nothing was ever written to this store, so this node is new
         # Why the loaded states are empty or may be outdated, as a line for an alarm; None if intact.
         self.damaged: Optional[str] = None
         self._sync = sync
@@ -130,10 +129,8 @@ class Store:
         """Open or create the file; repair it if it is damaged, and enlarge it if needed and possible."""
         on_disk = self._read_file()
         if on_disk is None:
-            self.fresh = True
             self._replace_file(copy_size_for(service_count), None)
             return
-        self.fresh = on_disk.is_never_written
         self.damaged = on_disk.damaged
         self._copy_size = on_disk.copy_size
         self._newest_copy_index = on_disk.newest_index

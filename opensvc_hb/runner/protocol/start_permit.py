@@ -36,8 +36,7 @@ class PermitShm:
 
 def may_still_begin(permit_fd: int, request: Request) -> bool:
     """Tell whether an action may still begin: neither its permit nor its deadline has expired."""
-    # During an upgrade the daemon may be older than its runner, and write a shorter page.
-    page = os.pread(permit_fd, _LAYOUT.size, 0).ljust(_LAYOUT.size, b"\0")
+    page = os.pread(permit_fd, _LAYOUT.size, 0)
     until, revoked_up_to, stops_until, lease_until = _LAYOUT.unpack(page)
     permit = StartPermit(until, revoked_up_to, stops_until=stops_until, lease_until=lease_until)
     return may_begin(permit, request, boottime())

@@ -10,7 +10,7 @@ import pytest
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.daemon.process.logging_setup import LOG_LEVELS, change_log_level, is_journald, set_up_logging
-from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
+from opensvc_hb.daemon.process.sd_notify import Notifier
 from tests.core_builders import make_config, make_node
 from tests.waiting import LIMIT_S
 
@@ -40,7 +40,7 @@ def received(receiver):
 )
 def test_watchdog_of_systemd_outlasts_the_timeout_in_force(manager, timeouts_s, limit_lines):
     receiver, address = manager
-    systemd = SystemdStatus(Notifier(address, watchdog_s=30.0))
+    systemd = Notifier({"NOTIFY_SOCKET": address, "WATCHDOG_USEC": "30000000"})
     for timeout_s in timeouts_s:
         systemd.report(make_node(make_config(timeout_s=timeout_s)))
     systemd.feed()
@@ -52,11 +52,9 @@ def test_watchdog_of_systemd_outlasts_the_timeout_in_force(manager, timeouts_s, 
 
 def test_systemd_is_notified_of_each_lifecycle_step(manager):
     receiver, address = manager
-    notifier = Notifier(address, watchdog_s=10.0)
+    notifier = Notifier({"NOTIFY_SOCKET": address, "WATCHDOG_USEC": "60000000"})
     notifier.ready("2 services,\n1 link")
     assert received(receiver) == ["READY=1", "STATUS=2 services, 1 link"]
-    notifier.status("peer deb2 silent")
-    assert received(receiver) == ["STATUS=peer deb2 silent"]
     before = time.monotonic_ns() // 1000
     notifier.reloading()
     reloading, moment = received(receiver)
@@ -64,7 +62,7 @@ def test_systemd_is_notified_of_each_lifecycle_step(manager):
     assert before <= int(moment.partition("=")[2]) <= time.monotonic_ns() // 1000
     notifier.ready()
     assert received(receiver) == ["READY=1"]
-    notifier.feed_watchdog()
+    notifier.feed()
     assert received(receiver) == ["WATCHDOG=1"]
     notifier.stopping("services run on")
     assert received(receiver) == ["STOPPING=1", "STATUS=services run on"]
@@ -73,7 +71,7 @@ def test_systemd_is_notified_of_each_lifecycle_step(manager):
 def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
     """`leave_within` may be longer than the limit in the daemon's unit."""
     receiver, address = manager
-    SystemdStatus(Notifier(address)).report(replace(make_node(make_config()), phase=Phase.LEAVING))
+    Notifier({"NOTIFY_SOCKET": address}).report(replace(make_node(make_config()), phase=Phase.LEAVING))
     assert received(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
 
 
@@ -84,35 +82,37 @@ def test_systemd_notify_variables_are_not_inherited_by_children():
         "WATCHDOG_PID": str(os.getpid()),
         "PATH": "/bin",
     }
-    notifier = Notifier.from_environment(environment)
+    assert Notifier(environment).has_manager
     assert environment == {"PATH": "/bin"}
-    assert notifier.watchdog_s == 30.0
-    assert notifier.watchdog_interval_s == 15.0
 
 
 @pytest.mark.parametrize(
     "environment",
     [{}, {"WATCHDOG_USEC": "x"}, {"WATCHDOG_USEC": "0"}, {"WATCHDOG_USEC": "1000", "WATCHDOG_PID": "1"}],
 )
-def test_systemd_watchdog_of_another_process_is_not_fed(environment):
-    assert Notifier.from_environment(environment).watchdog_interval_s is None
+def test_systemd_watchdog_of_another_process_is_not_fed(manager, environment):
+    receiver, address = manager
+    notifier = Notifier({**environment, "NOTIFY_SOCKET": address})
+    notifier.feed()
+    notifier.stopping()
+    assert received(receiver) == ["STOPPING=1"]
 
 
 def test_notifications_are_no_ops_without_systemd(tmp_path):
-    for notifier in (Notifier(), Notifier(str(tmp_path / "gone"), 1.0), Notifier("/" + "x" * 200)):
+    for address in ("", str(tmp_path / "gone"), "/" + "x" * 200):
+        notifier = Notifier({"NOTIFY_SOCKET": address, "WATCHDOG_USEC": "1000000"})
         notifier.ready()
-        notifier.status("")
         notifier.reloading()
-        notifier.feed_watchdog()
+        notifier.feed()
         notifier.stopping()
 
 
 def test_unresponsive_systemd_does_not_block_daemon(manager):
     _, address = manager
-    notifier = Notifier(address, 1.0)
+    notifier = Notifier({"NOTIFY_SOCKET": address})
     begin = time.monotonic()
     for _ in range(2000):
-        notifier.feed_watchdog()
+        notifier.ready()
     assert time.monotonic() - begin < LIMIT_S
 
 

@@ -74,7 +74,6 @@ def reread(path):
 
 def test_missing_store_file_gives_empty_state(path):
     with closing(Store.open(path, 2)) as store:
-        assert store.fresh
         assert store.damaged is None
         assert store.read() == Stored()
     assert path.stat().st_mode & 0o777 == 0o600
@@ -92,7 +91,6 @@ def test_stored_state_is_read_back_by_next_daemon(path):
     for incarnation in range(1, 6):
         with closing(Store.open(path, 2)) as store:
             assert store.read().incarnation == incarnation - 1
-            assert store.fresh == (incarnation == 1)
             store.write(record(incarnation))
             assert store.read() == record(incarnation)
         assert reread(path) == record(incarnation)
@@ -165,7 +163,6 @@ def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
     path.write_bytes(b"\xff" * path.stat().st_size)
     with closing(Store.open(path, 2)) as store:
         assert "no copy can be read" in store.damaged
-        assert not store.fresh
         assert store.read() == Stored()
         store.write(record(2))
     with closing(Store.open(path, 2)) as store:
@@ -209,7 +206,6 @@ def test_empty_store_file_is_not_reported_as_damaged(path):
     path.parent.mkdir()
     path.write_bytes(b"")
     with closing(Store.open(path, 2)) as store:
-        assert store.fresh
         assert store.damaged is None
         store.write(record(1))
     assert reread(path) == record(1)

@@ -73,5 +73,5 @@ def test_state_file_written_by_past_release_is_read_unchanged(files, tmp_path):
     shutil.copy(files / "hb.store", tmp_path)
     with closing(Store.open(tmp_path / "hb.store", 1)) as store:
         web = store.read().instances["web"]
-        assert (store.fresh, store.damaged) == (False, None)
+        assert store.damaged is None
     assert (web.state, web.frozen_by, web.frozen_reason) == (State.FROZEN_START, "root", "n2 is dead")
