@@ -31,6 +31,7 @@ from opensvc_hb.links.wire.sectors import Extent, conflict_text, next_free_offse
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.storage.mounts import read_mounts
 
 NO_SUCH_DEVICE = "does not exist"
 NOT_A_DEVICE = "is neither a block device nor an image file"
@@ -283,10 +284,9 @@ def stable_device_path(path: str, number: int, search_dirs: Sequence[Path] = STA
 
 def _in_use_by(major_minor: str) -> str:
     """Return what uses a block device: a mount, or a device built on it; "" if nothing does."""
-    for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines():
-        mount_fields = line.split()
-        if len(mount_fields) > 4 and mount_fields[2] == major_minor:
-            return f"mounted on {mount_fields[4]}"
+    for mount in read_mounts():
+        if mount.device == major_minor:
+            return f"mounted on {mount.mount_point}"
     # The devices built on this one (LVM, RAID) are listed in sysfs, which a container may lack.
     holders = sorted(names_in(f"/sys/dev/block/{major_minor}/holders"))
     return f"part of {', '.join(holders)}" if holders else ""
