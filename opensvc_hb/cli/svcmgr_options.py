@@ -66,7 +66,7 @@ ACTION_HELP: Mapping[str, str] = {
     "logs": "print the service's log",
     "switch": "stop the service here and start it on another node",
     "giveback": "have the heartbeat move the service to the first of its nodes that can take it",
-    "resource_monitor": "look at the monitored resources, restart one that is down, tell the heartbeat",
+    "resource_monitor": "have the daemon check the monitored resources now",
     "freezestop": "have the heartbeat stop the service here, and keep it stopped",
     "stonith": "switch another node off by [stonith#N], if the heartbeat does not hear it",
     "docker": "run docker's client on the service's containers; all that follows is for it",

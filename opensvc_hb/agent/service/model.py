@@ -246,7 +246,7 @@ def subset_names(resource: ServiceResource) -> tuple[str, ...]:
 
 
 def patient_rids(service: Service, failed_rids: Collection[str]) -> frozenset[str]:
-    """Return the healthy programs, which keep their `stop_timeout` in a recovery unless the file says not."""
+    """Return the healthy programs, which keep their `stop_timeout` in a recovery unless the file has less."""
     if is_stated(service.config, DEFAULT, "recovery_stop_timeout"):
         return frozenset()
     programs = service.of_group("app", "container")
