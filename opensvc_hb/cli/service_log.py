@@ -7,21 +7,17 @@ service that has logged nothing yet has an empty log.
 from __future__ import annotations
 
 import itertools
-import os
 import sys
-import time
 from collections import deque
 from pathlib import Path
-from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Optional
+from typing import BinaryIO, Callable, Iterable, Mapping, Optional
 
 from opensvc_hb.agent.config.names import NoSuchServiceError, service_file
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.log import OLD_LOGS_MAX
+from opensvc_hb.cli.following import follow_file
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ExitCode
-
-# The poll interval of a followed log: the kernel cannot watch a file that does not exist yet.
-FOLLOW_POLL_S = 0.25
 
 
 def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str], int]]:
@@ -48,7 +44,7 @@ def print_log(loader: Loader, svcname: str, cmdline: CommandLine) -> int:
     sys.stdout.flush()
     if cmdline.has("follow"):
         has_current_log = bool(files) and files[-1] == newest_log
-        for new_bytes in _follow_log(newest_log, open_files[-1] if has_current_log else None):
+        for new_bytes in follow_file(newest_log, open_files[-1] if has_current_log else None):
             sys.stdout.buffer.write(new_bytes)
             sys.stdout.flush()
     for file in open_files:
@@ -65,30 +61,3 @@ def last_lines(files: Iterable[BinaryIO], line_count: Optional[int]) -> Iterable
     """Return the last `line_count` lines of the concatenated files; all lines if `line_count` is None."""
     lines = itertools.chain.from_iterable(files)
     return lines if line_count is None else deque(lines, maxlen=line_count)
-
-
-def _follow_log(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
-    """Yield new text of the log; after a rotation, read the new file from its start."""
-    while True:
-        if file is not None:
-            new_bytes = file.read()
-            if new_bytes:
-                yield new_bytes
-                continue
-            if _is_same_file(path, file):
-                time.sleep(FOLLOW_POLL_S)
-                continue
-            file.close()
-        try:
-            file = path.open("rb")
-        except FileNotFoundError:
-            file = None
-            time.sleep(FOLLOW_POLL_S)
-
-
-def _is_same_file(path: Path, file: BinaryIO) -> bool:
-    """Tell whether the path still refers to the open file; a missing path counts as unchanged."""
-    try:
-        return os.path.samestat(path.stat(), os.fstat(file.fileno()))
-    except FileNotFoundError:
-        return True

@@ -126,6 +126,7 @@ class ServiceStatus(TypedDict, total=False):
     cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
     copy_age_s: dict[str, Optional[float]]  # by spare node, the age of its copied data; None without a copy
     protection: str  # the value of a `Protection`
+    untried: str  # the note about settings that no program has read yet; absent without one
     readiness: dict[str, ReadinessStatus]  # the answer of each spare node; empty unless the service runs
 
 

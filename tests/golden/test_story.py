@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, read_journals, story_text
+from opensvc_hb.cli.hbmgr.history.explain import read_journals, story_text
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import histories
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.notifications.events import EventFilter
+from opensvc_hb.errors import NotFound
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 from tests.golden.two_journals import ZONE, Cluster
 
@@ -198,7 +199,7 @@ def test_journal_file_given_to_explain_replaces_stored_copy_of_that_nodes_journa
 
 def test_explain_reports_no_move_for_service_that_never_moved():
     cluster = Cluster()
-    with pytest.raises(NothingToExplain, match="web: no journal records a move from another node"):
+    with pytest.raises(NotFound, match="web: no journal records a move from another node"):
         cluster.story("n1", "n2")
 
 

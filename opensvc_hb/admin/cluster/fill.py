@@ -10,12 +10,12 @@ from typing import Mapping, Sequence
 from opensvc_hb.admin.data.application import stop_application
 from opensvc_hb.admin.data.service_file import read_service_file
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.plan import Impact, Step, as_work, results_of
+from opensvc_hb.admin.plan import Impact, Step, as_work
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.data import settle_data
 from opensvc_hb.admin.sync.delivery import SyncRun
 from opensvc_hb.admin.sync.requests import list_placements, recheck_services
-from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
+from opensvc_hb.admin.sync.steps import delivery_steps
 from opensvc_hb.agent.resource import Settlement
 
 DAEMON_WAIT_S = 60.0
@@ -68,8 +68,8 @@ def fill_node(session: Session, node: str, sources: Mapping[str, str], has_daemo
             run.plan(service, source, [node])
         run.settle_shared_files()
         run.show_plan()
-        for step in delivery_steps(run.deliveries):
-            run.left += [failure.text for failure in results_of(Undelivered, [step.do(session)])]
+        for step in delivery_steps(run, run.deliveries):
+            step.do(session)
         run.remember()
         if has_daemon:
             _copy_data(session, run, node, sources)

@@ -172,7 +172,7 @@ def accept_key(
     old_lines = old_text.splitlines(keepends=True)
     text = "".join(each for each in old_lines if each.split()[-1:] != [_comment(peer)])
     if line is not None:
-        _record_user(user, peer, root, has_line=True)
+        _record_user(root, user, peer, has_line=True)
         text += "\n" if text and not text.endswith("\n") else ""
         text += f"{line}\n"
     if not text.startswith(old_text):
@@ -180,10 +180,10 @@ def accept_key(
     elif text != old_text:
         _run_as_user(user, _APPEND_KEYS, text.removeprefix(old_text))
     if line is None:
-        _record_user(user, peer, root, has_line=False)
+        _record_user(root, user, peer, has_line=False)
 
 
-def _record_user(user: str, peer: str, root: Root, has_line: bool) -> None:
+def _record_user(root: Root, user: str, peer: str, has_line: bool) -> None:
     """The line must be found again at its removal, and a directory service may not list its users."""
     path = accounts_file(root, peer)
     users = [each for each in text_of(path).splitlines() if each != user]

@@ -10,14 +10,13 @@ import contextlib
 import os
 import shutil
 from dataclasses import dataclass
-from functools import partial
 from typing import Optional
 
 from opensvc_hb.admin.cluster.files import SECRET_MODE
 from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.nodes.request import request
-from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
+from opensvc_hb.admin.plan import On, Plan, Step, approve, as_work, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.daemon.incidents.wording import cluster_label
@@ -46,7 +45,7 @@ def set_url(session: Session, url: str) -> None:
             continue
         if not found.can_install:
             raise Refused(f"{node} lacks Apprise, which sends the messages; run there: {found.install_line}")
-        steps.append(Step(f"install the package apprise on {node}", partial(_install, node, url)))
+        steps.append(Step(f"install the package apprise on {node}", as_work(_install, node, url)))
     lacking = [node for node, found in facts.items() if not found.is_equal]
     if not steps and not lacking:
         mark_finished(session, "notify", _SUBJECT)
@@ -63,7 +62,7 @@ def set_url(session: Session, url: str) -> None:
         )
 
 
-def _install(node: str, url: str, session: Session) -> None:
+def _install(session: Session, node: str, url: str) -> None:
     session.nodes.send(node, install_apprise())
     _warn_of_version(session, node, url, session.nodes.send(node, describe_messages(url)))
 

@@ -1,4 +1,4 @@
-"""Which steps make a cluster of two nodes of which neither is set up? Called by `hbmgr setup`."""
+"""Plans the steps that make a cluster of two nodes of which neither is set up."""
 
 from __future__ import annotations
 

@@ -80,14 +80,11 @@ def _make_spare(session: Session, node: str) -> None:
 
 def _run_times(session: Session, node: str) -> dict[str, RunTimes]:
     """Return the answers by node; only the node that rejoins must answer."""
-    answers = {}
-    for name in session.nodes.names:
-        try:
-            answers[name] = session.nodes.send(name, read_run_times())
-        except Refused as error:
-            if name == node:
-                raise
-            session.report(f"warning: {error}")
+    answers, failures = session.nodes.try_all(read_run_times())
+    if node in failures:
+        raise failures[node]
+    for error in failures.values():
+        session.report(f"warning: {error}")
     return answers
 
 

@@ -1,4 +1,4 @@
-"""Which requests does one node answer for `hbmgr setup`? A node of another release answers them too.
+"""Defines the requests that a node answers for `hbmgr setup`. A node of another release answers them too.
 
 The facts of another node are validated before use, because they are shown on a terminal, and become lines
 and names of files here.

@@ -37,7 +37,7 @@ def read_run_times(root: Root, node: str) -> RunTimes:
 def renew_files(root: Root, node: str, files: tuple[File, ...], before: tuple[File, ...]) -> None:
     """Replace a restored node's files of the cluster, keep the old ones, and have its daemon read the new."""
     if before:
-        _keep_old_files(before, root)
+        _keep_old_files(root, before)
     write_cluster_files(files, before).answer(root, node)
     # The old files may promise a protection that the cluster has given up, so the reload is forced.
     reply = query_daemon(root, {"request": "reload", "force": True}, REPLY_TIMEOUT_S)
@@ -45,7 +45,7 @@ def renew_files(root: Root, node: str, files: tuple[File, ...], before: tuple[Fi
         raise DaemonRefused(reply)
 
 
-def _keep_old_files(before: tuple[File, ...], root: Root) -> None:
+def _keep_old_files(root: Root, before: tuple[File, ...]) -> None:
     parent = root.top / BACKUP_FOLDER
     parent.mkdir(parents=True, exist_ok=True)
     backup = Path(tempfile.mkdtemp(prefix=f"hb.{time.strftime('%Y%m%d-%H%M%S')}.", dir=parent))

@@ -143,7 +143,7 @@ def _leaver_steps(session: Session, leaver: str) -> list[Step]:
 
 
 def _port_steps(node: str, known: KnownLogins, members: Sequence[KnownLogins]) -> list[Step]:
-    """Close the ports of `setup` for each address that no member has. An older member does not tell."""
+    """Close the ports of `setup` for each address that no member has. One that names none may have any."""
     if known.firewall is None or not all(member.addresses for member in members):
         return []
     kept = {address for member in members for address in member.addresses}

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Sequence
 
 from opensvc_hb.admin.host import installed
+from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.nodes.request import setup_request
 from opensvc_hb.admin.plan import On, Step, as_work
 from opensvc_hb.admin.session import Session
@@ -22,10 +23,8 @@ from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_servic
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.change import BadNameError
-from opensvc_hb.agent.support.remote import ANSWER_LIMIT_S, reason_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in
-from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import read
 
@@ -50,11 +49,11 @@ def list_service_files(
 ) -> ServiceList:
     """List a node's services."""
     names = list_services(root)
-    meant = [name for name in names if _is_meant(new_node, nodes, root, node, name)]
+    meant = [name for name in names if _is_meant(root, node, name, new_node, nodes)]
     return ServiceList(tuple(names), tuple(meant), tuple(names_in(root.etc)))
 
 
-def _is_meant(new_node: str, nodes: tuple[str, ...], root: Root, node: str, name: str) -> bool:
+def _is_meant(root: Root, node: str, name: str, new_node: str, nodes: tuple[str, ...]) -> bool:
     try:
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, nodes)
         return new_node in (*config.nodes, *config.drpnodes)
@@ -67,7 +66,7 @@ def pack_service(root: Root, node: str, service: str) -> str:
     """Return a service's file and directories."""
     names = [name for name in _service_entries(service) if os.path.lexists(root.etc / name)]
     with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as file:
-        _run_tar("--create", "--file", file.name, "--directory", str(root.etc), "--", *names)
+        run_ok("tar", "--create", "--file", file.name, "--directory", str(root.etc), "--", *names)
         return base64.b64encode(file.read()).decode()
 
 
@@ -77,7 +76,7 @@ def unpack_service(root: Root, node: str, service: str, archive: str) -> None:
     root.etc.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
         Path(temp_dir, ".tar").write_bytes(base64.b64decode(archive))
-        _run_tar("--extract", "--file", f"{temp_dir}/.tar", "--directory", temp_dir)
+        run_ok("tar", "--extract", "--file", f"{temp_dir}/.tar", "--directory", temp_dir)
         for name in _service_entries(service):
             if os.path.lexists(Path(temp_dir, name)) and not os.path.lexists(root.etc / name):
                 Path(temp_dir, name).rename(root.etc / name)
@@ -123,9 +122,3 @@ def _service_entries(name: str) -> list[str]:
     if not is_service_name(name):
         raise BadNameError(name)
     return [f"{name}{suffix}" for suffix in _SERVICE_SUFFIXES]
-
-
-def _run_tar(*arguments: str) -> None:
-    tar_result = Program(("tar", *arguments)).run(ANSWER_LIMIT_S)
-    if tar_result.status != 0:
-        raise HbError(reason_of(tar_result.stderr, tar_result.stdout, tar_result.status))

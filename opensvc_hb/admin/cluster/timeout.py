@@ -1,4 +1,4 @@
-"""Which timeout does a new cluster get? The cases of docs/4-operate/cluster.md that setup can see.
+"""Proposes the timeout of a new cluster, for the cases of docs/4-operate/cluster.md that setup can see.
 
 If the lease depends on the network, a script gets the timeout that the dialogue proposes. But setup cannot
 see whether virtual machines will be paused, so it raises their timeout only if the operator agrees.

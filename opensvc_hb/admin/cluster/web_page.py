@@ -181,15 +181,12 @@ def _check_node(session: Session, node: str, found: PageFacts) -> None:
 
 def _survey(session: Session, request: Request[PageFacts]) -> tuple[dict[str, PageFacts], dict[str, str]]:
     """Return the facts of the nodes that answer, and the error of each other node."""
-    facts = {session.node: session.send_here(request)}
-    failures = {}
-    for node in session.nodes.names[1:]:
-        try:
-            facts[node] = session.nodes.send(node, request)
-        except Refused as error:
-            failures[node] = str(error)
-            session.report(f"warning: {node} is left out: {error}")
-    return facts, failures
+    facts, failures = session.nodes.try_all(request)
+    if session.node in failures:
+        raise failures[session.node]
+    for node, error in failures.items():
+        session.report(f"warning: {node} is left out: {error}")
+    return facts, {node: str(error) for node, error in failures.items()}
 
 
 def _choose_password(wanted: WantedPage, facts: Mapping[str, PageFacts]) -> tuple[str, int]:

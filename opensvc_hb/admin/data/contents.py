@@ -119,20 +119,16 @@ def rename_directories(
     spares_volumes: bool = False,  # True for copied directories: the first copy sets their files aside
 ) -> Renamed:
     """Rename each directory that has files, and put an empty one in its place."""
-    renamed = [
-        folder
-        for folder in directories
-        if not _stays(spares_volumes, folder) and rename_aside(folder, suffix)
-    ]
+    mount_points = [mount.mount_point for mount in read_mounts()] if spares_volumes else []
+    renamed = []
+    for folder in directories:
+        has_volume = any(is_below(path, [os.path.realpath(folder)]) for path in mount_points)
+        if not has_volume and rename_aside(folder, suffix):
+            renamed.append(folder)
     if spares_volumes:
         return Renamed(tuple(renamed), ())
     mounted = [folder for folder in directories if mounts_at(read_mounts(), folder)]
     return Renamed(tuple(renamed), tuple(folder for folder in mounted if folder not in renamed))
-
-
-def _stays(spares_volumes: bool, folder: str) -> bool:
-    path = os.path.realpath(folder)
-    return spares_volumes and any(is_below(mount.mount_point, [path]) for mount in read_mounts())
 
 
 @request("service put back")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Iterator, Optional
 
@@ -16,6 +16,7 @@ from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.late_writes import reserves_disks, undecided_sections
 from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.mount_points import is_guarded
@@ -38,9 +39,9 @@ class Parts:
     exists: bool
     is_loaded: bool
     named_by: tuple[str, ...]  # the services that have a relation to it
-    mounts: tuple[tuple[str, str], ...]  # the command and the mount point of each file system
     units: tuple[str, ...]
     drop_ins: tuple[str, ...]
+    mounts: tuple[tuple[str, str], ...] = ()  # the command and the mount point of each file system
     mounted_on: Optional[str] = None  # the node that has its disks for maintenance
     triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
     disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
@@ -67,84 +68,76 @@ def find_parts(root: Root, node: str, service: str) -> Parts:
     for key, info in services.items():
         if any(relation["service"] in hb_names for relation in info.get("relations", ())):
             named_by.append(key)
-    return Parts(
+    configs = _valid_files(root, node)
+    config = configs.pop(service, None)
+    parts = Parts(
         exists=bool(service_files(root, service)),
         is_loaded=bool(hb_names),
         named_by=tuple(named_by),
-        mounts=tuple(_mount_commands(root, node, service)),
         units=tuple(units),
         drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
         mounted_on=mount_flag.mounting_node(root, service) or None,
         triggers=triggers,
-        disk_sharers=_disk_sharers(root, node, service),
-        own_layers=_own_layers(root, node, service),
-        reserving_text=_reserving_text(root, node, service),
-        has_copies=_has_copies(root, node, service),
-        ran_last=_ran_last(root, node, service),
-        addresses=_values(root, node, service, "ipname"),
-        has_provider="provider" in _values(root, node, service, "type"),
+    )
+    if config is None:
+        return parts
+    devices = _devices(config)
+    return replace(
+        parts,
+        mounts=tuple(_mount_commands(root, config)),
+        disk_sharers=tuple(name for name, other in configs.items() if devices & _devices(other)),
+        own_layers=tuple(sorted(set(_layers(config)).difference(*map(_layers, configs.values())))),
+        reserving_text=own_file_text(root, service) if _has_our_keys(root, config) else None,
+        has_copies=bool(data_sections(config)),
+        ran_last=_ran_last(root, config),
+        addresses=tuple(values_in(config, ["ipname"])),
+        has_provider="provider" in values_in(config, ["type"]),
     )
 
 
-def _values(root: Root, node: str, name: str, keyword: str) -> tuple[str, ...]:
-    with contextlib.suppress(HbError):  # a missing or invalid file names none
-        config = Loader(root, node).read_config(name)
-        return tuple(values_in(config, [keyword]))
-    return ()
+def _valid_files(root: Root, node: str) -> dict[str, ResolvedConfig]:
+    loader = Loader(root, node)
+    configs = {}
+    for name in list_services(root):
+        with contextlib.suppress(HbError):  # an invalid file names, copies and reserves nothing
+            configs[name] = loader.read_config(name)
+    return configs
 
 
-def _has_copies(root: Root, node: str, name: str) -> bool:
-    with contextlib.suppress(HbError):  # a missing or invalid file copies nothing
-        return bool(data_sections(Loader(root, node).read_config(name)))
-    return False
-
-
-def _ran_last(root: Root, node: str, name: str) -> bool:
+def _ran_last(root: Root, config: ResolvedConfig) -> bool:
     with contextlib.suppress(HbError, KeyError):  # the file is invalid, or a node has not reported
-        others = set(Loader(root, node).read_config(name).nodes) - {node}
-        epochs = daemon_queries.query(root, {"request": "instance", "service": name})["epochs"]
-        return all(epochs[node] > epochs[other] for other in others)
+        epochs = daemon_queries.query(root, {"request": "instance", "service": config.svcname})["epochs"]
+        return all(epochs[config.node] > epochs[other] for other in config.nodes if other != config.node)
     return False
 
 
-def _reserving_text(root: Root, node: str, name: str) -> Optional[str]:
+def _has_our_keys(root: Root, config: ResolvedConfig) -> bool:
     agent = choose_agent(root).active
     if agent is not None and not agent.keeps_status:  # its keys are not ours
-        return None
-    with contextlib.suppress(HbError):  # a missing or invalid file reserves nothing
-        config = Loader(root, node).read_config(name)
-        has_passed_trial = read_outcome(root, name) in RESERVING and undecided_sections(config)
-        if has_passed_trial or reserves_disks(config):
-            return own_file_text(root, name)
-    return None
-
-
-def _mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
-    """Return the command that mounts each file system of a service, with its mount point."""
-    commands = []
-    for fs_type, device, mount_point in _file_systems(root, node, name):
-        mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
-        making = ["-o", "X-mount.mkdir"] if _guards_jobs(root, node, name) else []
-        commands.append((shlex.join(["mount", *mount_flags, device, mount_point, *making]), mount_point))
-    if commands:
-        activations = []
-        for kind, layer in _layers(root, node, name):
-            activations += DISK_KINDS[kind].activations(layer)
-        first_command, mount_point = commands[0]
-        commands[0] = (" && ".join([*activations, first_command]), mount_point)
-    return commands
-
-
-def _guards_jobs(root: Root, node: str, name: str) -> bool:
-    with contextlib.suppress(HbError):  # an invalid file has removed no mount point
-        return is_guarded(root, Loader(root, node).service(name))
+        return False
+    with contextlib.suppress(HbError):  # an invalid file reserves nothing
+        has_passed_trial = read_outcome(root, config.svcname) in RESERVING and undecided_sections(config)
+        return bool(has_passed_trial) or reserves_disks(config)
     return False
 
 
-def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, str]]:
+def _mount_commands(root: Root, config: ResolvedConfig) -> Iterator[tuple[str, str]]:
+    """Yield the command and the mount point of each file system. The first command activates the layers."""
+    activations = [line for kind, layer in _layers(config) for line in DISK_KINDS[kind].activations(layer)]
+    making = []
+    with contextlib.suppress(HbError):  # an invalid file has removed no mount point
+        if is_guarded(root, Loader(root, config.node).service(config.svcname)):
+            making = ["-o", "X-mount.mkdir"]
+    for fs_type, device, mount_point in _file_systems(config):
+        mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
+        mount = shlex.join(["mount", *mount_flags, device, mount_point, *making])
+        yield " && ".join([*activations, mount]), mount_point
+        activations = []
+
+
+def _file_systems(config: ResolvedConfig) -> Iterator[tuple[str, str, str]]:
     """Yield the type, the device and the mount point of each file system that has data of a service."""
-    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
-        config = Loader(root, node).read_config(name)
+    with contextlib.suppress(HbError, ValueError):  # an invalid file names none
         for section in config.file.sections:
             if not section.startswith("fs#"):
                 continue
@@ -154,28 +147,13 @@ def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, 
                 yield fs_type or "auto", device, mount_point
 
 
-def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
-    def devices_of(svcname: str) -> set[str]:
-        file_systems = _file_systems(root, node, svcname)
-        devices = [device for fs_type, device, _ in file_systems if fs_type not in ("bind", "none")]
-        return set(map(identity_of, devices))
-
-    devices = devices_of(name)
-    return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))
+def _devices(config: ResolvedConfig) -> set[str]:
+    return {identity_of(device) for kind, device, _ in _file_systems(config) if kind not in ("bind", "none")}
 
 
-def _layers(root: Root, node: str, name: str) -> Iterator[tuple[str, str]]:
+def _layers(config: ResolvedConfig) -> Iterator[tuple[str, str]]:
     """Yield the kind and the name of each layer below the file systems of a service."""
-    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
-        config = Loader(root, node).read_config(name)
+    with contextlib.suppress(HbError, ValueError):  # an invalid file names none
         for kind in DISK_KINDS.values():
             for layer in kind.layers(config):
                 yield kind.name, layer
-
-
-def _own_layers(root: Root, node: str, name: str) -> tuple[tuple[str, str], ...]:
-    layers = set(_layers(root, node, name))
-    for other in list_services(root):
-        if layers and other != name:
-            layers.difference_update(_layers(root, node, other))
-    return tuple(sorted(layers))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from functools import partial
 
 from opensvc_hb.admin.daemon import query_service, reload_daemon
 from opensvc_hb.admin.errors import StepFailed
@@ -124,15 +123,15 @@ def replace_service_file(
     leaving: tuple[str, ...] = (),  # the compose projects that the new text no longer has
 ) -> None:
     """Replace a service's file unless somebody has edited it, and have the daemon read it."""
-    change_file(Loader(root, node), service, partial(_new_text, service, former_text, text))
+
+    def new_text(present_text: str) -> str:
+        if present_text not in (former_text, text):
+            raise StepFailed(f"somebody has changed the file of {service} meanwhile")
+        return text
+
+    change_file(Loader(root, node), service, new_text)
     keep_stacks(root, stacks, leaving)
     reload_daemon(root)
-
-
-def _new_text(service: str, former_text: str, text: str, present_text: str) -> str:
-    if present_text not in (former_text, text):
-        raise StepFailed(f"somebody has changed the file of {service} meanwhile")
-    return text
 
 
 @request("service apply")

@@ -20,6 +20,7 @@ from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, 
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.support import remote
+from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.network.hosts_file import HOSTS, cloud_template
@@ -88,6 +89,11 @@ class Place(NamedTuple):
         if self.port not in (None, 22):
             machine = shlex.quote(f"[{machine}]:{self.port}")
         return remedy.format(host=" ".join((*self.port_options, self.destination)), machine=machine, **more)
+
+
+def hbmgr_on(node: str, *words: str) -> Program:
+    """Return a command of hbmgr on another node, in the name of the person who has typed this one."""
+    return Program(remote.ssh_argv(node, ["env", f"SUDO_USER={sudo_user()}", "hbmgr", *words]))
 
 
 def user_of(host: str) -> Optional[str]:

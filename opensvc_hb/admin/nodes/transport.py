@@ -9,15 +9,15 @@ not notice, because the network is cut, the next request about the same service 
 from __future__ import annotations
 
 import json
-import re
 from typing import Any, Callable, Container, Mapping, Optional, cast
 
 from opensvc_hb import __version__
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.nodes.login import Login
-from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, Reply, Request
+from opensvc_hb.admin.nodes.request import Reply, Request
 from opensvc_hb.agent.support import remote
 from opensvc_hb.client import sudo_user
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -62,7 +62,6 @@ class _SshClient:
             reply = parse_reply(host, request, json_lines[-1])
             self._has_same_release = reply.get("version") == __version__
             return reply
-        _require_same_version(self.login)
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
 
@@ -80,25 +79,15 @@ def parse_reply(host: str, request: Request[Any], line: str) -> Mapping[str, Any
     try:
         reply = read_record(cast(Any, Mapping[str, Any]), json.loads(line))
         if request.kind.needs_same_release and reply.get("version") != __version__:
-            _require_same_version(Login(host))
-            raise Refused(f"{host} has an older release of opensvc-hb: upgrade it first")
+            release = (
+                f"opensvc-hb {printable(str(reply['version']))}" if "version" in reply else "an old release"
+            )
+            raise Refused(f"{host} has {release}, and this node has {__version__}: upgrade the older one")
         if reply.get("error"):
             raise Refused(f"{host}: {sanitize(str(reply['error']))}")
         return request.kind.screen(reply)
     except (ValueError, RecursionError) as error:
         raise Refused(f"{host}: what it answers is not of hbmgr setup: {printable(str(error))}") from None
-
-
-def _require_same_version(login: Login) -> None:
-    """Raise Refused if a node reports another version than this one's."""
-    try:
-        version_output = login.run(("hbmgr", "--version"), "", REPLY_TIMEOUT_S).stdout
-    except Refused:
-        return
-    version_match = re.search(r"^hbmgr ([\w.+]+)$", version_output, re.MULTILINE)
-    if version_match and version_match[1] != __version__:
-        problem = f"{login.host} has opensvc-hb {version_match[1]}, and this node has {__version__}"
-        raise Refused(f"{problem}: upgrade the older one")
 
 
 class Nodes:
@@ -132,3 +121,14 @@ class Nodes:
 
     def send_to_all(self, request: Request[Reply]) -> dict[str, Reply]:
         return {node: self.send(node, request) for node in self._clients}
+
+    def try_all(self, request: Request[Reply]) -> tuple[dict[str, Reply], dict[str, HbError]]:
+        """Return the replies of the nodes that answer, and the failure of each other node."""
+        replies = {}
+        failures = {}
+        for node in self._clients:
+            try:
+                replies[node] = self.send(node, request)
+            except HbError as error:
+                failures[node] = error
+        return replies, failures

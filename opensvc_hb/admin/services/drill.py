@@ -116,7 +116,7 @@ class Move:
         return ExcusedPorts(excused)
 
     def _await_port(self, root: Root, trial: MoveTrial, port: str, address: str) -> bool:
-        """Return False for a port that need not answer: an older peer also lists those of other programs."""
+        """Return False for a port that need not answer: a random one, or another program's."""
         deadline = time.monotonic() + PORTS_LIMIT_S
         while not _answers(port, address):
             if int(port) >= FIRST_RANDOM_PORT or _answers(port, self.left):

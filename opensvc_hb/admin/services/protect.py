@@ -5,8 +5,7 @@ The running node learns the outcome last, and only then reserves: a node without
 
 from __future__ import annotations
 
-from functools import partial
-from typing import Any, Optional, Sequence
+from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.daemon import is_started, nodes_running, reload_daemon
 from opensvc_hb.admin.data.run import data_lock
@@ -77,60 +76,102 @@ def protect_service(session: Session, name: str, accepts_risk: bool) -> None:
             session.report(f"{name}: {outcome}")
 
 
-def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> tuple[list[Step], str]:
-    """Return the missing steps, and what holds after them; `session` has only the service's nodes."""
+class _Survey(NamedTuple):
+    """What the nodes of a service know of its protection."""
+
+    name: str
+    text: str  # the file of `source`
+    source: str  # the node that runs the service, or else this one
+    running_nodes: tuple[str, ...]
+    configs: Mapping[str, ResolvedConfig]  # by node
+    outcomes: Mapping[str, Optional[TrialOutcome]]  # by node
+    has_our_driver: bool  # False beside an earlier agent, which reserves by itself
+
+    @property
+    def is_undecided(self) -> bool:
+        return bool(undecided_sections(self.configs[self.source]))
+
+
+def _survey(cluster: Session, session: Session, name: str) -> _Survey:
     texts = session.nodes.send_to_all(read_service_file(name))
     for node, text in texts.items():
         if not text:
             raise Refused(f"{node} has no file of {name}: first run hbmgr sync {name}")
     running_nodes = tuple(nodes_running(session.root, name))
     source = next(iter(running_nodes), session.node)
-    config = config_of(cluster, name, texts[source])
-    agent = choose_agent(session.root).active
-    is_ours = agent is None or agent.keeps_status  # earlier agents reserve by themselves
+    configs = {node: config_of(cluster, name, text) for node, text in texts.items()}
     outcomes = session.nodes.send_to_all(read_trial_outcome(name))
-    is_undecided = bool(undecided_sections(config))
-    reserving_outcome = next((outcome for outcome in outcomes.values() if outcome in RESERVING), None)
-    is_reserved = False
-    protection = Protection()
-    if reserves_disks(config) or (is_undecided and reserving_outcome):
-        protection = Protection(outcome=reserving_outcome or TrialOutcome.RESERVED)
-        if is_ours:
-            survey = Trial.survey(
-                session, name, with_reservations(cluster, name, texts[source]), running_nodes
-            )
-            is_reserved = survey.facts[source].is_reserved
-            if survey.obstacle is not None and not is_reserved:
-                raise Refused(f"{name} is to reserve its disk, but that is not possible: {survey.obstacle}")
-    elif accepts_risk:
-        protection = accepted_risk(cluster)
-    elif is_undecided:
-        protection = choose_protection(cluster, name, texts[source], running_nodes)
+    agent = choose_agent(session.root).active
+    has_our_driver = agent is None or agent.keeps_status
+    return _Survey(name, texts[source], source, running_nodes, configs, outcomes, has_our_driver)
+
+
+def _settled_protection(survey: _Survey) -> Optional[Protection]:
+    """Return the reservation that the file or an earlier trial has decided on. Pure."""
+    reserving_outcome = next((outcome for outcome in survey.outcomes.values() if outcome in RESERVING), None)
+    if reserves_disks(survey.configs[survey.source]) or (survey.is_undecided and reserving_outcome):
+        return Protection(outcome=reserving_outcome or TrialOutcome.RESERVED)
+    return None
+
+
+def _is_reserved(cluster: Session, session: Session, survey: _Survey) -> bool:
+    """Ask the disks of a service that is to reserve them; raises Refused if it could not."""
+    name = survey.name
+    trial = Trial.survey(session, name, with_reservations(cluster, name, survey.text), survey.running_nodes)
+    is_reserved = trial.facts[survey.source].is_reserved
+    if trial.obstacle is not None and not is_reserved:
+        raise Refused(f"{name} is to reserve its disk, but that is not possible: {trial.obstacle}")
+    return is_reserved
+
+
+def _choose(cluster: Session, session: Session, survey: _Survey, accepts_risk: bool) -> Protection:
+    """Try the disks, or ask the operator; raises Refused if the service stays unprotected."""
+    name = survey.name
+    if accepts_risk:
+        return accepted_risk(cluster)
+    if not survey.is_undecided:
+        return Protection()
+    protection = choose_protection(cluster, name, survey.text, survey.running_nodes)
     if protection.is_missing:
         if is_started(session.root, name) and not session.is_dry_run:  # the daemons need not try again
             session.nodes.send_to_all(write_protection(name, (), outcome=protection.outcome))
         raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
+    return protection
 
-    config = config_of(cluster, name, with_keywords(texts[source], protection.keyword_lines))
-    lines = _protection_lines(config)
-    reserves = protection.outcome in RESERVING
-    outcome = protection.outcome if is_undecided else None
+
+def _write_steps(
+    survey: _Survey, wanted: ResolvedConfig, outcome: TrialOutcome, is_reserved: bool
+) -> list[Step]:
+    """Return a step for each node that lacks the lines, the outcome or the reservation. Pure."""
+    lines = _protection_lines(wanted)
+    recorded = outcome if survey.is_undecided else None
     steps = []
-    for node in sorted(texts, key=lambda node: node == source):
-        must_reserve = node in running_nodes and is_ours and reserves
-        has_lines = set(lines) <= set(_protection_lines(config_of(cluster, name, texts[node])))
-        if not has_lines or outcome not in (None, outcomes[node]) or (must_reserve and not is_reserved):
-            steps.append(_write_step(node, name, () if has_lines else lines, must_reserve, outcome))
-    if reserves:
+    for node in sorted(survey.configs, key=lambda node: node == survey.source):
+        must_reserve = node in survey.running_nodes and survey.has_our_driver and outcome in RESERVING
+        has_lines = set(lines) <= set(_protection_lines(survey.configs[node]))
+        has_outcome = recorded in (None, survey.outcomes[node])
+        if not (has_lines and has_outcome) or (must_reserve and not is_reserved):
+            steps.append(_write_step(node, survey.name, () if has_lines else lines, must_reserve, recorded))
+    return steps
+
+
+def _plan(cluster: Session, session: Session, name: str, accepts_risk: bool) -> tuple[list[Step], str]:
+    """Return the missing steps, and what holds after them; `session` has only the service's nodes."""
+    survey = _survey(cluster, session, name)
+    settled = _settled_protection(survey)
+    is_reserved = settled is not None and survey.has_our_driver and _is_reserved(cluster, session, survey)
+    protection = settled or _choose(cluster, session, survey, accepts_risk)
+    wanted = config_of(cluster, name, with_keywords(survey.text, protection.keyword_lines))
+    steps = _write_steps(survey, wanted, protection.outcome, is_reserved)
+    if protection.outcome in RESERVING:
         return steps, "its disk is reserved for the node that runs it"
-    if accepts_late_writes(config):
+    if accepts_late_writes(wanted):
         return [*risk_steps(cluster, name), *steps], "its file accepts the risk of late writes"
     if protection.is_takeover_manual:
         steps += manual_takeover_steps(cluster, name)
-    return (
-        steps,
-        "its disk is protected without a reservation" if is_undecided else "it has scsireserv = false",
-    )
+    if survey.is_undecided:
+        return steps, "its disk is protected without a reservation"
+    return steps, "it has scsireserv = false"
 
 
 def _protection_lines(config: ResolvedConfig) -> tuple[str, ...]:
@@ -191,10 +232,10 @@ def write_protection(
             write_outcome(root, service, outcome)
         if keyword_lines and choose_agent(root).active is not None:
             path = service_files(root, service)[0]
-            text = _edited(keyword_lines, own_file_text(root, service))
+            text = with_keywords(own_file_text(root, service), keyword_lines)
             replace_file(path, text.encode(), file_mode(text, path, NEW_FILE_MODE))
         elif keyword_lines:
-            change_file(loader, service, partial(_edited, keyword_lines))
+            change_file(loader, service, lambda text: with_keywords(text, keyword_lines))
         if must_reserve:
             _reserve(
                 service,
@@ -204,15 +245,11 @@ def write_protection(
     reload_daemon(root)
 
 
-def _edited(keyword_lines: tuple[str, ...], text: str) -> str:
-    return with_keywords(text, keyword_lines)
-
-
 def _reserve(service: str, keyword_lines: tuple[str, ...], loader: Loader) -> None:
     # Only these lines count as applied from now on; the file may have other changes since the start.
     started_file = saved_config.find(loader.root, service)
     if started_file is not None:
-        replace_file(started_file, _edited(keyword_lines, text_file.read(started_file)).encode(), 0o600)
+        replace_file(started_file, with_keywords(text_file.read(started_file), keyword_lines).encode(), 0o600)
     reservations: list[Any] = [member.resource for member in loader.service(service).reservations]
     for reservation in reservations:
         reservation.restore()

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.plan import Plan, mark_finished, results_of, run_plan
+from opensvc_hb.admin.plan import Plan, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.data import settle_data
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
@@ -20,16 +20,10 @@ from opensvc_hb.admin.sync.requests import (
     send_later,
 )
 from opensvc_hb.admin.sync.set_aside import Review, end_note
-from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
+from opensvc_hb.admin.sync.steps import delivery_steps
 from opensvc_hb.agent.resource import AsideFile, Settlement
 from opensvc_hb.agent.support.lock import service_lock
-from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
-
-
-class UnknownService(HbError):
-    """No node has a file for a service."""
-
-    exit_code = ExitCode.NOT_RUNNING
+from opensvc_hb.errors import HbError, NotFound, WrongInvocation
 
 
 class WantedSync(NamedTuple):
@@ -177,23 +171,18 @@ class SyncCommand:
 
     def _deliver(self) -> None:
         deliveries = self._run.deliveries
-        changed = dict.fromkeys(delivery.service for delivery in deliveries if delivery_steps([delivery]))
-        results = run_plan(
-            self._session, Plan(self._wanted.command, list(changed), delivery_steps(deliveries))
-        )
-        self._run.left += [failure.text for failure in results_of(Undelivered, results)]
+        changed = dict.fromkeys(each.service for each in deliveries if delivery_steps(self._run, [each]))
+        steps = delivery_steps(self._run, deliveries)
+        run_plan(self._session, Plan(self._wanted.command, list(changed), steps))
         self._run.remember()
         for delivery in deliveries:
             mark_finished(self._session, "sync", delivery.service)
 
     def _ask_for_services(self) -> list[str]:
         rivals = []
-        for node in self._nodes:
-            try:
-                reply = self._session.nodes.send(node, list_placements())
-            except HbError as error:
-                self._unreachable[node] = str(error)
-                continue
+        replies, failures = self._session.nodes.try_all(list_placements())
+        self._unreachable = {node: str(error) for node, error in failures.items()}
+        for node, reply in replies.items():
             if reply.is_syncing and node != self._session.node:
                 rivals.append(node)
             self._with_node_data.update(reply.with_node_data)
@@ -218,7 +207,7 @@ class SyncCommand:
             if any(view.hb_name == name for view in views.values()):
                 return svcname
         problem = f"sync: no service {name} has a file (have: {', '.join(sorted(self._views)) or 'none'})"
-        raise UnknownService("\n".join([problem, *self._unreachable.values()]))
+        raise NotFound("\n".join([problem, *self._unreachable.values()]))
 
     def _plan_service(self, svcname: str) -> None:
         source = self._source_of(svcname)

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from opensvc_hb.admin.errors import Refused
-from opensvc_hb.admin.plan import Step, results_of
+from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.delivery import Delivery, SyncRun, doubt_question, doubts, refusal_text
 from opensvc_hb.admin.sync.messages import Action, Change
-from opensvc_hb.admin.sync.steps import Undelivered, delivery_steps
+from opensvc_hb.admin.sync.steps import delivery_steps
 
 
 @dataclass(frozen=True)
@@ -54,9 +54,9 @@ class FirstSync:
         if is_agreed:
             run.left += run.drop_declined(partial(_is_declined, session))
             session.operator.changed = True
-            for step in delivery_steps(run.deliveries):
+            for step in delivery_steps(run, run.deliveries):
                 session.operator.show_activity(step.text)
-                run.left += [failure.text for failure in results_of(Undelivered, [step.do(session)])]
+                step.do(session)
         run.remember()
         _report_left(session, run)
         return is_agreed

@@ -137,7 +137,7 @@ class Change:
 
 @dataclass(frozen=True)
 class Comparison:
-    """The reply to `CompareOffer`."""
+    """The reply to `compare_offer`."""
 
     changes: tuple[Change, ...] = ()
     manual: tuple[str, ...] = ()  # the differences that a person must end, each with its remedy
@@ -160,10 +160,8 @@ class Placement(NamedTuple):
 
 @dataclass(frozen=True)
 class Placements:
-    """The reply to `ListPlacements`."""
+    """The reply to `list_placements`."""
 
     by_svcname: Mapping[str, Placement]
-    with_node_data: tuple[
-        str, ...
-    ] = ()  # the services with data on this node's own disks; no sync sends those
+    with_node_data: tuple[str, ...] = ()  # the services with data on this node's own disks
     is_syncing: bool = False  # True while `hbmgr sync` runs on this node

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
-from typing import NamedTuple, Optional, Sequence
+from typing import Sequence
 
-from opensvc_hb.admin.plan import On, Step, Work, as_final, as_work, failure_text
+from opensvc_hb.admin.plan import On, Step, Work, as_final, as_work
 from opensvc_hb.admin.session import Session
-from opensvc_hb.admin.sync.delivery import Delivery
+from opensvc_hb.admin.sync.delivery import Delivery, SyncRun
 from opensvc_hb.admin.sync.messages import Change, Image
 from opensvc_hb.admin.sync.requests import (
     fetch_library,
@@ -33,22 +33,13 @@ from opensvc_hb.parsing.printable import size_text
 _PULL_LIMIT_S = 3600.0
 
 
-class Undelivered(NamedTuple):
-    """The result of a step that has failed."""
-
-    text: str
-
-
-def _attempt(session: Session, work: Work) -> Optional[Undelivered]:
-    """Work whose failure is a result, so that the following steps still run."""
-    try:
+def _attempt(session: Session, sync: SyncRun, work: Work) -> None:
+    """Note a failure, so that the following steps still run."""
+    with sync.noting_failure():
         work(session)
-    except (HbError, OSError) as error:
-        return Undelivered(failure_text(error))
-    return None
 
 
-def delivery_steps(deliveries: Sequence[Delivery]) -> list[Step]:
+def delivery_steps(sync: SyncRun, deliveries: Sequence[Delivery]) -> list[Step]:
     """Images come first: a node that takes over with the new files needs the new images."""
     steps = []
     for delivery in deliveries:
@@ -56,17 +47,17 @@ def delivery_steps(deliveries: Sequence[Delivery]) -> list[Step]:
             if change.image is not None:
                 send = SendImage(delivery, change, change.image)
                 steps.append(
-                    Step(f"send the image {change.name} to {delivery.node}", as_work(_attempt, send))
+                    Step(f"send the image {change.name} to {delivery.node}", as_work(_attempt, sync, send))
                 )
         for folder in delivery.libraries:
             fetch = On(delivery.node, fetch_library(delivery.service, delivery.source, folder))
             steps.append(
-                Step(f"add the missing files to {folder} on {delivery.node}", as_work(_attempt, fetch))
+                Step(f"add the missing files to {folder} on {delivery.node}", as_work(_attempt, sync, fetch))
             )
         files = tuple(change for change in delivery.changes if change.image is None)
         if files or delivery.found.is_unfinished:
             text = f"update the files of {delivery.service} on {delivery.node}"
-            steps.append(Step(text, as_work(_attempt, as_work(_send_files, delivery, files))))
+            steps.append(Step(text, as_work(_attempt, sync, as_work(_send_files, delivery, files))))
     return as_final(steps)
 
 

@@ -13,6 +13,7 @@ from typing import AbstractSet, Iterator, NamedTuple
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
+from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.ini import Configuration
 
 _CALLS = ("start", "stop", "check", "info")
@@ -24,6 +25,9 @@ class UselessSection(NamedTuple):
     section: str
     keyword: str
     problem: str  # with its remedy
+
+    def as_error(self, config: ResolvedConfig) -> ConfigurationError:
+        return ConfigurationError(config.file.path, 0, f"{self.section}.{self.keyword}", self.problem)
 
 
 def useless_sections(config: ResolvedConfig) -> Iterator[UselessSection]:

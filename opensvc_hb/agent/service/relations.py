@@ -9,6 +9,7 @@ from typing import Iterator, Mapping, Sequence
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
+from opensvc_hb.agent.config.useless_sections import useless_sections
 from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.findings import DriverFinding
@@ -153,13 +154,14 @@ def _line_of(config: ResolvedConfig, keyword: str) -> int:
 def validate_with_relations(
     index: ServiceIndex, svcname: str
 ) -> tuple[list[ConfigurationError], list[ConfigurationError]]:
-    """Return the errors for which a change of the file would be refused, and all notices."""
+    """Return a file's errors, also those of its relations and of useless sections, and all notices."""
     loader = index.loader
     errors, notices = loader.validate(svcname)
     if not errors:
         errors = list(relation_errors(index, loader.read_config(svcname)))
     if not errors:
         config = loader.read_config(svcname)
+        errors = [useless.as_error(config) for useless in useless_sections(config)]
         for finding in relation_findings(config):
             line = _line_of(config, finding.keyword)
             notices.append(

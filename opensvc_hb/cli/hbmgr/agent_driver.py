@@ -23,11 +23,11 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.installed import renew_unit_scripts
 from opensvc_hb.agent.adapters.installed_commands import python_argv
 from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
 from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import (
@@ -69,12 +69,6 @@ if core.objects.svcdict.KEYS["hb"].getkey("name", "openha") is None:
 """
 
 
-class AgentRefused(HbError):
-    """Our driver has no place in this agent, or is not loaded by it."""
-
-    exit_code = ExitCode.REFUSED
-
-
 @dataclass(frozen=True)
 class DriverChanges:
     """The record of the changes that installing our driver made on this node."""
@@ -86,7 +80,7 @@ class DriverChanges:
 
 def install(root: Root) -> str:
     """Install our driver into the agent; return a one-line summary."""
-    # Raises AgentRefused if this agent has no place for the driver, or does not load it; nothing is changed.
+    # Raises Refused if this agent has no place for the driver, or does not load it; nothing is changed.
     agent = find_agent(root.top)
     try:
         return _install_driver(root, agent)
@@ -101,9 +95,7 @@ def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"
     if agent.family is Family.OTHER:
-        raise AgentRefused(
-            f"{agent.name} is not known here, and was left as it is: see docs/2-setup/agents.md"
-        )
+        raise Refused(f"{agent.name} is not known here, and was left as it is: see docs/2-setup/agents.md")
     changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
     if old_changes is not None and old_changes.path != changes.path:  # the previous agent used another path
         _undo_changes(old_changes, agent)
@@ -112,7 +104,7 @@ def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
     problem = check(agent)
     if problem:
         remove(root)
-        raise AgentRefused(f"{agent.name} does not load our driver, so it was taken out again: {problem}")
+        raise Refused(f"{agent.name} does not load our driver, so it was taken out again: {problem}")
     _link_etc_to_agent(root, agent)
     _remove_up_command(root)
     if agent.is_1_8:
@@ -128,7 +120,7 @@ def _restart_agents_daemon(agent: InstalledAgent) -> str:
         return ""
     try:
         _run([str(agent.command), "daemon", "restart"])
-    except AgentRefused as error:
+    except Refused as error:
         return f"; its daemon lacks it ({error}): run om daemon restart"
     return "; its daemon was restarted"
 
@@ -168,13 +160,13 @@ def _undo_changes(edits: DriverChanges, agent: Optional[InstalledAgent]) -> None
 
 def verify(root: Root) -> str:
     """Check that the agent loads our driver, and return a one-line confirmation."""
-    # Raises AgentRefused if the agent does not load our driver.
+    # Raises Refused if the agent does not load our driver.
     agent = find_agent(root.top)
     if agent is None or agent.family is Family.OTHER:
-        raise AgentRefused("there is no OpenSVC agent here that could show the heartbeat: see hbmgr agent")
+        raise Refused("there is no OpenSVC agent here that could show the heartbeat: see hbmgr agent")
     problem = check(agent)
     if problem:
-        raise AgentRefused(f"{agent.name}: {problem}")
+        raise Refused(f"{agent.name}: {problem}")
     return f"{agent.name} loads our driver for [hb#N]"
 
 
@@ -184,7 +176,7 @@ def check(agent: InstalledAgent) -> str:
     argv = [*python_argv(agent), "-W", "ignore", "-c", test_script, str(agent.library)]
     try:
         process_result = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
-    except AgentRefused as error:
+    except Refused as error:
         return str(error)
     return process_result.stderr.strip().partition("\n")[0]
 
@@ -238,7 +230,7 @@ def _replace_driver(agent: InstalledAgent) -> DriverChanges:
     backup = path.with_name(path.name + BACKUP_SUFFIX)
     our_driver_path = LEGACY_DIR / DRIVER_PY
     if not os.path.lexists(path) and not backup.exists():
-        raise AgentRefused(f"{agent.name} has no {DRIVER_PY} in {agent.library}: it cannot show a heartbeat")
+        raise Refused(f"{agent.name} has no {DRIVER_PY} in {agent.library}: it cannot show a heartbeat")
     is_diverted = _is_owned_by_package(path)
     if is_diverted:
         _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", str(backup), "--add", str(path)])
@@ -271,7 +263,7 @@ def _is_owned_by_package(path: Path) -> bool:
     """Tell whether dpkg knows the agent's driver as a file of a package, or diverts it already."""
     try:
         _run(["dpkg-query", "--search", str(path)])
-    except AgentRefused:
+    except Refused:
         return False
     return True
 
@@ -304,10 +296,10 @@ def _write_site_file(agent: InstalledAgent) -> DriverChanges:
     py_major, *site_dirs = _run([*python_argv(agent), "-c", site_script]).stdout.split("\n")
     if py_major != "3":
         remedy = "OSVC_PYTHON=python3 in /etc/default/opensvc, then hbmgr agent install"
-        raise AgentRefused(f"{agent.name} runs on Python {py_major}, and our driver in it needs 3: {remedy}")
+        raise Refused(f"{agent.name} runs on Python {py_major}, and our driver in it needs 3: {remedy}")
     directory = next((Path(folder) for folder in site_dirs if folder and Path(folder).is_dir()), None)
     if directory is None:
-        raise AgentRefused(f"{agent.name}: its Python has no site directory ({', '.join(site_dirs)})")
+        raise Refused(f"{agent.name}: its Python has no site directory ({', '.join(site_dirs)})")
     is_agent_code = f'os.environ.get("PYTHONPATH", "").startswith("{agent.tree}:")'
     import_code = '(sys.path.append(hb), __import__("opensvc_hb_hook"))'
     line = f'import os, sys; hb = "{LEGACY_DIR}"; {is_agent_code} and os.path.isdir(hb) and {import_code}\n'
@@ -321,17 +313,17 @@ def _write_site_file(agent: InstalledAgent) -> DriverChanges:
 def _run(
     argv: Sequence[str], extra_env: Optional[Mapping[str, str]] = None, limit_s: float = COMMAND_LIMIT_S
 ) -> CommandResult:
-    """Run a program; if it fails, raise AgentRefused with the last line of its output."""
+    """Run a program; if it fails, raise Refused with the last line of its output."""
     environment = {**os.environ, "LC_ALL": "C", **(extra_env or {})}
     try:
         process_result = Program(argv, environment=environment, folder="/").run(limit_s)
     except subprocess.TimeoutExpired:
-        raise AgentRefused(f"{argv[0]} did not end within {limit_s:g} s") from None
+        raise Refused(f"{argv[0]} did not end within {limit_s:g} s") from None
     except OSError as error:
-        raise AgentRefused(f"{argv[0]}: {error}") from error
+        raise Refused(f"{argv[0]}: {error}") from error
     if process_result.status != 0:
         lines = (process_result.stderr or process_result.stdout).strip().splitlines()
-        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {process_result.status}")
+        raise Refused(lines[-1] if lines else f"{argv[0]} ended with status {process_result.status}")
     return process_result
 
 
@@ -355,5 +347,5 @@ def _find_installed_driver(root: Root) -> Optional[DriverChanges]:
 def _is_diverted(path: Path) -> bool:
     try:
         return _run(["dpkg-divert", "--truename", str(path)]).stdout.strip() != str(path)
-    except AgentRefused:
+    except Refused:
         return False

@@ -82,7 +82,7 @@ OTHER_GROUPS: Groups = {
         Entry("replica", "drbd_handler", "verify or attach a replica of DRBD; also DRBD's handlers"),
     ],
     "after a repair by hand": [
-        Entry("rejoin", "changes.rejoin", "let a node that was restored from a backup run services again"),
+        Entry("rejoin", "changes.services", "let a node that was restored from a backup run services again"),
         Entry(
             "force-stop", "commands.services", "declare a service STOPPED here after a failure; runs nothing"
         ),

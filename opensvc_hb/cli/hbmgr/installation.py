@@ -15,10 +15,10 @@ import sys
 from pathlib import Path
 from typing import Iterator, Mapping, Union
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.mount_points import BOOT_RULES
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
@@ -54,21 +54,15 @@ _SERVICE_DROP_INS = "*.d/zz-opensvc-hb.conf"
 _LATER_FILES = ("*.wants/opensvc-hb*", _SERVICE_DROP_INS, "opensvc-openha.service.d/opensvc-hb.conf")
 
 
-class InstallRefused(HbError):
-    """The command does not apply to this node or this user."""
-
-    exit_code = ExitCode.REFUSED
-
-
 class Installation:
     """The system's files, compared with those of the environment that this program runs from."""
 
     def __init__(self, root: Root, allows_package: bool = False) -> None:
-        """Read both; raise InstallRefused unless pip, and only pip, has installed this program."""
+        """Read both; raise Refused unless pip, and only pip, has installed this program."""
         pip_record = next(SITE_FOLDER.glob("opensvc_hb-*.dist-info/RECORD"), None)
         if (has_package(root) and not allows_package) or pip_record is None:
             reason = "the deb or the rpm is installed" if has_package(root) else f"{SITE_FOLDER} is a clone"
-            raise InstallRefused(f"this command is only for an installation with pip, but {reason}")
+            raise Refused(f"this command is only for an installation with pip, but {reason}")
         self._root = root
         self._units = root.top / UNITS
         self._choice = choose_agent(root)
@@ -166,10 +160,10 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
     def check_and_act() -> ExitCode:
         installation = Installation(root, allows_package=not is_install and (root.top / RECORD).exists())
         if root.top == Path("/") and os.geteuid() != 0:
-            raise InstallRefused(f"{options.command} needs root: put sudo before the command")
+            raise Refused(f"{options.command} needs root: put sudo before the command")
         os.umask(0o022)
         os.chdir("/")  # in a clone, `python -m` would run the clone's program
-        service_units = sorted(DropIns(str(root.run), run_tool, root.top / UNITS).installed())
+        service_units = sorted(DropIns(str(root.run), run, root.top / UNITS).installed())
         terminal.run_local_steps(
             root, [*(installation.install_steps() if is_install else installation.removal_steps())]
         )
@@ -198,7 +192,7 @@ def outdated_installation(root: Root) -> Iterator[Finding]:
     if has_package(root) and (root.top / RECORD).exists():
         units = f"{DAEMON} {TIMER}"
         yield Finding.of("needs-repair/pip-hides-packages", WARNING, subject="installation", units=units)
-    with contextlib.suppress(InstallRefused):
+    with contextlib.suppress(Refused):
         is_installed = (root.top / UNITS / DAEMON).exists() or (root.top / RECORD).exists()
         if not is_installed:
             return
@@ -230,14 +224,14 @@ def _leave_steps(root: Root) -> Iterator[Step]:
         lost_services = downtime_warnings(query_status(root), "leave", None)
         if lost_services:
             remedy = "nothing was removed; to accept that: hbmgr leave"
-            raise InstallRefused("\n".join([*lost_services, remedy]))
+            raise Refused("\n".join([*lost_services, remedy]))
         yield _tool_step("hbmgr leave")
         return
     running = ", ".join(started_services(root))
     if running:
         remedy = f"to hand over, run systemctl start {DAEMON} and try again. If the daemon cannot start, "
         remedy += "run svcmgr -s SERVICE stop --cluster; the takeover may then take a minute"
-        raise InstallRefused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")
+        raise Refused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")
 
 
 def _tool_step(command: str, is_final: bool = True) -> Step:

@@ -83,6 +83,12 @@ def status_document(
     hints += [f"{svcname}: {note}" for svcname, note in sorted(evidence.notes.items())]
     setting_notes = hints + [note.line for note in (*permanent_warnings(state.config), *wait_notes)]
     guard_notes = [note.line for note in safety_notes(state.config)] if has_protection(state.config) else []
+    services = {}
+    for name, instance in sorted(state.instances.items()):
+        service = service_document(state, instance, alarm_input.rules.get(name), verdict.services[name], now)
+        if service["service"] in evidence.notes:
+            service["untried"] = evidence.notes[service["service"]]
+        services[name] = service
     return {
         "schema": STATUS_SCHEMA,
         "node": state.config.node,
@@ -105,10 +111,7 @@ def status_document(
             for link in state.config.links
             if not is_for_third_node(state, link)
         ],
-        "services": {
-            name: service_document(state, instance, alarm_input.rules.get(name), verdict.services[name], now)
-            for name, instance in sorted(state.instances.items())
-        },
+        "services": services,
         "verdict": {"level": verdict.level, "text": verdict.text},
         "health_warns_of": evidence.health_warns_of.value,
         "findings": [encode_status(finding) for finding in verdict.findings],

@@ -53,8 +53,8 @@ FIREWALLD = Kind(
     "/etc/firewalld/zones/*.xml",
 )
 OPEN_FOR_DRBD = """\
-from opensvc_hb.admin.host.firewall import ChangeFirewall, Opening, Purpose
-ChangeFirewall("{name}", (Opening(Purpose.DRBD, 7789, "{source}"),)).answer(None, "")
+from opensvc_hb.admin.host.firewall import Opening, Purpose, change_firewall
+change_firewall("{name}", (Opening(Purpose.DRBD, 7789, "{source}"),)).answer(None, "")
 """
 
 

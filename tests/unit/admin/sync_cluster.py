@@ -102,7 +102,7 @@ class Cluster:
 
     def client(self, node):
         def ask(request):
-            self.before.get((node, request.verb.split()[-1]), bool)()
+            self.before.get((node, request.kind.verb.split()[-1]), bool)()
             with self.on(node):
                 return local_client(self.roots[node], node)(request)
 

@@ -530,7 +530,8 @@ def test_step_sent_to_node_of_older_release_names_both_versions(
     hbmgr.chmod(0o755)
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
-    problem = rf"^n2 has opensvc-hb 0\.[1-8]\.0, and this node has {__version__}: upgrade the older one$"
+    release = r"opensvc-hb 0\.8\.0" if commit == released.LAST else r"(opensvc-hb 0\.[1-7]\.0|an old release)"
+    problem = rf"^n2 has {release}, and this node has {__version__}: upgrade the older one$"
     with pytest.raises(Refused, match=problem):
         ssh_client("n2")(step("web"))
 
@@ -573,11 +574,13 @@ def test_file_with_a_zero_byte_reaches_the_other_node(rebuilt):
     assert (rebuilt.roots["n2"].hb / "vote.der").read_bytes() == b"0\0\xff"
 
 
-def test_older_node_is_refused_even_if_it_does_not_answer_the_query_for_its_version(monkeypatch):
+def test_older_node_is_refused_even_if_its_reply_has_no_version(monkeypatch):
     """Its reply lacks keys that `add` and `remove` read, and it would not know their later steps."""
     argv = ["sh", "-c", "echo '{\"exists\": true}'"]
     monkeypatch.setattr(remote, "ssh_argv", lambda _host, _words: argv)
-    with pytest.raises(Refused, match=r"^n2 has an older release of opensvc-hb: upgrade it first$"):
+    with pytest.raises(
+        Refused, match=r"^n2 has an old release, and this node has .*: upgrade the older one$"
+    ):
         ssh_client("n2")(find_parts("web"))
 
 

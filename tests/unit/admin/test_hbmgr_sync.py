@@ -6,12 +6,13 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import wraps
 
 import pytest
 
+from opensvc_hb.admin.nodes.request import REQUESTS
 from opensvc_hb.admin.sync import offer, requests
 from opensvc_hb.admin.sync.first import FirstSync
-from opensvc_hb.admin.sync.offer import make_offer
 from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.check.report import CheckReport
@@ -219,14 +220,18 @@ def test_no_file_is_replaced_if_one_has_changed_since_the_plan(cluster):
 
 
 def test_file_whose_owner_is_missing_waits_for_the_printed_command(cluster, monkeypatch):
-    def with_owner(*arguments):
-        made = make_offer(*arguments)
+    kind = REQUESTS["service sync offer"]
+    make_offer = kind.function
+
+    @wraps(make_offer)
+    def with_owner(*arguments, **keywords):
+        made = make_offer(*arguments, **keywords)
         entries = [
             replace(entry, user="no-shop") if entry.path.endswith("/a") else entry for entry in made.entries
         ]
         return replace(made, entries=entries, requirements=[DescribedFact("", "user", "no-shop", "977")])
 
-    monkeypatch.setattr(offer, "make_offer", with_owner)
+    monkeypatch.setattr(kind, "function", with_owner)
     cluster.differ("conf/a", "conf/b")
     assert cluster.sync() is ExitCode.FAILED
     assert "no-shop is missing: groupadd -f no-shop && useradd -g no-shop -u 977 no-shop" in cluster.printed

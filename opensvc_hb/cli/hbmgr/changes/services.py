@@ -1,4 +1,4 @@
-"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount`, `protect` and `sync`.
+"""The options of `hbmgr remove`, `move-data`, `mount`, `unmount`, `protect`, `sync` and `rejoin`.
 
 Each command imports only its own task, so that it begins sooner.
 """
@@ -67,6 +67,18 @@ def _sync(session: Session, options: argparse.Namespace) -> None:
     )
 
 
+def _rejoin(session: Session, options: argparse.Namespace) -> None:
+    from opensvc_hb.admin.cluster.rejoin import rejoin
+
+    rejoin(session, options.node.lower(), options.keep)
+
+
+def _add_rejoin_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "node", "NODE", "the node that was restored")
+    add_flag(parser, "--keep", "send it nothing: its backup is to count, and later writes may be lost")
+    add_plan_options(parser)
+
+
 def _add_service_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
     add_plan_options(parser)
@@ -112,3 +124,4 @@ COMMANDS = {
         ("sync", _sync, _add_sync_options),
     )
 }
+COMMANDS["rejoin"] = Command(partial(_run, _rejoin), _add_rejoin_options)

@@ -20,7 +20,7 @@ import socket
 from typing import Iterator
 
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, failed, passed
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import selinux
 from opensvc_hb.linux.kernel_files import names_in
@@ -58,20 +58,20 @@ class HandlerTest:
         self._is_version_9 = is_version_9(root.top / "sys")
         self._results: dict[str, bool] = {}
 
-    def check(self, resource: str) -> LeaseCheck:
+    def check(self, resource: str) -> GuardResult:
         """Test the handler of a resource; raises NotTested."""
         try:
             return self._check(resource)
         except (HbError, OSError) as error:
             raise NotTested(str(error)) from None
 
-    def _check(self, resource: str) -> LeaseCheck:
+    def _check(self, resource: str) -> GuardResult:
         if os.geteuid() != 0:
             raise NotTested("that needs root")
         configuration = run(["drbdadm", "dump", resource], COMMAND_LIMIT_S)
         handler = _HANDLER.search(configuration.stdout)
         if configuration.status != 0 or handler is None:
-            return LeaseCheck(False, f"drbdadm dump {resource} shows no fence-peer", ("hbmgr check",))
+            return failed(f"drbdadm dump {resource} shows no fence-peer", "hbmgr check")
         command = handler[1]
         ours = _OUR_COMMAND.fullmatch(command)
         if ours is None:
@@ -79,14 +79,12 @@ class HandlerTest:
         harm = "so there would be no takeover, and writes would stop if the other node failed"
         if shutil.which(ours[1], path=SYSTEM_PATH) is None:
             remedy = f"write the path of hbmgr into the handlers in /etc/drbd.d/{resource}.res"
-            return LeaseCheck(False, f"{ours[1]} cannot be run, {harm}", (remedy,))
+            return failed(f"{ours[1]} cannot be run, {harm}", remedy)
         if command not in self._results:
             self._results[command] = self._reaches_daemon(command)
         if self._results[command]:
-            return LeaseCheck(
-                True, "the kernel has called it for a scratch disk, and the daemon has answered", ()
-            )
-        return LeaseCheck(False, f"the kernel's call does not reach the daemon, {harm}", self._remedies())
+            return passed("the kernel has called it for a scratch disk, and the daemon has answered")
+        return failed(f"the kernel's call does not reach the daemon, {harm}", *self._remedies())
 
     def _remedies(self) -> tuple[str, ...]:
         if not selinux.is_enforcing(self._root.top):

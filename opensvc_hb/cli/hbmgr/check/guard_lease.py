@@ -12,8 +12,9 @@ import fcntl
 import os
 import struct
 import time
-from typing import NamedTuple, Optional, Sequence
+from typing import Optional, Sequence
 
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, failed, passed
 from opensvc_hb.core.lease.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
 from opensvc_hb.core.model.config import Config, Link
 from opensvc_hb.core.model.messages import link_tag
@@ -33,14 +34,6 @@ from opensvc_hb.parsing.printable import duration_text
 _BLKROGET = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
 
 
-class LeaseCheck(NamedTuple):
-    """The result of a check: whether it passed, one line of text, and the next steps."""
-
-    passed: bool
-    text: str
-    next_steps: tuple[str, ...] = ()
-
-
 def lease_check_limit_s(config: Config) -> float:
     """Return how long a claim waits for its disk."""
     return max(CLAIM_ANSWER_SHARE * config.longest_timeout_s, CLAIM_ANSWER_MIN_S)
@@ -48,7 +41,7 @@ def lease_check_limit_s(config: Config) -> float:
 
 def check_lease(
     config: Config, keyring: Keyring, disk_access: Access, late_links: Sequence[str], status: NodeStatus
-) -> LeaseCheck:
+) -> GuardResult:
     """Read the slots of all nodes, and find out whether ours can be written."""
     # `late_links` has a message for each file that hb.conf names and that cannot be read now. `status` is the
     # daemon's status, or {} if no daemon runs.
@@ -59,26 +52,24 @@ def check_lease(
             problem = _slot_problem(config, keyring, disk_access, link, is_ours=node == config.node)
         except OSError as error:
             reason = error_text(error)
-            return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _io_advice(link, late_links))
+            return failed(reason.replace(f"{link.device}: ", "", 1), *_io_advice(link, late_links))
         if problem is not None and node != config.node:
-            return LeaseCheck(
-                False, f"the heartbeat area of {node}: {problem}", (_slot_advice(node, problem),)
-            )
+            return failed(f"the heartbeat area of {node}: {problem}", _slot_advice(node, problem))
         peer = status.get("peers", {}).get(node)
         link_status = status_by_link.get(link.id)
         if peer and peer["liveness"] == "alive" and link_status and link_status["status"] == "DOWN":
             message = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
-            return LeaseCheck(False, message, (f"hbmgr guard test, on {node}",))
+            return failed(message, f"hbmgr guard test, on {node}")
         if link_status is not None and link_status["age_s"] is not None:
             write_ages.append(f"{node} wrote {duration_text(link_status['age_s'])} ago")
     own_link = status_by_link.get(config.lease_links[config.node].id)
     if own_link is not None and own_link["status"] == "DOWN":
         reason = own_link["last_error"] or "it has not been written for its timeout"
-        return LeaseCheck(False, f"the daemon does not write there: {reason}", ("see hbmgr links",))
+        return failed(f"the daemon does not write there: {reason}", "see hbmgr links")
     if status and own_link is None:
-        return LeaseCheck(False, "the daemon does not use it yet", ("hbmgr reload",))
+        return failed("the daemon does not use it yet", "hbmgr reload")
     ages = ", ".join(write_ages) or "no daemon answers here, so this node's heartbeat area is not written"
-    return LeaseCheck(True, f"the heartbeat areas of all nodes were read; {ages}")
+    return passed(f"the heartbeat areas of all nodes were read; {ages}")
 
 
 def _slot_problem(

@@ -7,20 +7,18 @@ what it has written and heard. If no daemon runs, the test fails, but the guards
 from __future__ import annotations
 
 import argparse
-import contextlib
-import os
 import re
 import sys
 import textwrap
 import time
 from functools import partial
-from typing import Iterator
 
-from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import WIDTH, line_width, print_json, print_text, service_names
-from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict, guard_steps, read_context
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, GuardVerdict
+from opensvc_hb.cli.hbmgr.check.guards import GuardStep, guard_steps, read_context
 from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.finding.edge import line_with_sudo
@@ -46,7 +44,7 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
         print_text(context.heading, sys.stdout)
     checks: list[GuardTestRun] = []
     for guard in guard_steps(context):
-        with _show_progress(guard, not is_json):
+        with activity(sanitize(f"asking {guard.name}")):
             check_began_at = time.monotonic()
             outcome = guard.check()
             took_s = time.monotonic() - check_began_at if outcome.took_s is None else outcome.took_s
@@ -59,22 +57,6 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
         document = {"ok": all_pass, "node": context.node, "text": context.heading or ""}
         print_json({**document, "guards": [as_json(*test_run) for test_run in checks]})
     return ExitCode.DONE if all_pass else ExitCode.FAILED
-
-
-@contextlib.contextmanager
-def _show_progress(guard: GuardStep, wants_progress: bool) -> Iterator[None]:
-    """Show on a terminal which guard is being tested."""
-    if not wants_progress or not guard.limit_s or not is_terminal(sys.stdout, os.environ):
-        yield
-        return
-    write_raw = raw_writer(sys.stdout.fileno())
-    get_columns = width_getter(sys.stdout.fileno())
-    text = sanitize(f"asking {guard.name}, {guard.limit_s:g} s at most")
-    write_raw(text[: max(get_columns() - 1, 0)])
-    try:
-        yield
-    finally:
-        write_raw(ERASE)
 
 
 def result_lines(guard: GuardStep, guard_result: GuardResult, took_s: float, width: int = WIDTH) -> list[str]:

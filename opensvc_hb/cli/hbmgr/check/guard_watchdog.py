@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, failed, passed
 from opensvc_hb.guardian.watchdog import Facts, fits_timeout, read_facts, watchdog_notes
 from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
 from opensvc_hb.node.paths import Root
@@ -18,22 +18,22 @@ def check_watchdog(
     read_device_facts: Callable[[str], Facts] = read_facts,
     find_holder: Callable[[str, Facts], Optional[Holder]] = holder_of,
     runs_here: bool = False,
-) -> LeaseCheck:
+) -> GuardResult:
     """Tell whether a watchdog device resets this node in time, and which program has it open."""
     # `runs_here` is True if a service runs on this node; the guardian process should then have the device
     # open.
     if root.top != Path("/"):
-        return LeaseCheck(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
+        return failed("not used by a node with a root directory of its own (OSVC_ROOT)")
     device_facts = read_device_facts(device)
     holder_process = find_holder(device, device_facts)
     if holder_process is not None and not holder_process.is_guardian:
-        return LeaseCheck(False, holder_process.problem(device), (holder_process.remedy,))
+        return failed(holder_process.problem(device), holder_process.remedy)
     [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
     if not fits_timeout(device, timeout_s, device_facts):
-        return LeaseCheck(False, watchdog_note, ("see docs/1-plan/how-it-works.md",))
+        return failed(watchdog_note, "see docs/1-plan/how-it-works.md")
     if holder_process is None and runs_here:
         problem = f"services run here, and the guardian does not have {device} open"
-        return LeaseCheck(False, problem, (f"tail {root.log}/guardian.log",))
+        return failed(problem, f"tail {root.log}/guardian.log")
     if holder_process is None:
-        return LeaseCheck(True, f"{watchdog_note}; the guardian opens it when a service starts here")
-    return LeaseCheck(True, f"{watchdog_note}; the guardian has it")
+        return passed(f"{watchdog_note}; the guardian opens it when a service starts here")
+    return passed(f"{watchdog_note}; the guardian has it")

@@ -7,7 +7,6 @@ handler. The check changes nothing that a service uses.
 
 from __future__ import annotations
 
-import enum
 import time
 from dataclasses import dataclass
 from functools import partial
@@ -22,7 +21,8 @@ from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.cli.hbmgr.check.command import local_declarations
 from opensvc_hb.cli.hbmgr.check.guard_handler import HandlerTest, NotTested
-from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, lease_check_limit_s
+from opensvc_hb.cli.hbmgr.check.guard_lease import check_lease, lease_check_limit_s
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, GuardVerdict, failed, passed
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
 from opensvc_hb.core.model.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
@@ -40,25 +40,6 @@ from opensvc_hb.node.services_table import find_agent_service, services_path
 from opensvc_hb.node.status_types import NodeStatus
 
 SLACK_S = 2.0  # extra time that a test gets beyond its limit, because this machine may be busy
-
-
-class GuardVerdict(enum.Enum):
-    """The verdict on a guard; the value appears in the text and JSON output."""
-
-    PASSES = "would pass"
-    FAILS = "cannot answer"
-    ABSENT = "not configured"
-    UNTESTED = "not tested"
-
-
-@dataclass(frozen=True)
-class GuardResult:
-    """The result of testing one guard."""
-
-    verdict: GuardVerdict
-    text: str  # one line that describes the test and its outcome
-    next_steps: tuple[str, ...] = ()  # advice for the operator
-    took_s: Optional[float] = None  # the response time, if it is less than the whole test's duration
 
 
 @dataclass(frozen=True)
@@ -142,10 +123,6 @@ def guard_steps(context: GuardContext) -> list[GuardStep]:
     return steps
 
 
-def _failed_result(text: str, *next_steps: str, took_s: Optional[float] = None) -> GuardResult:
-    return GuardResult(GuardVerdict.FAILS, text, next_steps, took_s)
-
-
 def _unconfigured_step(context: GuardContext, kind: str, name: str, hint: str) -> list[GuardStep]:
     """Return the step of a guard that is missing; if all are missing, the heading says so once."""
     step = GuardStep(kind, name, partial(GuardResult, GuardVerdict.ABSENT, hint))
@@ -160,11 +137,9 @@ def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
             context, "watchdog", "watchdog", "see watchdog in docs/1-plan/how-it-works.md"
         )
 
-    def run_check() -> GuardResult:
-        runs_here = context.runs_shared_service
-        has_passed, text, next_steps = check_watchdog(device, timeout_s, context.root, runs_here=runs_here)
-        return GuardResult(GuardVerdict.PASSES if has_passed else GuardVerdict.FAILS, text, next_steps)
-
+    run_check = partial(
+        check_watchdog, device, timeout_s, context.root, runs_here=context.runs_shared_service
+    )
     return [GuardStep("watchdog", "watchdog", run_check)]
 
 
@@ -173,7 +148,7 @@ def _daemon_steps(context: GuardContext) -> list[GuardStep]:
     if context.status:
         return []
     problem = "it does not answer, and without it nothing is taken over here"
-    run_check = partial(_failed_result, problem, "systemctl start opensvc-hb")
+    run_check = partial(failed, problem, "systemctl start opensvc-hb")
     return [GuardStep("daemon", "the daemon of this node", run_check)]
 
 
@@ -196,21 +171,21 @@ def _lease_steps(context: GuardContext) -> list[GuardStep]:
     return [GuardStep("lease", name, partial(_run_with_timeout, limit_s, run_check), limit_s)]
 
 
-def _run_with_timeout(limit_s: float, run_check: Callable[[], LeaseCheck]) -> GuardResult:
+def _run_with_timeout(limit_s: float, run_check: Callable[[], GuardResult]) -> GuardResult:
     """Run a check in its own process, because one that hangs in the kernel cannot be ended here."""
 
-    def timed_check() -> tuple[float, LeaseCheck]:
+    def timed_check() -> tuple[float, str, str, Sequence[str]]:
         check_began_at = time.monotonic()
-        lease_result = run_check()
-        return time.monotonic() - check_began_at, lease_result
+        result = run_check()
+        return time.monotonic() - check_began_at, result.verdict.value, result.text, result.next_steps
 
     [forked_result] = run_forked([timed_check], limit_s + SLACK_S)
     if forked_result.problem:
-        return _failed_result(forked_result.problem, "see what the kernel says of it: dmesg")
-    took_s, (passed, text, next_steps) = forked_result.value
-    if passed and took_s > limit_s:
-        return _failed_result(f"it answers too late: {text}", "see what else keeps it busy", took_s=took_s)
-    return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, tuple(next_steps), took_s)
+        return failed(forked_result.problem, "see what the kernel says of it: dmesg")
+    took_s, verdict, text, next_steps = forked_result.value
+    if verdict == GuardVerdict.PASSES.value and took_s > limit_s:
+        return failed(f"it answers too late: {text}", "see what else keeps it busy", took_s=took_s)
+    return GuardResult(GuardVerdict(verdict), text, tuple(next_steps), took_s)
 
 
 # -- devices that power the other node off -------------------------------------------------------
@@ -244,17 +219,17 @@ def _check_device(context: GuardContext, device: Device, is_first_level: bool) -
     if not power_info.is_known:
         text = power_info.failures.get(device.name, power_info.detail)
         location = device.location if device.line else f"[stonith#N] in the file of {device.path}"
-        return _failed_result(text, f"see {location}", f"hbmgr fence test {node}", took_s=took_s)
+        return failed(text, f"see {location}", f"hbmgr fence test {node}", took_s=took_s)
     fence_log = FenceLog(context.root.var)
     read_heard_at = partial(last_heard_at, context.root, node)
     fence_log.record([device], power_info, partial(is_still_heard, read_heard_at))
     if fence_log.fault(device):
-        return _failed_result(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
+        return failed(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
     power = "off" if power_info.is_off else "on"
     text = "the command is there" if device.command else f"{node} is {power}"
     finding = fence_log.warning(device, context.config) if is_first_level else None
     if finding is not None and finding.prevents:
-        return _failed_result(finding.line, took_s=took_s)
+        return failed(finding.line, took_s=took_s)
     if finding is not None:
         text += f"; {finding.line}"
     # We suggest no command here, because an operator might run it and power the node off.
@@ -282,9 +257,9 @@ def _check_script(script: str, location: str) -> GuardResult:
     """Tell whether a script exists; it is not run, because it may power the other node off."""
     finding = program_finding(script)
     if finding is not None:
-        return _failed_result(f"{finding.cause}, so the service would not start here", f"see {location}")
+        return failed(f"{finding.cause}, so the service would not start here", f"see {location}")
     text = f"{script} is there; it was not tried, since it may switch the other node off"
-    return GuardResult(GuardVerdict.PASSES, text)
+    return passed(text)
 
 
 # -- reserved disks ------------------------------------------------------------------------------
@@ -303,23 +278,23 @@ def _disk_steps(context: GuardContext) -> list[GuardStep]:
     return steps
 
 
-def check_disks(loader: Loader, svcname: str) -> LeaseCheck:
+def check_disks(loader: Loader, svcname: str) -> GuardResult:
     """Find out who has reserved the disks, and whether this node could reserve them."""
     disk_messages: list[str] = []
     problems: list[str] = []
     try:
         reserved_disks = [member.resource for member in loader.service(svcname).reservations]
     except HbError as error:
-        return LeaseCheck(False, str(error).splitlines()[0], ())
+        return failed(str(error).splitlines()[0])
     for resource in reserved_disks:
         blockers = [it.text for it in resource.findings(Occasion.ROUND) if it.severity is Severity.ERROR]
         problems += blockers
         if not blockers and resource.status() is not Status.NA:  # n/a: another resource reserves these disks
             disk_messages += resource.messages or [f"{resource.label} is reserved by nobody"]
     if not problems and not disk_messages:
-        return LeaseCheck(False, "none of them is found here", ("hbmgr check",))
+        return failed("none of them is found here", "hbmgr check")
     text = "; ".join(disk_messages) or "they cannot be reserved, so the service would not start here"
-    return LeaseCheck(not problems, text, tuple(str(text) for text in problems))
+    return failed(text, *map(str, problems)) if problems else passed(text)
 
 
 # -- the handler by which DRBD asks the daemon ---------------------------------------------------
@@ -333,10 +308,9 @@ def _handler_steps(context: GuardContext) -> list[GuardStep]:
         if not context.status:
             return GuardResult(GuardVerdict.UNTESTED, "it needs the daemon")
         try:
-            has_passed, text, next_steps = test.check(resource)
+            return test.check(resource)
         except NotTested as error:
             return GuardResult(GuardVerdict.UNTESTED, str(error))
-        return GuardResult(GuardVerdict.PASSES if has_passed else GuardVerdict.FAILS, text, next_steps)
 
     return [
         GuardStep("handler", f"DRBD's handler of {resource}", partial(run_check, resource))

@@ -7,11 +7,11 @@ import os
 import sys
 from typing import Optional
 
+from opensvc_hb.admin.nodes.login import hbmgr_on
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
-from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.daemon_queries import query, query_status
@@ -36,9 +36,8 @@ def _dismiss_on_peer(node: str) -> str:
     """Return why that has failed; "" if it has not."""
     if os.geteuid() != 0:
         return "only root reaches the other nodes"
-    words = ["env", f"SUDO_USER={sudo_user()}", "hbmgr", "dismiss", f"--node={node}"]
     try:
-        result = run(remote.ssh_argv(node, words), timeout_s=remote.ANSWER_LIMIT_S)
+        result = run(hbmgr_on(node, "dismiss", f"--node={node}").argv, timeout_s=remote.ANSWER_LIMIT_S)
     except HbError as error:
         return str(error)
     return remote.reason_of(result.stderr, result.stdout, result.status) if result.status else ""

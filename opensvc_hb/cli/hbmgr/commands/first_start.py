@@ -22,7 +22,7 @@ def try_new_disks(root: Root, services: Optional[Sequence[str]]) -> None:
         reply = query_daemon(root, {"request": "untried", "services": services})
     except HbError:  # the order itself reports that
         return
-    for svcname, node in reply.get("first_nodes", {}).items():  # an older daemon does not know the request
+    for svcname, node in reply.get("first_nodes", {}).items():  # a daemon of 0.8.0 lacks the request
         print_text(f"{svcname}: trying to reserve its shared disk", sys.stderr)
         try:
             lines = _protect_on(None if node == reply["node"] else node, svcname)
@@ -35,13 +35,12 @@ def try_new_disks(root: Root, services: Optional[Sequence[str]]) -> None:
 def _protect_on(other_node: Optional[str], svcname: str) -> str:
     """The service's first node conducts each trial, so its lock keeps two of them from overlapping."""
     # Imported late, so that other orders start fast.
-    from opensvc_hb.admin.nodes.login import Login
+    from opensvc_hb.admin.nodes.login import hbmgr_on
     from opensvc_hb.daemon.configuration.disk_trials import PROTECT_ARGV, TRIAL_LIMIT_S
     from opensvc_hb.linux.process.programs import Program
     from opensvc_hb.parsing.printable import sanitize
 
-    if other_node is None:
-        result = Program((*PROTECT_ARGV, svcname)).run(TRIAL_LIMIT_S)
-    else:
-        result = Login(other_node).run(("hbmgr", "protect", "--yes", svcname), "", TRIAL_LIMIT_S)
+    here = Program((*PROTECT_ARGV, svcname))
+    command = here if other_node is None else hbmgr_on(other_node, "protect", "--yes", svcname)
+    result = command.run(TRIAL_LIMIT_S)
     return sanitize((result.stdout + result.stderr).rstrip())

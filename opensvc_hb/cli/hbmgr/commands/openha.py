@@ -66,8 +66,9 @@ def _run_compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
     else:
         compat_record = openha_compat.disable_tree(node_root, options.prefix)
         _reload_if_running(node_root)
-        lines = [f"{compat_record.prefix}: removed", *openha_compat.remove(node_root, compat_record)]
-    document = {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}
+        compat_dir = compat_record.prefix
+        lines = [f"{compat_dir}: removed", *openha_compat.remove(node_root, compat_record)]
+    document = {"ok": True, "prefix": str(compat_dir), "lines": lines}
     print_result(options, document, "\n".join(lines) + "\n")
     return ExitCode.DONE
 

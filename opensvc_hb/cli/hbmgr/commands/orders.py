@@ -7,7 +7,7 @@ import contextlib
 import os
 import sys
 import time
-from typing import Any, Iterator, Mapping, Optional, Sequence
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import print_text
 from opensvc_hb.client import DaemonError
@@ -94,38 +94,33 @@ def order_progress(options: argparse.Namespace, root: Root, services: Optional[l
         raise
 
 
+def explain(options: argparse.Namespace, find_lines: Callable[[], Sequence[str]]) -> None:
+    """After an order, print more about its outcome, unless the output is JSON."""
+    if options.format != "json":
+        with contextlib.suppress(HbError, DaemonError):  # the daemon may have left after its answer
+            for line in find_lines():
+                print_text(line, sys.stderr)
+
+
 def explain_failed_move(options: argparse.Namespace, root: Root, services: Optional[list[str]]) -> None:
     """After a move that has failed, print why a start failed, and where the service runs now."""
-    if options.format == "json":
-        return
     from opensvc_hb.admin.services.move_outcome import failed_start_lines
 
-    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
-        for line in failed_start_lines(lambda: query_status(root), services):
-            print_text(line, sys.stderr)
+    explain(options, lambda: failed_start_lines(lambda: query_status(root), services))
 
 
-def explain_unfinished_removals(options: argparse.Namespace, root: Root, services: Sequence[str]) -> None:
-    """After an order that has failed, print the removals of these services that other nodes have begun."""
-    if options.format == "json":
-        return
+def unfinished_removal_lines(root: Root, services: Sequence[str]) -> list[str]:
+    """Return the removals of these services that other nodes have begun."""
     subjects = {finding_subject("remove", name) for name in services}
-    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
-        status = query_status(root)
-        removals = [finding for finding in findings_of(status) if finding["subject"] in subjects]
-        for line in finding_lines(status, removals):
-            print_text(line, sys.stderr)
+    status = query_status(root)
+    return finding_lines(status, [each for each in findings_of(status) if each["subject"] in subjects])
 
 
 def warn_of_unstarted_stacks(options: argparse.Namespace, root: Root, services: Optional[list[str]]) -> None:
     """After a move, print the stacks without which the service has started."""
-    if options.format == "json":
-        return
     from opensvc_hb.admin.services.move_outcome import unstarted_stack_lines
 
-    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
-        for line in unstarted_stack_lines(root, lambda: query_status(root), services or ()):
-            print_text(line, sys.stderr)
+    explain(options, lambda: unstarted_stack_lines(root, lambda: query_status(root), services or ()))
 
 
 def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:

@@ -7,6 +7,7 @@ import sys
 from typing import Sequence
 
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.nodes.login import hbmgr_on
 from opensvc_hb.admin.requests import must_be_root
 from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.adapters.restart_order import restart, restart_obstacle
@@ -16,10 +17,10 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value, as_count
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.log_sources import log_commands, print_logs
-from opensvc_hb.client import DaemonError, sudo_user
+from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.cluster_files import read_nodes
-from opensvc_hb.linux.process.programs import NO_TIME_LIMIT, Program
+from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
 from opensvc_hb.node.daemon_queries import query
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import UP
@@ -33,11 +34,11 @@ def _locate(root: Root, name: str) -> tuple[str, list[str]]:
 
 def _run_there(node: str, options: argparse.Namespace, more_words: Sequence[str]) -> ExitCode:
     """Repeat the command on another node, with our output."""
-    words = ["hbmgr", options.command, options.service, f"--node={node}", f"--format={options.format}"]
-    argv = remote.ssh_argv(node, ["env", f"SUDO_USER={sudo_user()}", *words, *more_words])
-    status = Program(argv, stdout=sys.stdout.fileno(), stderr=None).run(NO_TIME_LIMIT).status
+    words = [options.command, options.service, f"--node={node}", f"--format={options.format}"]
+    command = hbmgr_on(node, *words, *more_words)
+    status = command._replace(stdout=sys.stdout.fileno(), stderr=None).run(NO_TIME_LIMIT).status
     if status == remote.SSH_FAILED:
-        raise HbError(f"ssh to {node} has failed, or was cut; run there: {' '.join(words[:3])}")
+        raise HbError(f"ssh to {node} has failed, or was cut; run there: hbmgr {' '.join(words[:2])}")
     return ExitCode(status) if status in set(ExitCode) else ExitCode.FAILED
 
 

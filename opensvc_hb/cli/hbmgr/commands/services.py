@@ -11,10 +11,11 @@ from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services,
 from opensvc_hb.cli.hbmgr.asking import Watch, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.first_start import try_new_disks
 from opensvc_hb.cli.hbmgr.commands.orders import (
+    explain,
     explain_failed_move,
-    explain_unfinished_removals,
     order_progress,
     require_safe_stop,
+    unfinished_removal_lines,
     warn_of_downtime,
     warn_of_unstarted_stacks,
 )
@@ -58,7 +59,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if is_move and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
     if options.command == "on" and exit_code != ExitCode.DONE:
-        explain_unfinished_removals(options, node_root, services or ())
+        explain(options, lambda: unfinished_removal_lines(node_root, services or ()))
     if is_move and exit_code == ExitCode.DONE:
         warn_of_unstarted_stacks(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):

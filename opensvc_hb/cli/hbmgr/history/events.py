@@ -5,14 +5,15 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import os
 import sys
 from datetime import datetime, timezone
 from pathlib import Path
-from typing import TYPE_CHECKING, Optional, Sequence
+from typing import TYPE_CHECKING, BinaryIO, Container, Iterable, Optional, Sequence
 
+from opensvc_hb.cli.following import follow_file
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value, as_count
 from opensvc_hb.cli.hbmgr.asking import print_json
-from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
 from opensvc_hb.errors import ExitCode, HbError, NotFound, WrongInvocation
 from opensvc_hb.node.daemon_queries import query_daemon, query_status
@@ -44,23 +45,22 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     flush_journal(root)
     if names is not None and _wants_moves(options) and _print_moves(path, names):
         return ExitCode.DONE
-    follower = JournalFollower(path) if options.follow else None  # open first, so that no entry is lost
+    journal_end = _open_at_end(path) if options.follow else None  # first, so that no entry is lost
     # A full journal takes a second to decode, and its end usually has all that is shown.
-    is_plain = names is None and since_time is None and options.last is None and follower is None
+    is_plain = names is None and since_time is None and options.last is None and not options.follow
     entries = read_entries(path, tail_bytes=TAIL_BYTES) if is_plain else []
     if len(_selected(entries, options, None)) < SHOWN_COUNT:
         entries = read_entries(path)
-    if follower is not None:
-        follower.mark_as_shown(entries)
+    known = frozenset(entries) if options.follow else frozenset()
     if names is not None:
         entries = [entry for entry in entries if entry.service in names]
-        if not entries and follower is None:
+        if not entries and not options.follow:
             raise NotFound(f"{options.service}: no entry for such a service in {path}")
     entries = _selected(entries, options, since_time)
     as_json = options.format == "json"
-    if follower is not None:
+    if options.follow:
         _print(entries, as_json)
-        _follow(follower, names, as_json)
+        _follow(follow_file(path, journal_end), known, names, as_json)
     elif as_json:
         print_json([entry.as_json() for entry in entries])
     else:
@@ -83,11 +83,27 @@ def _selected(
     return entries[-count:] if count else entries
 
 
-def _follow(follower: JournalFollower, names: Optional[Sequence[str]], as_json: bool) -> None:
+def _open_at_end(path: Path) -> Optional[BinaryIO]:
+    try:
+        file = path.open("rb")
+    except FileNotFoundError:
+        return None
+    file.seek(0, os.SEEK_END)
+    return file
+
+
+def _follow(
+    chunks: Iterable[bytes], known: Container[JournalRecord], names: Optional[Sequence[str]], as_json: bool
+) -> None:
     """Print each new entry of these services, or of all, until Ctrl-C."""
+    from opensvc_hb.daemon.journal.format import decode_record
+
+    unfinished = b""
     with contextlib.suppress(KeyboardInterrupt):
-        for entries in follower.entries():
-            _print([entry for entry in entries if names is None or entry.service in names], as_json)
+        for chunk in chunks:
+            *lines, unfinished = (unfinished + chunk).split(b"\n")
+            new = [entry for entry in map(decode_record, lines) if entry is not None and entry not in known]
+            _print([entry for entry in new if names is None or entry.service in names], as_json)
 
 
 def _wants_moves(options: argparse.Namespace) -> bool:
@@ -142,7 +158,7 @@ def _is_entry_since(entry: JournalRecord, since_time: datetime) -> bool:
 
 
 def _explain_move(options: argparse.Namespace, root: Root) -> ExitCode:
-    from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, explain, read_journals, story_text
+    from opensvc_hb.cli.hbmgr.history.explain import explain, read_journals, story_text
     from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
     from opensvc_hb.cli.hbmgr.text import use_colours
 
@@ -157,7 +173,7 @@ def _explain_move(options: argparse.Namespace, root: Root) -> ExitCode:
     hb_names = _hb_names(options.service.strip(), root)
     try:
         move_story = explain(journals, hb_names)
-    except NothingToExplain:
+    except NotFound:
         if options.format != "json":
             _print_lines(current_state_lines(status, hb_names, None, use_colours()))
         raise

@@ -15,15 +15,9 @@ from opensvc_hb.cli.hbmgr.history.story import Story, last_move
 from opensvc_hb.cli.hbmgr.text import MAX_COLS
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_cluster_entries, read_entries
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import NotFound
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import sanitize
-
-
-class NothingToExplain(HbError):
-    """No journal records a move of the service."""
-
-    exit_code = ExitCode.NOT_RUNNING
 
 
 class Journals(NamedTuple):
@@ -64,7 +58,7 @@ def explain(journals: Journals, names: Sequence[str]) -> Story:
     move_story = last_move(journals.entries, names)
     if move_story is None:
         problem = f"{names[0]}: no journal records a move from another node: see hbmgr events {names[0]}"
-        raise NothingToExplain("; ".join([problem, *journals.missing]))
+        raise NotFound("; ".join([problem, *journals.missing]))
     return move_story._replace(remarks=[*move_story.remarks, *journals.missing])
 
 

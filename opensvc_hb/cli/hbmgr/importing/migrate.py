@@ -15,6 +15,7 @@ import time
 from dataclasses import dataclass
 from typing import Callable
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr.check.command import file_errors
 from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unfreeze_imported, write_plan
@@ -27,7 +28,7 @@ from opensvc_hb.cli.openha.init import UNIT, DaemonStarter, await_daemon, has_sy
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import is_locked
 from opensvc_hb.daemon.openha.beside import Programs, has_executable_daemon, running_daemons
-from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
+from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
@@ -38,12 +39,6 @@ WAIT_POLL_S = 0.1
 FREEZE_FIRST_TEXT = (
     "the other node would start what runs here as soon as it does not hear this one; first freeze it:"
 )
-
-
-class MigrationRefused(HbError):
-    """The migration is not possible now; nothing was changed."""
-
-    exit_code = ExitCode.REFUSED
 
 
 class MigrateFailed(HbError):
@@ -74,7 +69,7 @@ class Migration:
         """Return our daemon's status document."""
         answer = self.query({"request": "status"})
         if not answer.get("ok"):
-            raise MigrationRefused(str(answer.get("error") or "the daemon does not say what it knows"))
+            raise Refused(str(answer.get("error") or "the daemon does not say what it knows"))
         status: NodeStatus = answer["status"]
         return status
 
@@ -95,14 +90,14 @@ class Migration:
 
 def migrate_from_openha(migration: Migration) -> tuple[str, ...]:
     """Migrate this node from OpenHA to our daemon; return the remaining manual steps, in order."""
-    # Raises MigrationRefused or ConfigurationErrors if nothing was changed. Raises MigrateFailed otherwise;
+    # Raises Refused or ConfigurationErrors if nothing was changed. Raises MigrateFailed otherwise;
     # its text says which daemon runs here, and what to type next.
     openha_processes = migration.programs()
     is_daemon_running = is_locked(str(migration.root.lock))
     plan = make_plan(migration.source, migration.root, migration.node, openha_runs=bool(openha_processes))
     if openha_processes or not is_imported(migration.root) or any(map(has_executable_daemon, plan.programs)):
         if is_daemon_running:
-            raise MigrationRefused("our daemon runs here already: hbmgr status")
+            raise Refused("our daemon runs here already: hbmgr status")
         _import_files(
             migration, rehearsed(plan, migration.root, migration.node, openha_processes), openha_processes
         )
@@ -124,11 +119,11 @@ def _import_files(job: Migration, plan: ImportPlan, openha_processes: Programs) 
             enable_openha(job.root, plan.programs)
         raise ConfigurationErrors(plan.errors)
     if not (job.root.hb / "key").exists():
-        raise MigrationRefused(
+        raise Refused(
             f"{job.root.hb}/key does not exist: hbmgr keygen on one node, then copy the file to the other"
         )
     if plan.freeze_commands:
-        raise MigrationRefused("\n".join((FREEZE_FIRST_TEXT, *plan.freeze_commands)))
+        raise Refused("\n".join((FREEZE_FIRST_TEXT, *plan.freeze_commands)))
     try:
         if openha_processes:
             stop_openha(openha_processes, job.programs)

@@ -13,12 +13,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Mapping, Sequence
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing import migrate
 from opensvc_hb.cli.hbmgr.importing.command import give_order, is_as_imported, stopped_at_import
 from opensvc_hb.cli.hbmgr.importing.guardian import dismiss_guardian
-from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, MigrationRefused, start_daemon
+from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, start_daemon
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
 from opensvc_hb.cli.hbmgr.importing.rehearsal import (
     WITH_STOPPED_SERVICES,
@@ -57,7 +58,7 @@ def migrate_or_return(job: Migration) -> tuple[str, ...]:
         job.report(f"{error}: this node returns to OpenHA")
         try:
             steps = migrate_to_openha(job)
-        except MigrationRefused as refusal:
+        except Refused as refusal:
             raise MigrateFailed(f"{refusal}\nopensvc-hb still runs here; {advice}") from error
         lines = [
             f"{error}, so OpenHA runs here again",
@@ -69,7 +70,7 @@ def migrate_or_return(job: Migration) -> tuple[str, ...]:
 
 def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     """Migrate this node from our daemon back to OpenHA; return the remaining manual steps, in order."""
-    # Raises MigrationRefused if nothing was changed, MigrateFailed if our daemon keeps running.
+    # Raises Refused if nothing was changed, MigrateFailed if our daemon keeps running.
     _require_usable_openha(job)
     if not is_locked(str(job.root.lock)):
         openha_processes = job.programs()
@@ -95,13 +96,13 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
 def _require_usable_openha(job: Migration) -> None:
     settings = read_settings(job.root.hb, under_root=job.root.top != Path("/"))
     if settings.protocol is Protocol.NATIVE:
-        raise MigrationRefused(
+        raise Refused(
             "protocol = native: OpenHA would not be understood, and each node would take the other for dead. "
             "First hbmgr hold SVC for each service, then on both nodes set protocol = both in hb.conf, "
             "hbmgr reload --force"
         )
     if not directories_of_programs(job.source, job.root) or not job.source.init.exists():
-        raise MigrationRefused(f"OpenHA is not installed here ({job.source.init}): install its package first")
+        raise Refused(f"OpenHA is not installed here ({job.source.init}): install its package first")
 
 
 def _restart_after_interruption(job: Migration, openha_processes: Programs) -> None:
@@ -127,7 +128,7 @@ def _end_our_daemon(job: Migration, running_names: list[str]) -> None:
     for name in running_names:
         refusal = give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA")
         if refusal:
-            raise MigrationRefused(refusal)
+            raise Refused(refusal)
     migrate.stop_daemon(job.root)
     if is_locked(str(job.root.lock)):
         raise MigrateFailed("our daemon does not end: see its log, then again")
@@ -200,7 +201,7 @@ def _remaining_steps(migration: Migration) -> tuple[str, ...]:
     objection = version_objection(migration.programs())  # the interrupted call may not have looked yet
     if manual_steps and objection:
         advice = "unfreeze nothing while the other node runs opensvc-hb"
-        raise MigrationRefused(f"{objection}: {advice}\n{_BACK_WITH_STOPPED_SERVICES}")
+        raise Refused(f"{objection}: {advice}\n{_BACK_WITH_STOPPED_SERVICES}")
     return tuple(manual_steps)
 
 
@@ -226,11 +227,11 @@ def _silent_peers(status: NodeStatus) -> list[str]:
 
 
 def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[str, str]) -> None:
-    """Raise MigrationRefused if a service could run twice, or on no node, during the migration."""
+    """Raise Refused if a service could run twice, or on no node, during the migration."""
     silent = _silent_peers(status)
     # The import has found the running services frozen on the other node, and no step since has said to thaw.
     if silent and not is_as_imported(job.root, local_states):
-        raise MigrationRefused(f"{', '.join(silent)} is not heard: what it would do is unknown: hbmgr links")
+        raise Refused(f"{', '.join(silent)} is not heard: what it would do is unknown: hbmgr links")
     openha_names = _services_in_openha(job, status)
     problems: list[str] = []
     freeze_steps: list[str] = []
@@ -244,9 +245,9 @@ def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[
             if status["services"][name]["instances"][peer_node]["state"] != "FROZEN_STOP":
                 freeze_steps.append(job.peer_command(status, peer_node, "freeze-stop", name))
     if problems:
-        raise MigrationRefused("\n".join(problems))
+        raise Refused("\n".join(problems))
     if freeze_steps:
-        raise MigrationRefused("\n".join((migrate.FREEZE_FIRST_TEXT, *freeze_steps)))
+        raise Refused("\n".join((migrate.FREEZE_FIRST_TEXT, *freeze_steps)))
 
 
 def _write_state(migration: Migration, name: str, state: State) -> None:

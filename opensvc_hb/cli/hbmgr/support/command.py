@@ -19,9 +19,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Collection, Iterator, Mapping, NamedTuple, Optional
 
+from opensvc_hb.admin.nodes.login import hbmgr_on
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support.progress import activity
-from opensvc_hb.agent.support.remote import reason_of, ssh_argv
+from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.support import masking
@@ -131,8 +132,8 @@ def _messages_of_other_nodes(texts: Mapping[str, str], known_nodes: Collection[s
 def _collect_node(root: Root, node: str) -> _NodeTexts:
     if node == node_name():
         return _collect_local(root)
-    argv = ssh_argv(node, ("hbmgr", "support", "--told", "--unmasked"))
-    ssh_result = Program(argv, output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
+    command = hbmgr_on(node, "support", "--told", "--unmasked")
+    ssh_result = command._replace(output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
     if ssh_result.status:
         raise OSError(reason_of(ssh_result.stderr, status=ssh_result.status))
     answer = dict(json.loads(ssh_result.stdout.rstrip().rpartition("\n")[2]))

@@ -270,6 +270,13 @@ def test_validation_covers_relations(site, line, error, notice, of_daemon):
     assert [notice in str(it) for it in notices if "parents" in str(it)] == [True] * bool(notice)
 
 
+@pytest.mark.parametrize(("line", "count"), [("", 1), ("target = nodes\n", 0)])
+def test_validation_refuses_a_copy_without_a_target(site, line, count):
+    site.service("svc", f"{BASE}{HEARTBEAT}[sync#1]\nsrc = /srv/a/\ndst = /srv/a\n{line}")
+    errors, _notices = validate_with_relations(ServiceIndex(site.loader), "svc")
+    assert ["sync#1.target: target is missing" in str(error) for error in errors] == [True] * count
+
+
 def test_svcmgr_refuses_an_option_with_two_values():
     """Otherwise `-s web -s db stop` would silently stop only one of them."""
     with pytest.raises(UsageError, match="--service is given twice, as 'web' and as 'db'"):

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr import agent_driver
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.errors import ExitCode
@@ -33,7 +34,7 @@ def _files(root):
 @pytest.mark.slow
 def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_behind(root, capsys):
     before = _files(root)
-    with pytest.raises(agent_driver.AgentRefused, match="it loads its own driver: run hbmgr agent install"):
+    with pytest.raises(Refused, match="it loads its own driver: run hbmgr agent install"):
         run(["agent", "check"])
     for _ in range(2):
         assert run(["agent", "install"]) is ExitCode.DONE
@@ -108,7 +109,7 @@ def test_unknown_agent_version_is_refused(tmp_path, monkeypatch):
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "usr/share/opensvc/lib").mkdir(parents=True)
     (tmp_path / "usr/share/opensvc/lib/osvcd.py").touch()
-    with pytest.raises(agent_driver.AgentRefused, match="is not known here"):
+    with pytest.raises(Refused, match="is not known here"):
         run(["agent", "install"])
 
 
@@ -137,7 +138,7 @@ def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
 
     monkeypatch.setattr(agent_driver, "_run", run)
     monkeypatch.setattr(agent_driver.drop_in, "has_systemd", lambda _root: True)
-    with pytest.raises(agent_driver.AgentRefused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
+    with pytest.raises(Refused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
         agent_driver.install(root)
     assert ran[-1] == "systemctl"
 

@@ -13,9 +13,10 @@ import pytest
 from opensvc_hb.admin.cluster import discovery
 from opensvc_hb.agent.resource import Concern, Resource, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, GuardVerdict
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
-from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
+from opensvc_hb.cli.hbmgr.check.guards import GuardStep
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.daemon.configuration import self_check
 from opensvc_hb.daemon.configuration.settings import Settings
@@ -283,8 +284,8 @@ class Reserving(Resource):
 def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
     service = SimpleNamespace(reservations=[SimpleNamespace(resource=resource)])
     found = guards.check_disks(SimpleNamespace(service=lambda _name: service), "web")
-    assert found[:2] == shown
-    assert bool(found.next_steps) is not found.passed
+    assert (found.verdict is GuardVerdict.PASSES, found.text) == shown
+    assert bool(found.next_steps) is (found.verdict is GuardVerdict.FAILS)
 
 
 @pytest.mark.parametrize(
@@ -301,7 +302,7 @@ def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
 def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, message):
     ask = (lambda _path: facts, lambda _path, _facts: holder)
     shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
-    assert (shown.passed, message in shown.text) == (is_well, True)
+    assert (shown.verdict is GuardVerdict.PASSES, message in shown.text) == (is_well, True)
     assert bool(shown.next_steps) is not is_well
 
 

@@ -14,6 +14,7 @@ from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr import drbd_handler
 from opensvc_hb.cli.hbmgr.check import guard_handler
 from opensvc_hb.cli.hbmgr.check.guard_handler import SCRATCH_FILE, HandlerTest, NotTested
+from opensvc_hb.cli.hbmgr.check.guard_result import GuardVerdict
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.selinux import POLICY_MODULE
 from opensvc_hb.linux.storage.drbd import SCRATCH_RESOURCE
@@ -79,14 +80,14 @@ def drbd(tmp_path, monkeypatch):
 
 
 def test_the_service_s_resource_and_minor_are_only_read(drbd):
-    assert drbd.check().passed
+    assert drbd.check().verdict is GuardVerdict.PASSES
     assert [argv for argv in drbd.calls if {"data", "1000"} & set(argv)] == [["drbdadm", "dump", "data"]]
 
 
 def test_resources_with_one_handler_share_a_test(drbd):
     test = HandlerTest(drbd.root)
-    assert test.check("data").passed
-    assert test.check("more").passed
+    assert test.check("data").verdict is GuardVerdict.PASSES
+    assert test.check("more").verdict is GuardVerdict.PASSES
     assert sum("primary" in argv for argv in drbd.calls) == 1
 
 
@@ -96,7 +97,7 @@ def test_the_remedy_is_our_module_only_if_selinux_is_enforcing(drbd, enforce):
     (drbd.root.top / "sys/fs/selinux/enforce").write_text(enforce)
     drbd.reaches_daemon = False
     result = drbd.check()
-    assert not result.passed
+    assert result.verdict is GuardVerdict.FAILS
     assert (f"semodule --install {POLICY_MODULE}" in result.next_steps) is (enforce == "1")
     assert POLICY_MODULE.exists()
 
@@ -104,7 +105,7 @@ def test_the_remedy_is_our_module_only_if_selinux_is_enforcing(drbd, enforce):
 def test_a_handler_with_a_wrong_path_fails(drbd):
     drbd.program.unlink()
     result = drbd.check()
-    assert not result.passed
+    assert result.verdict is GuardVerdict.FAILS
     assert result.text.startswith(f"{drbd.program} cannot be run")
 
 
@@ -133,7 +134,7 @@ def test_the_result_of_a_killed_test_does_not_count(drbd):
     drbd.scratch_state = "Outdated"
     drbd.file.touch()
     drbd.reaches_daemon = False
-    assert not drbd.check().passed
+    assert drbd.check().verdict is GuardVerdict.FAILS
 
 
 @pytest.mark.parametrize(

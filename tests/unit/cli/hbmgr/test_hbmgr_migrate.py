@@ -8,12 +8,12 @@ import subprocess
 
 import pytest
 
+from opensvc_hb.admin.errors import Refused
 from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back, rehearsal
 from opensvc_hb.cli.hbmgr.importing.command import is_imported, run_import
 from opensvc_hb.cli.hbmgr.importing.migrate import (
     MigrateFailed,
     Migration,
-    MigrationRefused,
     migrate_from_openha,
 )
 from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
@@ -92,7 +92,7 @@ def test_migration_restarts_openha_if_our_daemon_cannot_start(field, monkeypatch
 def test_migration_stops_nothing_until_services_are_frozen_on_peer(field):
     write_key(field)
     field.state("registry", "n2", b"0\0")
-    with pytest.raises(MigrationRefused) as refused:
+    with pytest.raises(Refused) as refused:
         migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
     assert str(refused.value).splitlines()[1:] == [
         "on n2: $EZ_BIN/service -A registry freeze-stop (where opensvc-hb runs: hbmgr freeze-stop registry)"
@@ -101,7 +101,7 @@ def test_migration_stops_nothing_until_services_are_frozen_on_peer(field):
 
 def test_migration_stops_nothing_without_cluster_key(field):
     """Our daemon would not start."""
-    with pytest.raises(MigrationRefused, match="hbmgr keygen on one node"):
+    with pytest.raises(Refused, match="hbmgr keygen on one node"):
         migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
 
 
@@ -138,7 +138,7 @@ def ours_runs(monkeypatch):
 )
 def test_rollback_to_openha_is_refused_without_changes_when_unsafe(field, daemon, message):
     field.do()
-    with pytest.raises(MigrationRefused, match=message):
+    with pytest.raises(Refused, match=message):
         migrate_to_openha(move(field, daemon))
     assert not (field.directory / "called").exists()
     assert not has_executable_daemon(field.programs)
@@ -148,7 +148,7 @@ def test_interrupted_rollback_to_openha_resumes_when_run_again(field, monkeypatc
     field.do()
     begun = []
     monkeypatch.setattr(migrate_back, "start_daemon", begun.append)
-    with pytest.raises(MigrationRefused, match="first freeze it"):
+    with pytest.raises(Refused, match="first freeze it"):
         migrate_to_openha(move(field, Daemon(there="STOPPED")))
     assert len(begun) == 1
     left = migrate_to_openha(move(field, programs=lambda: [(1, "nmond")]))
@@ -163,16 +163,14 @@ def test_interrupted_rollback_to_openha_resumes_when_run_again(field, monkeypatc
 def test_rollback_is_refused_if_openha_does_not_know_a_service(field):
     field.do()
     field.write("services", field.line("busybox", "n2", "n1"))
-    with pytest.raises(
-        MigrationRefused, match=r"registry is not in .*services: add it there, or stop it here"
-    ):
+    with pytest.raises(Refused, match=r"registry is not in .*services: add it there, or stop it here"):
         migrate_to_openha(move(field, Daemon()))
 
 
 def test_rollback_is_refused_without_openha_programs(field):
     field.do()
     (field.directory / "ezha").unlink()
-    with pytest.raises(MigrationRefused, match="OpenHA is not installed here"):
+    with pytest.raises(Refused, match="OpenHA is not installed here"):
         migrate_to_openha(move(field, Daemon()))
 
 
@@ -180,7 +178,7 @@ def test_rollback_to_openha_requires_heartbeat_protocol_that_openha_understands(
     """Each node would take the other for dead."""
     field.do()
     (field.root.hb / "hb.conf").write_text("[hb]\nprotocol = native\n")
-    with pytest.raises(MigrationRefused, match=r"set protocol = both in hb\.conf, hbmgr reload --force"):
+    with pytest.raises(Refused, match=r"set protocol = both in hb\.conf, hbmgr reload --force"):
         migrate_to_openha(move(field, Daemon()))
 
 
@@ -388,7 +386,7 @@ def test_way_back_is_undone_if_openha_may_misread_the_peer(
 def test_repeated_way_back_names_no_unfreeze_if_openha_may_misread_the_peer(field, monkeypatch, packet_bytes):
     field.do()
     show_packets(monkeypatch, packet_bytes)
-    with pytest.raises(MigrationRefused, match="unfreeze nothing"):
+    with pytest.raises(Refused, match="unfreeze nothing"):
         migrate_to_openha(move(field, programs=lambda: [(1, "nmond")]))
 
 

@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.cli import following
 from opensvc_hb.cli.folding import fold_table
+from opensvc_hb.cli.following import follow_file
 from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
 from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.cli.hbmgr.commands import services as service_orders
-from opensvc_hb.cli.hbmgr.history.following import JournalFollower
+from opensvc_hb.cli.hbmgr.history import events
 from opensvc_hb.cli.hbmgr.status.live import truncate
 from opensvc_hb.cli.hbmgr.text import detail_texts, findings_lines, links_lines, links_text, services_lines
 from opensvc_hb.core.model.effects import Journal
@@ -175,18 +177,27 @@ def test_reason_why_service_runs_on_this_node_is_read_from_journal(tmp_path):
     assert origins.by_service == {}
 
 
-def test_following_journal_continues_across_log_rotation(tmp_path):
+def test_following_journal_continues_across_log_rotation(tmp_path, monkeypatch):
+    monkeypatch.setattr(following, "POLL_S", 0.0)
+    shown = []
+    monkeypatch.setattr(events, "_print", lambda entries, _as_json: shown.extend(entries))
     path = tmp_path / "hb.journal"
     writer = JournalWriter(path, "n1", rotate_bytes=400)
     writer.write(Journal("web", "state", "", "0", ""))
-    follower = JournalFollower(path)
+    chunks = follow_file(path, events._open_at_end(path))
     during = writer.stamp(Journal("web", "state", "", "during", ""))
     writer.append([during])
-    follower.mark_as_shown([during])
-    entries = follower.entries()
-    for number in range(1, 8):
-        writer.write(Journal("web", "state", "", str(number), ""))
-        assert [entry.text for entry in next(entries)] == [str(number)]
+
+    def torn_chunks():
+        yield next(chunks)
+        for number in range(1, 8):
+            writer.write(Journal("web", "state", "", str(number), ""))
+            chunk = next(chunks)
+            yield from (chunk[:9], chunk[9:])
+
+    events._follow(torn_chunks(), {during}, None, as_json=False)
+    chunks.close()
+    assert [entry.text for entry in shown] == list("1234567")
     assert (tmp_path / "hb.journal.1").exists()
 
 

@@ -116,7 +116,7 @@ def test_support_archive_of_two_nodes_contains_no_secrets(node):
     (node / "var/tmp/opensvc").mkdir(parents=True)
     (node / "var/tmp/opensvc/svc_web_1.log").write_text("\n".join(printed))
     hbmgr = f"OSVC_NODENAME=n2 {sys.executable} -m opensvc_hb.cli.hbmgr"
-    set_ssh(node, f"printf Welcome; for line; do :; done; {hbmgr} ${{line#hbmgr}}")
+    set_ssh(node, f"printf Welcome; for line; do :; done; {hbmgr} ${{line#*hbmgr}}")
     code, texts = pack(node)
     assert code is ExitCode.DONE
     assert [(name, line) for name in texts for line in texts[name].splitlines() if "planted-" in line] == []
