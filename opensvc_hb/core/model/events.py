@@ -196,7 +196,6 @@ class ResourcesReported(Event):
     service: str
     avail: Avail
     resources: tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
-    restarts_spent: bool = False  # whether the reporter has already restarted the resources without success
     # the needed resources that are down or unknown; None if there is no result, because another action was
     # working on the service
     failed: Optional[tuple[ResourceReport, ...]] = None

@@ -52,7 +52,7 @@ class WatchedResource:
     detail: str = ""  # the resource's own message, one line
     # times of the recent restarts, clock seconds, oldest first
     restarts: tuple[float, ...] = ()
-    restarts_spent: bool = False  # whether the reporter or its manager has restarted it without success
+    restarts_spent: bool = False  # whether its manager has restarted it without success
     series: RestartSeries = RestartSeries()
     manager_restarts: Optional[int] = None  # the last count of its manager; None before the first one
     rule_id: str = ""  # the monitor rule that matched last, kept so that only changes are journaled
@@ -152,7 +152,6 @@ def record_probe(
     resource: WatchedResource,
     status: ProbeStatus,
     detail: str = "",
-    restarts_spent: bool = False,
     cause: Optional[Cause] = None,
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
@@ -170,7 +169,7 @@ def record_probe(
     if status is not ProbeStatus.UNKNOWN:
         resource = replace(resource, awaits_start=status in (ProbeStatus.STOPPED, ProbeStatus.UPGRADING))
     downs_count = resource.downs_count + 1 if is_down else 0
-    is_spent = is_down and (restarts_spent or resource.restarts_spent)
+    is_spent = is_down and resource.restarts_spent
     return replace(
         resource, status=status, downs_count=downs_count, detail=detail, restarts_spent=is_spent, cause=cause
     )

@@ -101,7 +101,7 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
             records = replace(records, seen_up=records.seen_up | {monitored.rid})
             turn.persist()
         record = record_change(record, status, previous_at)
-        record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
+        record = record_probe(record, status, report.detail, report.cause)
         if new_manager_restarts(record, report.manager_restarts):
             restarted.add(monitored.rid)
         record = _count_manager_restarts(

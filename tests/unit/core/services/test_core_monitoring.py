@@ -116,10 +116,10 @@ def test_failed_resource_that_cannot_be_handled_raises_alarm():
 # -- what is reported -----------------------------------------------------------------------------
 
 
-def report(*answers, rids=("app#1",), spent=False):
+def report(*answers, rids=("app#1",)):
     """What an evaluation says."""
     reports = tuple(ResourceReport(rid, answer) for rid, answer in zip(rids, answers))
-    return ResourcesReported("svc1", Avail.MIXED, reports, spent)
+    return ResourcesReported("svc1", Avail.MIXED, reports)
 
 
 def tell(state, *answers, now=NOW, **rest):
@@ -146,7 +146,7 @@ def test_resource_of_force_started_service_is_not_restarted_until_it_was_seen_up
     assert state.instances["svc1"].state is State.STARTED
     state, effects = tell(state, DOWN, DOWN, DOWN)
     assert actions(effects) == []
-    state, _ = step(state, ResourcesReported("svc1", Avail.UP, (ResourceReport("app#1", UP),), False), NOW)
+    state, _ = step(state, ResourcesReported("svc1", Avail.UP, (ResourceReport("app#1", UP),)), NOW)
     state, effects = tell(state, DOWN, DOWN)
     assert actions(effects) == [ActionVerb.RESTART]
 
@@ -327,13 +327,6 @@ def test_restart_count_resets_after_its_time_window():
         assert actions(effects) == [ActionVerb.RESTART], number
         state, _ = finish(state, now=at + 0.1)
         state, _ = tell(state, UP, now=at + 0.2)
-
-
-def test_restarts_reported_by_svcmgr_are_counted():
-    state, effects = tell(running_node(watched_config(restarts=5)), DOWN, spent=True)
-    assert actions(effects) == []
-    state, effects = tell(state, DOWN)
-    assert actions(effects) == [ActionVerb.STOP]
 
 
 def test_most_severe_resource_failure_decides_monitor_action():
