@@ -15,6 +15,7 @@ Runs in: a child of the guardian. Its last line of output goes into the guardian
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 import time
@@ -45,7 +46,7 @@ _DISK_KINDS = (
     HoldingKind.ARRAY,
     HoldingKind.LOOP_FILE,
 )
-_STORAGE_KINDS = (HoldingKind.MOUNT_POINT, HoldingKind.DEVICE, *_DISK_KINDS)
+_STORAGE_KINDS = (HoldingKind.MOUNT_POINT, HoldingKind.DEVICE, HoldingKind.EXPORT, *_DISK_KINDS)
 
 
 class Release(NamedTuple):
@@ -91,6 +92,7 @@ class Releaser:
     run: Callable[[Sequence[str], float], CommandResult]
     sys_path: Path = SYS
     dev_path: Path = Path("/dev")
+    nfs_threads_path: Path = Path("/proc/fs/nfsd/threads")
 
     def __post_init__(self) -> None:
         self.notes: list[str] = []  # what was lost, and who was killed
@@ -107,6 +109,8 @@ class Releaser:
         with queues.failing_after(0.0, maps_of(self._holdings, self.sys_path)):
             now = boottime()
             self._unmounting().flush(until=now + FLUSH_SHARE * (self.release.deadline - now))
+            if names_of(self._holdings, HoldingKind.EXPORT) and self._may_write():
+                self._stop_nfs_server()
             return self._release_storage()
 
     def shut_down(self) -> list[str]:
@@ -116,6 +120,13 @@ class Releaser:
 
     def _may_write(self) -> bool:
         return boottime() < self.release.deadline
+
+    def _stop_nfs_server(self) -> None:
+        """Only its stop frees the clients' open files, and still lets the clients reclaim their locks."""
+        self._unmounting().end_uses_of_devices()  # a statd that saw the server stop would forget its clients
+        with contextlib.suppress(OSError):  # a server that goes on keeps the device in use
+            self.nfs_threads_path.write_text("0\n")
+            self.notes.append("stopped the NFS server")
 
     def _release_storage(self) -> list[str]:
         """Repeat all steps for a short time: a user may still be exiting, and disks lie on one another."""

@@ -52,6 +52,7 @@ class HoldingKind(enum.Enum):
     REPLICATED_DISK = "replicated disk"  # a DRBD resource, by name, while this node may write to it
     ARRAY = "array"  # an md array, by UUID; merely assembling an array writes to its disks
     LOOP_FILE = "loop device of"
+    EXPORT = "export of"  # a directory of the NFS server; it has ended with its DEVICE and its ADDRESS
     GROUP = "control group"  # the service's tagged processes, such as its docker daemon
     UNIT = "unit"  # a systemd unit of only this service; active while any of its processes lives
     PULLED_UNIT = "required unit"  # a systemd unit that a UNIT depends on; services may share it
@@ -70,7 +71,8 @@ class HoldingKind(enum.Enum):
         # needs a probe (`linux/storage/device_use`).
         container_kinds = (*CONTAINER_KINDS, HoldingKind.ENGINE)
         process_kinds = (HoldingKind.GROUP, *container_kinds, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
-        return self not in (HoldingKind.LOOP_FILE, HoldingKind.DEVICE, HoldingKind.UNSEEN, *process_kinds)
+        unlisted_kinds = (HoldingKind.LOOP_FILE, HoldingKind.EXPORT, HoldingKind.DEVICE, HoldingKind.UNSEEN)
+        return self not in (*unlisted_kinds, *process_kinds)
 
 
 CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from functools import cached_property
 
 from tests.nodes import on_each
@@ -32,6 +33,7 @@ with open(f"/run/{name}.log", "w", buffering=1) as log:
         time.sleep(1)
 """
 SERVER_UNITS = "nfs-server nfsdcld rpc-statd"
+OUTAGE_S = 20.0  # beyond the timeout
 
 
 class NfsBed(SharedDiskBed):
@@ -87,7 +89,24 @@ def _require_own_server(node):
     assert "opensvc-hb" not in node.run(f"systemctl show -p DropInPaths {SERVER_UNITS}").check().out
 
 
-def test_clients_keep_their_locks_at_a_switch_a_reboot_and_a_power_cut(make_bed, tell):
+def _outlast_outage(bed):
+    """No node hears the other one or the NAS, so the disk hangs. Return the node that serves afterwards."""
+    n1, n2 = bed.nodes
+    for node in bed.nodes:
+        bed.cut(node, "eth0")
+    time.sleep(OUTAGE_S)
+    for node in bed.nodes:
+        bed.heal(node, "eth0")
+    guardian_log = "/var/log/opensvc/guardian.log"
+    n1.wait_for(lambda: n1.boots > 1 or "nothing left" in n1.status(f"cat {guardian_log}"), "it has ended")
+    assert (n1.boots, n2.boots) == (1, 1)
+    assert "the guardian waits until it can release" in n1.read(guardian_log)
+    n1.wait_for(lambda: n1.run("hbmgr health").status == 0, "the cluster is protected again")
+    print(n1.read(guardian_log), n1.status("hbmgr events --all files"))
+    return n1 if n1.known_states("files")[n1.name] == "STARTED" else n2
+
+
+def test_clients_keep_their_locks_at_an_outage_a_switch_a_reboot_and_a_power_cut(make_bed, tell):
     bed = make_bed(NfsBed)
     bed.make_cluster()
     n1, n2 = bed.nodes
@@ -99,6 +118,14 @@ def test_clients_keep_their_locks_at_a_switch_a_reboot_and_a_power_cut(make_bed,
     for node in bed.nodes:
         node.run("hbmgr check").check()
     assert n1.run("hbmgr status").out.startswith("all is well")
+
+    tell("a network outage")
+    owner = _outlast_outage(bed)
+    _require_locks_on(bed, owner)
+    if owner is n2:
+        _require_own_server(n1)
+        n2.run("hbmgr switch files").check()
+        _require_locks_on(bed, n1)
 
     tell("nfsdcld dies")
     n1.run("systemctl kill --signal=KILL nfsdcld").check()

@@ -92,9 +92,13 @@ class ClientRecord:
             for path in (self._hosts_file, *map(self._drop_in, _STARTED_UNITS)):
                 path.unlink(missing_ok=True)
         # The service has left, whatever follows. At a halt, systemd refuses the start.
-        for words in (["daemon-reload"], ["start", "--no-block", "nfs-server.service"]):
-            with contextlib.suppress(ActionError):
-                run_logged(self._context, ["systemctl", *words], self._context.limit_s("stop"))
+        self._try_systemctl("daemon-reload")
+        self._try_systemctl("reset-failed", "nfsdcld.service")  # after a kill, it may be at its start limit
+        self._try_systemctl("start", "--no-block", "nfs-server.service")
+
+    def revive_server(self) -> None:
+        """Start a server again that the guardian has stopped; systemd still calls that one active."""
+        self._try_systemctl("try-restart", "--no-block", "nfs-server.service")
 
     def _prepare(self, folder: Path, addresses: Sequence[str]) -> None:
         """Make the folders, and move statd's clients to the list of each address's sm-notify.
@@ -133,6 +137,10 @@ class ClientRecord:
 
     def _systemctl(self, verb: str, *words: str) -> None:
         run_ok(self._context, ["systemctl", *words], self._context.limit_s(verb))
+
+    def _try_systemctl(self, *words: str) -> None:
+        with contextlib.suppress(ActionError):
+            run_logged(self._context, ["systemctl", *words], self._context.limit_s("stop"))
 
     @property
     def _hosts_file(self) -> Path:

@@ -22,6 +22,8 @@ from typing import ClassVar, Iterator, Optional, Sequence
 from opensvc_hb.agent.resource import (
     ActionError,
     Finding,
+    Holding,
+    HoldingKind,
     Kind,
     Names,
     Occasion,
@@ -36,7 +38,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 
 from .._findings import is_installed
-from .._path_mounts import PathMounts, locate
+from .._path_mounts import PathMounts, fs_mounts, locate
 from . import _exports as exports
 from ._client_record import PLAIN_PATH, ClientRecord
 
@@ -153,6 +155,27 @@ class ShareNfs(Resource):
                 status = Status.WARN
         return status
 
+    def holds(self) -> tuple[Holding, ...]:
+        """Return the export if the guardian can end it; otherwise only a stop proves its end.
+
+        The guardian removes the address, stops the server, and proves that the device is free. Only systemd
+        can start the server again.
+        """
+        if not self._addresses() or not self._record.has_systemd or self._has_server_unit():
+            return ()
+        around = [
+            (mnt, fs) for fs, mnt in fs_mounts(self.context.service_resources()) if is_below(self.path, [mnt])
+        ]
+        if not around:
+            return ()
+        _, innermost = max(around, key=lambda pair: len(pair[0]))
+        has_device = any(holding.kind is HoldingKind.DEVICE for holding in innermost.holds())
+        return (Holding(HoldingKind.EXPORT, self.path),) if has_device else ()
+
+    def complete_kill(self) -> None:
+        if self.holds():
+            self.stop()
+
     def held(self) -> tuple[str, ...]:
         """Return what a stop removes; no export counts if the server is down and the path unmounted."""
         held = ["record of the NFS clients"] if self._record.is_attached else []
@@ -229,7 +252,10 @@ class ShareNfs(Resource):
         except OSError as error:
             self.context.warning(f"{self.file} stays, remove it: {error.strerror}")
         exports.unexport(self.context, self.etab, own_exports)
-        self._detach_record()
+        if self._record.is_attached:
+            self._record.detach()
+        elif self._record.has_systemd and not self._is_nfsd_running():
+            self._record.revive_server()
 
     def _attach_record(self, path_mounts: PathMounts) -> None:
         """A share without its locks is better than none, so a failure is only a warning."""

@@ -1,6 +1,6 @@
 """Lists what a running service holds, by its sections and the managers that they name.
 
-The daemon passes the result on to the guardian. Changes nothing, except in `protect`.
+The daemon passes the result on to the guardian. Only `protect` and `complete_kill` change anything.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None
     """Return the holdings that a service's sections declare, without any query; append to `errors`."""
     holds: dict[Holding, None] = {}
     for member in _movable_resources(service):
-        holds.update(dict.fromkeys(_undeclared(member)))
         try:
+            holds.update(dict.fromkeys(_undeclared(member)))
             holdings = call_site_driver(type(member.resource).__module__, member.resource.holds)
             if not all(isinstance(holding, Holding) for holding in holdings):
                 raise TypeError(f"holds() returns {holdings!r}, and not Holdings")
@@ -78,7 +78,10 @@ def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
         return ()
     if isinstance(member.resource, ForeignResource):  # one holding stands for all the work of its agent
         return ()
-    if member.group == "share" or not (overrides_holds or has_command or is_builtin(member.resource)):
+    is_unseen_share = member.group == "share" and not (
+        is_builtin(member.resource) and member.resource.holds()
+    )
+    if is_unseen_share or not (overrides_holds or has_command or is_builtin(member.resource)):
         return (Holding(HoldingKind.UNSEEN, member.rid),)
     is_script = has_command and "unit" not in member.resource.options
     return (Holding(HoldingKind.LAUNCHER, member.rid),) if is_script else ()
@@ -129,6 +132,13 @@ def run_limited(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> dict[st
 
 def service_holdings(service: Service) -> tuple[Holding, ...]:
     return all_holdings(file_holdings(service), managed_parts_of(service).values())
+
+
+def complete_kill(service: Service) -> None:
+    """End what the guardian's kill has left of a service; raises HbError."""
+    for member in _movable_resources(service):
+        if "noaction" not in member.tags:
+            member.resource.complete_kill()
 
 
 def protect(service: Service) -> None:

@@ -2,7 +2,15 @@
 
 import pytest
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Occasion, Severity, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    Holding,
+    HoldingKind,
+    Occasion,
+    Severity,
+    Status,
+)
 from tests.unit.driver_loader import Recorder, context, converted, driver
 
 ADDRESSES = ("192.0.2.10", "files.example")
@@ -13,6 +21,9 @@ class Sibling:
         self.group = rid.partition("#")[0]
         self.rid = rid
         self.options = options
+
+    def holds(self):
+        return (Holding(HoldingKind.DEVICE, self.options["dev"]),) if "dev" in self.options else ()
 
 
 class Node:
@@ -31,7 +42,7 @@ class Node:
         (top / "proc/fs/nfsd/threads").write_text("8\n")
         self.etab.touch()
         self.mount()
-        self.siblings = [Sibling("fs#1", mnt=str(self.path))]
+        self.siblings = [Sibling("fs#1", mnt=str(self.path), dev="/dev/x")]
         self.siblings += [Sibling(f"ip#{at}", ipname=address) for at, address in enumerate(ADDRESSES)]
 
     def mount(self, more=""):
@@ -180,3 +191,28 @@ def test_record_gets_the_label_that_selinux_lets_the_server_use(node, monkeypatc
     node.share().start()
     assert set(labels) == {node.record, *node.record.rglob("*")}
     assert all(b":var_lib_nfs_t:" in label for label in labels.values())
+
+
+def test_guardian_can_end_only_a_share_with_an_address_on_a_device_of_the_service(node):
+    assert node.share().holds() == (Holding(HoldingKind.EXPORT, str(node.path)),)
+    file_system, *addresses = node.siblings
+    network_mount = Sibling("fs#1", mnt=str(node.path))
+    disk_around = Sibling("fs#2", mnt=str(node.top), dev="/dev/x")
+    server = Sibling("app#1", unit="nfs-server.service")
+    for siblings in (
+        [file_system],
+        addresses,
+        [disk_around, network_mount, *addresses],
+        [file_system, server, *addresses],
+    ):
+        node.siblings = siblings
+        assert node.share().holds() == ()
+
+
+@pytest.mark.parametrize(("keep_locks", "order"), [("true", "start"), ("false", "try-restart")])
+def test_server_that_the_guardian_has_stopped_runs_again_without_the_share(node, keep_locks, order):
+    node.share(keep_locks).start()
+    (node.top / "proc/fs/nfsd/threads").write_text("0\n")
+    node.share(keep_locks).complete_kill()
+    assert (node.share(keep_locks).held(), node.drop_ins(), node.etab.read_text()) == ((), [], "")
+    assert node.orders[-1] == f"{order} --no-block nfs-server.service"

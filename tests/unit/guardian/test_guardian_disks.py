@@ -37,7 +37,20 @@ class Node:
 
     def release(self, *holdings, left_s=600.0):
         order = Release("web", holdings, boottime() + left_s)
-        return Releaser(order, str(self.folder), self, self.run, self.sysfs.top, self.folder).release_all()
+        paths = (self.sysfs.top, self.folder, self.folder / "threads")
+        return Releaser(order, str(self.folder), self, self.run, *paths).release_all()
+
+
+def test_nfs_server_is_stopped_only_for_an_export_and_only_before_the_deadline(tmp_path, monkeypatch):
+    node = Node(tmp_path, monkeypatch)
+    export = Holding(HoldingKind.EXPORT, "/srv/web")
+    threads = tmp_path / "threads"
+    threads.write_text("8\n")
+    node.release(POOL)
+    node.release(export, left_s=-1.0)
+    assert threads.read_text() == "8\n"
+    assert node.release(*storage_among([export])) == []
+    assert threads.read_text() == "0\n"
 
 
 def test_disks_are_released_in_whatever_order_they_lie_on_one_another(tmp_path, monkeypatch):
