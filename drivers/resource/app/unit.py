@@ -29,7 +29,7 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
-from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES
+from opensvc_hb.linux.managers.unit_triggers import IDLE_SUFFIXES, TRIGGER_SUFFIXES
 from opensvc_hb.linux.tracking.ended_programs import unit_wait_limit_s
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.started_flag import is_flagged
@@ -178,6 +178,8 @@ class UnitApp(ExternallyManagedResource):
     def held(self) -> tuple[str, ...]:
         held = super().held()
         name = self.managed.name
+        if not held and name.endswith(IDLE_SUFFIXES) and not self.managed.has_answered:
+            raise ActionError(f"systemd does not answer, and only it knows whether {name} is active")
         if not held and self.managed.is_coming_up() and unit_groups.is_permitted(self.context.runtime, name):
             held = (f"{name}, which systemd is about to start",)
         return (*held, *active_of(self, self.belongings))

@@ -177,6 +177,11 @@ class Unit(external_manager.ExternallyManaged):
             processes += unit_groups.processes_of(unit)
         return tuple(processes)
 
+    @property
+    def has_answered(self) -> bool:
+        """Whether systemd has answered the last query."""
+        return bool(self._last_properties)
+
     def is_coming_up(self) -> bool:
         return self._last_properties.get("ActiveState") == "activating"
 

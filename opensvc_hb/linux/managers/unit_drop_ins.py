@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import Callable, Collection, Mapping, NamedTuple, Optional, Sequence
+from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.managers import unit_groups
@@ -27,6 +27,8 @@ from opensvc_hb.node.ownership import Holding, HoldingKind, timer_slack_of
 
 UNIT_FOLDER = Path("/etc/systemd/system")
 DROP_IN_NAME = "zz-opensvc-hb.conf"  # named to sort last, even after `override.conf`, so its settings win
+RUNTIME_UNIT_FOLDER = Path("/run/systemd/system")
+_NO_STOP_NAME = "zzz-opensvc-hb-no-stop.conf"
 _HEADER = "# Made by opensvc-hb for the service "
 _ROLE_TEXTS = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
 _DROP_IN_TEMPLATE = """\
@@ -78,6 +80,10 @@ def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[Holding
     """Tell by its drop-in whether a service names a unit or only pulls it in; None without a drop-in."""
     first_line = text_of((place or UNIT_FOLDER) / f"{unit}.d" / DROP_IN_NAME).partition("\n")[0]
     return next((kind for kind, role in _ROLE_TEXTS.items() if f"which {role}:" in first_line), None)
+
+
+def _no_stop_path(unit: str) -> Path:
+    return RUNTIME_UNIT_FOLDER / f"{unit}.d" / _NO_STOP_NAME
 
 
 class DropIns:
@@ -186,7 +192,27 @@ class DropIns:
         units = [holding for holding in holdings if holding.kind in _ROLE_TEXTS]
         stale_units = [held for held in units if kind_of_drop_in(held.name, self._unit_dir) is not held.kind]
         is_drop_in_loaded = str(self.path_of(units[0].name)) in properties.get("DropInPaths", "").split()
-        if [self._write_drop_in(unit, svcname) for unit in stale_units] or not is_drop_in_loaded:
+        was_changed = [self._write_drop_in(unit, svcname) for unit in stale_units]
+        for path in filter(Path.exists, (_no_stop_path(unit.name) for unit in units)):
+            path.unlink()  # a probe was killed in `without_stop_commands`
+            was_changed.append(True)
+        if was_changed or not is_drop_in_loaded:
+            self.reload()
+
+    @contextlib.contextmanager
+    def without_stop_commands(self, unit: str) -> Iterator[None]:
+        """Let a stop of this unit run no command; raises ManagerError."""
+        path = _no_stop_path(unit)
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text("[Service]\nExecStop=\nExecStopPost=\n")
+        except OSError as error:
+            raise ManagerError(f"{path}: {error.strerror}") from error
+        try:
+            self.reload()
+            yield
+        finally:
+            path.unlink(missing_ok=True)
             self.reload()
 
     def _write_drop_in(self, holding: Holding, svcname: str, keeps_restart: bool = False) -> bool:

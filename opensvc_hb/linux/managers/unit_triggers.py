@@ -16,6 +16,7 @@ from opensvc_hb.linux.managers.unit_graph import UnitGraph, has_node_unit_name
 from opensvc_hb.node.ownership import HoldingKind
 
 TRIGGER_SUFFIXES = (".socket", ".path")
+IDLE_SUFFIXES = (".timer", *TRIGGER_SUFFIXES)  # such a unit is active without a process
 Commands = tuple[tuple[str, ...], ...]
 
 

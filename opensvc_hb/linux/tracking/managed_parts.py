@@ -23,7 +23,7 @@ from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
-from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES, Trigger, binding_line, loose_triggers
+from opensvc_hb.linux.managers.unit_triggers import IDLE_SUFFIXES, Trigger, binding_line, loose_triggers
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.application import Application
@@ -293,11 +293,17 @@ class ManagedParts(DeclaredHoldings):
         former_holdings.forget(self._runtime_dir, (*self.units, *units))
 
     def complete_kill(self) -> None:
-        """Stop the application's timer, socket or path unit, which has no process that a kill could end."""
-        for unit in self.units:
-            if unit.endswith((".timer", *TRIGGER_SUFFIXES)) and not self.is_permitted(unit):
-                # No other unit's ExecStop= may run, because another node may already have the service.
-                self._run(["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit], ORDER_LIMIT_S)
+        """Stop the units that stay active without a process, such as a socket, or a oneshot that remains."""
+        # No ExecStop= may run, because another node may already have the service.
+        for unit in (*self.units, *self._exclusive_units()):
+            if self.is_permitted(unit):
+                continue
+            argv = ["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit]
+            if unit.endswith(IDLE_SUFFIXES):
+                self._run(argv, ORDER_LIMIT_S)
+            elif "@." not in unit and Unit(unit, self._run).properties()["SubState"] == "exited":
+                with DropIns(self._runtime_dir, self._run).without_stop_commands(unit):
+                    self._run(argv, ORDER_LIMIT_S)
 
     def check_stop(self, at_once: bool, holdings: ServiceHoldings, is_ordered: Callable[[], bool]) -> None:
         """Raise UnprovenStopError if the unit has untracked work, and its stop has failed now or earlier.

@@ -213,11 +213,12 @@ print(EmbeddedAgent(root(), "n1").verify("idle").avail.name)
 """
 
 
-def test_killed_service_is_down_although_its_timer_socket_and_path_had_no_process(system):
+def test_killed_service_is_down_although_its_timer_socket_path_and_oneshot_had_no_process(system):
     units = {
         "idle.timer": "[Timer]\nOnActiveSec=1d\n",
         "idle.socket": "[Socket]\nListenStream=127.0.0.1:7777\n",
         "idle.path": "[Path]\nPathExists=/srv/absent\n",
+        "once.service": "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStop=/bin/mkdir /srv/stopped\n",
     }
     write_files(system.root / "etc/systemd/system", {**units, "idle.service": UNITS["aid.service"]})
     sections = "".join(f"[app#{number}]\nunit = {unit}\n" for number, unit in enumerate(units))
@@ -228,7 +229,10 @@ def test_killed_service_is_down_although_its_timer_socket_and_path_had_no_proces
         node.run("svcmgr -s idle start")
         assert node.run("python3 /srv/verify.py").strip() == "UP", "a start has permitted the units again"
         assert node.run(f"python3 /srv/verify.py {names}").strip() == "DOWN"
-        assert node.status(f"systemctl is-active {names}").split() == ["inactive"] * 3
+        assert node.status(f"systemctl is-active {names}").split() == ["inactive"] * 4
+        assert not (system.root / "srv/stopped").exists(), "another node may have the service"
+        node.run("svcmgr -s idle start; svcmgr -s idle stop")
+        assert (system.root / "srv/stopped").exists()
 
 
 def test_private_docker_engine_finds_its_container_whatever_store_the_node_uses(system):

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.agent.resource import Status, TimedOutError
+from opensvc_hb.agent.resource import ActionError, Status, TimedOutError
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.model.states import ProbeStatus as Answers
 from opensvc_hb.core.queries.status_record import read_status
@@ -552,6 +552,10 @@ def test_unit_does_not_count_as_down_when_systemd_is_unresponsive(tmp_path):
     resource = unit("app#1", converted(unit, unit="nowhere"), context(tmp_path, Silent()))
     assert resource.status() is Status.WARN
     assert "Connection reset" in resource.messages[0]
+
+    socket = unit("app#1", converted(unit, unit="nowhere.socket"), context(tmp_path, Silent()))
+    with pytest.raises(ActionError, match="only it knows whether"):
+        socket.held()
 
 
 def test_briefly_disconnected_systemd_is_queried_again():
