@@ -1,6 +1,7 @@
 """One node's part in a trial of a takeover, which `hbmgr add` and `hbmgr protect` conduct. No data change.
 
-Each method acts on all disks, and raises ActionError. A key of a host outside the trial is never touched.
+Each step acts on all disks, may be repeated, and raises ActionError.
+A key of a host outside the trial is never touched.
 """
 
 from __future__ import annotations
@@ -9,10 +10,13 @@ from dataclasses import dataclass
 from typing import Callable, Collection, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.linux.clock import wait_until
 
 from ._disk_views import DiskView
 from ._reservable_disks import ReservableDisk
 from ._reservations import Reservations
+
+STALL_LIMIT_S = 60.0  # a busy array, or a new login, may keep a disk silent for so long
 
 
 class DiskSurvey(NamedTuple):
@@ -31,6 +35,17 @@ class ReservationTrial:
     disks: Sequence[ReservableDisk]
     keys: Collection[int]  # the keys of all nodes in the trial
     refuses_write: Callable[[str], bool]  # as in `_write_probe`
+
+    def outlast_stall(self, step: Callable[[], None]) -> None:
+        """Do a step. If it fails, repeat it when the disks answer: only the second failure is a refusal."""
+        try:
+            step()
+        except ActionError:
+            wait_until(self._is_answering, STALL_LIMIT_S, poll_s=1.0)
+            step()
+
+    def _is_answering(self) -> bool:
+        return all(self.reservations.view(disk).live_paths for disk in self.disks)
 
     def register(self) -> None:
         for view in self._views():

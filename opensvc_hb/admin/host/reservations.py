@@ -87,7 +87,7 @@ def do_trial_step(
             TrialStep.RELEASE: trial.release,
             TrialStep.CLEAR: trial.clear,
         }
-        work_by_step[step]()
+        trial.outlast_stall(work_by_step[step])
     except ActionError as error:
         return str(error)
     return None

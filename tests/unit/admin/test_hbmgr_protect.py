@@ -12,6 +12,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host import reservations
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add, protect, protection_choice
+from opensvc_hb.agent.resource import TimedOutError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ActionError
@@ -252,7 +253,26 @@ def test_killed_command_is_finished_by_the_words_of_its_finding(site, number):
     assert (site.disk.holder, site.disk.keys, stored_plans(site.roots["n1"])) == (key, [key], [])
 
 
-def test_disk_that_stops_answering_in_the_trial_is_named_with_the_cause(site):
+@pytest.mark.parametrize("command", ["--read-keys", "--register", "--reserve", "--preempt-abort"])
+def test_array_that_stalls_in_the_trial_is_reserved_with_the_abort(site, command):
+    timeouts = []
+
+    def stall_once(words):
+        has_begun = bool(timeouts) or (site.disk.keys and command in words)
+        if has_begun and len(timeouts) < 2:
+            timeouts.append(words)
+            raise TimedOutError("sg_persist did not end in time")
+
+    site.before_each_command(stall_once)
+    site.type("protect")
+    assert len(timeouts) == 2
+    assert site.outcomes() == [TrialOutcome.RESERVED] * 2
+
+
+def test_disk_that_stops_answering_in_the_trial_is_named_with_the_cause(site, monkeypatch):
+    trial = driver("disk.scsireserv").trial.__globals__["ReservationTrial"]
+    monkeypatch.setitem(trial.outlast_stall.__globals__, "STALL_LIMIT_S", 0.0)
+
     def fail_after_registration(words):
         if site.disk.keys and "--in" in words:
             raise ActionError("sg_persist did not end in time")
