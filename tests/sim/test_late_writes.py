@@ -106,9 +106,10 @@ def test_reservation_stops_a_node_that_wakes_after_the_new_owner_has_stopped(cas
         play()
 
 
+@pytest.mark.parametrize("links", ["net:5,dio:5", "net:5"])
 @pytest.mark.parametrize("end", [("kill deb1", "boot deb1"), ("kill deb1", "confirm-dead deb1 on deb2")])
-def test_kept_reservation_ends_when_the_silent_node_can_write_no_more(end):
-    pair = Pair(RESERVED).do("stall deb1", 10, "off svc1 on deb2", 20)
+def test_kept_reservation_ends_when_the_silent_node_can_write_no_more(end, links):
+    pair = Pair(f"{RESERVED} links={links}").do("stall deb1", 10, "off svc1 on deb2", 20)
     assert pair.world.reservations.holder("svc1") == "deb2"
     assert pair.do(*end, 30).world.reservations.holder("svc1") is None
 

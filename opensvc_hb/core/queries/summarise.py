@@ -260,7 +260,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         disk_answer=instance.health.disk_question.answered,
         has_down_resource=_has_down_resource(instance),
         has_copies=service is not None and service.copy_limit_s > 0,
-        locks_out=service is not None and service.reserves and bool(node.config.lease_links),
+        locks_out=service is not None and service.reserves,
         copy_gaps=" ".join(f"{spare}={since_s}" for spare, since_s in instance.health.copies.gaps),
         replica_stamps=_replica_stamps(service, instance),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),

@@ -4,15 +4,15 @@ A node that starts a service takes its disks from the previous one, whose writes
 `daemon/watchers/reservation_watch.py` reports that, and the service ends here at once.
 
 Without a lease both nodes would take the disks from each other again and again. So the service stays away
-(FROZEN_STOP, rows K2 to K4) until the other node is heard, or nobody has the disks: its start failed there,
-it was stopped, or somebody confirms later that the node is dead. After any stop the disks are asked if they
-may have been taken meanwhile. With a lease no service stays away: a living node's lease cannot be acquired,
-unless an operator had declared the node dead, which the loss disproves.
+(FROZEN_STOP, rows K2 to K4) until the other node is heard, nobody has the disks, or somebody confirms later
+that the node is dead. After any stop the disks are asked if they may have been taken meanwhile. With a lease
+no service stays away: a living node's lease cannot be acquired, unless an operator had declared the node
+dead, which the loss disproves.
 
 A freeze of such a service remembers the disks; when it is lifted, the service still stays away.
 
-A paused or isolated node writes before it hears anything. So with a lease, the reservation outlasts the
-service while such a node may exist (`must_lock_out`).
+A paused or isolated node writes before it hears anything. So the reservation outlasts the service while
+such a node may exist (`must_lock_out`), also after a failed start.
 
 A foreign host may take the disks again after each start. That is counted, and finally the service is frozen
 for a person.
@@ -75,9 +75,6 @@ def may_reserve_in_place(state: NodeState, instance: Instance, now: float) -> bo
 
 def must_lock_out(state: NodeState, instance: Instance) -> bool:
     """Tell whether another node may still have unwritten data for the disks of a service."""
-    # Without a lease, free disks are the only sign on which a silent node may start the service again.
-    if not renewal.uses_lease(state):
-        return False
     return not all(_has_no_writes(peer, instance) for peer in rivals(state, instance))
 
 

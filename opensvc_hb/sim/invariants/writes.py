@@ -57,7 +57,6 @@ class WriteChecker:
         config = self._world.hosts[node].config
         is_fenced = bool(config.fenced) and not config.has_lease_level
         reservations = self._world.reservations
-        must_be_kept = bool(self._world.settings.watch_s and config.lease_links)
-        must_be_kept = must_be_kept and service not in reservations.may_be_free
+        must_be_kept = bool(self._world.settings.watch_s) and service not in reservations.may_be_free
         is_reserved = must_be_kept or reservations.holder(service) is not None
         return is_fenced or is_reserved or self._world.settings.watchdog_s > 0

@@ -9,6 +9,7 @@ from opensvc_hb.core.model.config import FenceFallback, Policies, TakeoverPolicy
 from opensvc_hb.core.model.events import PeerConfirmedDead
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
 from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers
@@ -64,10 +65,18 @@ def test_only_a_confirmed_death_ends_the_wait(verb):
 
 
 @pytest.mark.parametrize(
-    ("config", "cause"), [(cluster(), "waits for a person"), (cluster(LEASE), "could not write to the disk")]
+    ("config", "cause"),
+    [
+        (cluster(), "waits for a person"),
+        (cluster(LEASE), "could not write to the disk"),
+        (cluster(fenced=["deb2"]), "could not write to the disk"),
+    ],
 )
 def test_spare_that_does_not_know_of_the_reservation_is_not_ready(config, cause):
-    peer = make_peer(config, [make_entry(State.STARTED, epoch=1, locks_out=bool(config.lease_links))])
+    reserving = replace(config, services={"svc1": replace(config.services["svc1"], reserves=True)})
+    active = make_node(reserving, [make_instance(State.STARTED)], make_peer(reserving, []))
+    (entry,) = summary_of(active).table
+    peer = make_peer(config, [make_entry(State.STARTED, epoch=1, locks_out=entry.locks_out)])
     state = make_node(config, [make_instance(State.STOPPED, highest_epoch=1)], peer)
     answer = forecast_takeovers(state, NOW, {})["svc1"]
     assert answer.readiness is Readiness.NOT_READY
