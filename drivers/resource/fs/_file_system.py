@@ -32,7 +32,7 @@ from opensvc_hb.linux.storage import mounts as mount_table
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.disks import mounted_disk
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
-from opensvc_hb.linux.storage.writable import is_given_up
+from opensvc_hb.linux.storage.writable import MOUNT_POINT_RESERVES, is_given_up, write_problem
 
 from .._commands import os_errors_as, require_ok, run_logged, run_ok
 from .._findings import is_installed
@@ -230,7 +230,7 @@ class FileSystem(Resource):
         yield from FullDiskNote(self.context, self.rid).findings(self.mnt)
         may_bind_file = self.type_to_mount() == "none" and not Path(self.dev).is_dir()
         if not (may_bind_file and Path(self.mnt).is_file()):
-            yield from _mount_point_findings(path_mounts.path)
+            yield from _mount_point_findings(path_mounts.path, Path(self.context.var, MOUNT_POINT_RESERVES))
 
     def start(self) -> None:
         self.activated = False
@@ -372,7 +372,7 @@ class FileSystem(Resource):
             return True  # modprobe is missing, as in a container, so do not warn
 
 
-def _mount_point_findings(path: str) -> Iterator[Finding]:
+def _mount_point_findings(path: str, reserve: Path) -> Iterator[Finding]:
     """Yield why a directory cannot be a mount point."""
     existing_dir = Path(path)
     if existing_dir.is_dir():
@@ -385,3 +385,7 @@ def _mount_point_findings(path: str) -> Iterator[Finding]:
     elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY:
         cause = f"mount point {path} does not exist, and {existing_dir} is not writable: create it"
         yield Finding(cause, keyword="mnt")
+    elif not reserve.is_dir() or reserve.stat().st_dev != existing_dir.stat().st_dev:
+        problem = write_problem([existing_dir])
+        if problem:
+            yield Finding(f"mount point {path} does not exist, and {problem}", keyword="mnt")

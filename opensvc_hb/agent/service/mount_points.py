@@ -33,6 +33,7 @@ from opensvc_hb.linux.safe_paths import pinned_entry
 from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
 from opensvc_hb.linux.storage.mount_namespaces import binding_pids
 from opensvc_hb.linux.storage.mounts import read_mounts, real_path
+from opensvc_hb.linux.storage.writable import MOUNT_POINT_RESERVES
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder, volume_of
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.atomic_file import remove_file, replace_file
@@ -41,7 +42,6 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT
 
 BOOT_RULES = "etc/tmpfiles.d/opensvc-hb-mounts-{}.conf"  # for each service
-_RESERVES = "hb/mount-points"  # below `Root.var`, with a directory for each service
 _HEADER = b"# Made by opensvc-hb for guard_jobs: a boot removes these mount points if they are empty.\n"
 
 
@@ -63,7 +63,7 @@ class MountPoints:
         self._is_guarded = is_guarded(self._root, service)
         self._paths = _outermost(service) if self._is_guarded else []
         self._rules_file = rules_file(self._root, self._name)
-        self._reserve = self._root.var / _RESERVES / self._name
+        self._reserve = self._root.var / MOUNT_POINT_RESERVES / self._name
 
     def provide(self) -> list[Trouble]:
         """Make the missing ones before a start mounts anything; the caller has the service's lock."""
@@ -235,8 +235,8 @@ def forget_removed_services(root: Root) -> None:
     kept = {rules_file(root, svcname) for svcname in svcnames}
     for file in set(root.top.glob(BOOT_RULES.format("*"))) - kept:
         remove_file(file)
-    for svcname in set(names_in(root.var / _RESERVES)).difference(svcnames):
-        reserve = root.var / _RESERVES / svcname
+    for svcname in set(names_in(root.var / MOUNT_POINT_RESERVES)).difference(svcnames):
+        reserve = root.var / MOUNT_POINT_RESERVES / svcname
         with contextlib.suppress(OSError):  # empty directories do no harm, and the next reading tries again
             for name in names_in(reserve):
                 (reserve / name).rmdir()

@@ -14,6 +14,8 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
 
 FREE_BYTES_MIN = 1 << 20  # with less free space, a program that writes at its start may fail
+# Below `Root.var`: empty directories that a start renames, if that file system takes no new mount point.
+MOUNT_POINT_RESERVES = "hb/mount-points"
 
 
 def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:

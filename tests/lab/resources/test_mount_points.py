@@ -52,12 +52,17 @@ grep row disk/lib/files/rows
 svc stop
 test ! -e disk/db
 
+rm node/var/lib/opensvc/hb/mount-points
+test "$(count_errors)" -gt 0
+rm -f disk/{1..20}
+test "$(count_errors)" = 0
+
 mount -o remount,ro disk
 test "$(count_errors)" -gt 0
 """
 
 
-def test_service_starts_with_a_full_disk_and_a_read_only_one_is_an_error(tmp_path, needs_root):
+def test_full_disk_is_an_error_only_without_a_reserve_on_it_and_a_read_only_one_always(tmp_path, needs_root):
     variables = {
         "OSVC_ROOT": f"{tmp_path}/node",
         "PYTHON": sys.executable,
