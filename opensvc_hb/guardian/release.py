@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import subprocess
 import time
 from dataclasses import dataclass
@@ -26,9 +27,10 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 from opensvc_hb.errors import ActionError
 from opensvc_hb.guardian.unmounting import Unmounting
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.managers.unit_groups import processes_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import Program
-from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.process.table import SYSTEM_PATH, signal_process
 from opensvc_hb.linux.storage.device_use import RELEASE_STEP_S, RELEASE_WAIT_S, DeviceProbe, MountLock
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import SYS, DiskKind, active_volumes
@@ -123,8 +125,9 @@ class Releaser:
 
     def _stop_nfs_server(self) -> None:
         """Only its stop frees the clients' open files, and still lets the clients reclaim their locks."""
-        self._unmounting().end_uses_of_devices()  # a statd that saw the server stop would forget its clients
         with contextlib.suppress(OSError):  # a server that goes on keeps the device in use
+            for process in processes_of("rpc-statd.service", str(self.sys_path / "fs/cgroup")):
+                signal_process(process, signal.SIGKILL)  # it would forget its clients when the server stops
             self.nfs_threads_path.write_text("0\n")
             self.notes.append("stopped the NFS server")
 

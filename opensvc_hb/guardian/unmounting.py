@@ -123,7 +123,7 @@ class Unmounting:
     def unmount_all(self, with_force: bool) -> list[str]:
         """Unmount everything, and return the errors. `with_force` first ends all uses of the devices."""
         if with_force:
-            self.end_uses_of_devices()
+            self._end_uses_of_devices()
         mounts = read_mounts()
         roots = [mount for mount in mounts if self._is_ours(mount)]
         ordered_mounts = unmount_order(mounts, roots)
@@ -182,7 +182,7 @@ class Unmounting:
         if libc().umount2(os.fsencode(mount.mount_point), _UMOUNT_NOFOLLOW) != 0:
             raise last_error()
 
-    def end_uses_of_devices(self) -> None:
+    def _end_uses_of_devices(self) -> None:
         if not self.devices:
             return
         tests = [*map(device_user_test, self.devices), *map(device_writer_test, self.devices)]

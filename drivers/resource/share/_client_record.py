@@ -87,6 +87,8 @@ class ClientRecord:
 
     def detach(self) -> None:
         """Restart the server with the node's own record; raises ActionError if it keeps the service's."""
+        # After a clean end, statd has left rpcbind. A new kernel then waits 60 s for it, for each client.
+        self._try_systemctl("kill", "--signal=KILL", "rpc-statd.service")
         self._stop_server("stop")
         with os_errors_as("the NFS server's drop-ins were not removed"):
             for path in (self._hosts_file, *map(self._drop_in, _STARTED_UNITS)):
