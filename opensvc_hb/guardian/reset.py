@@ -180,15 +180,6 @@ class Resetter:
             outcomes.append(self._reset_by_sysrq(why, b"c" if crashes else b"b"))
         return "; ".join(outcomes) or f"the node is not reset: the watchdog {self._watchdog.path} is not open"
 
-    def reset_now(self, reason: str) -> None:
-        """Reset the node without the watchdog, which acts by itself if the guardian does not feed it."""
-        if self.refusal():
-            return
-        if self._reset_by is ResetKind.PROCESS1:
-            self._reset_by_pid1()
-        elif self._reset_by is not ResetKind.WATCHDOG:
-            self._reset_by_sysrq(reason, b"b")
-
     def _reset_by_sysrq(self, reason: str, sysrq_key: bytes) -> str:
         with contextlib.suppress(OSError):  # a failed log line must not prevent the reset
             self._machine.write("/dev/kmsg", f"<2>opensvc-hb: {reason}\n".encode())

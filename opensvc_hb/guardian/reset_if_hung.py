@@ -66,8 +66,8 @@ class HungGuardianReset:
         self._sleep_until(reset_at - log_s)
         self._log(RESET_IF_HUNG)
         self._sleep_until(reset_at)
-        if os.getppid() == guardian_pid:
-            self._resetter.reset_now("the guardian hangs, and something may be held here: reset")
+        if os.getppid() == guardian_pid:  # a watchdog acts by itself, because the guardian does not feed it
+            self._resetter.reset("the guardian hangs, and something may be held here: reset")
 
     def _sleep_until(self, at: float) -> None:
         while (remaining_s := at - self._clock()) > 0.0:

@@ -14,7 +14,7 @@ from pathlib import Path
 from opensvc_hb.agent.resource import ResourceContext
 from opensvc_hb.linux.storage.mounts import Mount
 
-from ..share._exports import read_etab, unexport
+from ..share._exports import escape_path, read_etab, unexport
 
 
 class NfsServer:
@@ -35,7 +35,7 @@ class NfsServer:
             self._context.warning(f"{export.path} is exported to {export.client}")
         unexport(self._context, self._etab, exports)
         self._context.info(f"release what NFS clients have locked on {mount.mount_point}")
-        self._write(unlock_file, f"{_escape_path(mount.mount_point)}\n")
+        self._write(unlock_file, f"{escape_path(mount.mount_point)}\n")
         return True
 
     def expire_clients(self, mount: Mount) -> bool:
@@ -61,8 +61,3 @@ class NfsServer:
             path.write_text(text)
         except OSError as error:
             self._context.warning(f"{path}: {error.strerror}")
-
-
-def _escape_path(path: str) -> str:
-    """Escape white space and backslashes in octal, as the NFS server expects."""
-    return "".join(rf"\{ord(char):03o}" if char in " \t\n\\" else char for char in path)

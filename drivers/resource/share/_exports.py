@@ -115,7 +115,7 @@ def is_same_client(client: str, other_client: str) -> bool:
 
 
 def escape_path(path: str) -> str:
-    """Escape a path as in etab and /etc/exports."""
+    """Escape a path as in etab, /etc/exports and the server's files in /proc."""
     return "".join(rf"\{ord(char):03o}" if ord(char) <= 32 or char in '"\\#\x7f' else char for char in path)
 
 

@@ -365,15 +365,10 @@ class ShareNfs(Resource):
         export_list = self._exports_of(path_mounts)
         if not export_list:
             return ()
-        sibling_clients = [
-            share.options["opts"]
-            for share in self.context.service_resources()
-            if share.group == "share" and share.rid != self.rid and share.options.get("path") == self.path
-        ]
         others = []
-        for client_list in sibling_clients:
-            for client, _ in client_list:
-                others.append(client)
+        for share in self._shares():
+            if share.rid != self.rid and share.options.get("path") == self.path:
+                others += [client for client, _ in share.options["opts"]]
         if path_mounts.mount_points:
             return tuple(
                 export
