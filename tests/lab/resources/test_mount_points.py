@@ -30,6 +30,7 @@ cat >node/etc/opensvc/db.env <<END
 [DEFAULT]
 service_type = DEV
 nodes = n1
+guard_jobs = true
 [fs#1]
 type = bind
 dev = $PWD/data

@@ -25,6 +25,7 @@ from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import text_of
 from tests.waiting import wait_for
 
 
@@ -33,6 +34,8 @@ def last_resort(tmp_path, kind=ResetKind.SYSRQ):
     did = tmp_path / "did"
 
     def write(path, data):
+        if path == "/proc/sysrq-trigger":  # the log's thread has only 50 ms before the process ends
+            wait_for(lambda: text_of(tmp_path / "guardian.log"), "the line that was begun before the reset")
         with did.open("ab") as file:
             file.write(f"{path} ".encode() + data + b"\n")
 
