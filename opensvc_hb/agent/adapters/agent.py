@@ -23,7 +23,13 @@ from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.monitoring.checks import SharedResults
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
-from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, complete_kill, file_holdings, managed_parts_of, protect
+from opensvc_hb.agent.service.holdings import (
+    LOOKUP_LIMIT_S,
+    complete_kill,
+    file_holdings,
+    managed_parts_of,
+    protect,
+)
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, patient_rids
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S

@@ -301,7 +301,7 @@ class ManagedParts(DeclaredHoldings):
             argv = ["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit]
             if unit.endswith(IDLE_SUFFIXES):
                 self._run(argv, ORDER_LIMIT_S)
-            elif "@." not in unit and Unit(unit, self._run).properties()["SubState"] == "exited":
+            elif "@." not in unit and Unit(unit, self._run).properties(ORDER_LIMIT_S)["SubState"] == "exited":
                 with DropIns(self._runtime_dir, self._run).without_stop_commands(unit):
                     self._run(argv, ORDER_LIMIT_S)
 
