@@ -54,6 +54,7 @@ svc stop
 test ! -e disk/db
 
 rm node/var/lib/opensvc/hb/mount-points
+if touch disk/{1..20} 2>/dev/null; then exit 1; fi
 test "$(count_errors)" -gt 0
 rm -f disk/{1..20}
 test "$(count_errors)" = 0
