@@ -206,7 +206,8 @@ def test_local_addresses_are_read_from_kernel():
 def test_leftover_loop_device_causes_no_node_reset_and_long_resource_lists_are_shortened():
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.ENGINE]
     others += [HoldingKind.MACHINE, HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
-    unlisted = [HoldingKind.DEVICE, HoldingKind.LOOP_FILE]  # a device has a probe of its own
+    # A device has a probe of its own, which also covers an export.
+    unlisted = [HoldingKind.DEVICE, HoldingKind.LOOP_FILE, HoldingKind.EXPORT]
     assert [kind for kind in HoldingKind if not kind.endangers] == [*unlisted, *others]
     assert describe("abcdefghi") == "a, b, c, d, e, f and 3 more"
     assert str(Holding(HoldingKind.MOUNT_POINT, "/srv/web")) == "mount point /srv/web"
