@@ -17,7 +17,7 @@ from opensvc_hb.admin.nodes.login import Login
 from opensvc_hb.admin.nodes.request import Reply, Request
 from opensvc_hb.agent.support import remote
 from opensvc_hb.client import sudo_user
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -62,6 +62,8 @@ class _SshClient:
             reply = parse_reply(host, request, json_lines[-1])
             self._has_same_release = reply.get("version") == __version__
             return reply
+        if result.status == ExitCode.USAGE and "usage: hbmgr" in result.stderr:  # it lacks `setup`
+            raise _other_release(host, None)
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
 
@@ -79,15 +81,17 @@ def parse_reply(host: str, request: Request[Any], line: str) -> Mapping[str, Any
     try:
         reply = read_record(cast(Any, Mapping[str, Any]), json.loads(line))
         if request.kind.needs_same_release and reply.get("version") != __version__:
-            release = (
-                f"opensvc-hb {printable(str(reply['version']))}" if "version" in reply else "an old release"
-            )
-            raise Refused(f"{host} has {release}, and this node has {__version__}: upgrade the older one")
+            raise _other_release(host, reply.get("version"))
         if reply.get("error"):
             raise Refused(f"{host}: {sanitize(str(reply['error']))}")
         return request.kind.screen(reply)
     except (ValueError, RecursionError) as error:
         raise Refused(f"{host}: what it answers is not of hbmgr setup: {printable(str(error))}") from None
+
+
+def _other_release(host: str, version: object) -> Refused:
+    release = "an old release" if version is None else f"opensvc-hb {printable(str(version))}"
+    return Refused(f"{host} has {release}, and this node has {__version__}: upgrade the older one")
 
 
 class Nodes:
