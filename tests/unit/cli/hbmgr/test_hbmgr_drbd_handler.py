@@ -134,11 +134,7 @@ def test_no_copy_is_chosen_while_the_other_node_is_silent(states):
 
 def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
     def texts(state):
-        return [
-            alarm.line
-            for alarm in alarms(AlarmInput(state, NOW))
-            if "cop" in alarm.line or "old" in alarm.line
-        ]
+        return [alarm.line for alarm in alarms(AlarmInput(state, NOW)) if alarm.id.startswith("replica-")]
 
     assert "confirm-dead deb2" in texts(node(liveness=Liveness.UNKNOWN))[0]
     assert texts(node(State.STOPPED, reported=ReplicaReported("svc1", "its data are old")))[0].endswith(
