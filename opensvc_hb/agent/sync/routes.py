@@ -17,6 +17,8 @@ from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import detours, remote
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.network.uplinks import has_uplink
 from opensvc_hb.linux.process.kept_program import WAIT_FOR_END, KeptProgram
 from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.parsing.text_file import split_columns
@@ -30,14 +32,14 @@ _SOCKET_PATH = re.compile(r"[\w/.+-]{1,90}", re.ASCII)
 def working_routes(loader: Loader, nodes: Sequence[str], has_heartbeats: bool = True) -> Iterator[None]:
     """Connect to each node, unless an outer block has done so. The connections end with the block."""
     with contextlib.ExitStack() as cleanup:
-        addresses = _heartbeat_addresses(loader) if has_heartbeats else []
+        addresses = _heartbeat_addresses(loader) if has_heartbeats else {}
         new_nodes = [node for node in nodes if node not in detours.current()]
         with detours.taking({node: _connect(loader, node, addresses, cleanup) for node in new_nodes}):
             yield
 
 
 def _connect(
-    loader: Loader, node: str, addresses: Sequence[str], cleanup: contextlib.ExitStack
+    loader: Loader, node: str, addresses: Mapping[str, str], cleanup: contextlib.ExitStack
 ) -> tuple[str, ...]:
     """Return the options by which ssh uses the new connection; none if the node does not answer."""
     sharing = _sharing_options(loader, cleanup)
@@ -60,22 +62,30 @@ def _sharing_options(loader: Loader, cleanup: contextlib.ExitStack) -> tuple[str
     return ("-o", f"ControlPath={path}") if _SOCKET_PATH.fullmatch(path) else ()
 
 
-def _routes(loader: Loader, node: str, addresses: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    """Yield the options of ssh for each network, the usual one first."""
-    yield ()
+def _routes(loader: Loader, node: str, addresses: Mapping[str, str]) -> Iterator[tuple[str, ...]]:
+    """Yield the options of ssh for each network. The usual one is first, unless a link is lost.
+
+    After a pulled cable, the clients would otherwise wait for ssh's timeout before the last copy.
+    """
+    unlinked = {each.name for each in read_network().interfaces if not has_uplink(each)}
+    has_all_links = unlinked.isdisjoint(addresses.values())
+    if has_all_links:
+        yield ()
     settings = _ssh_settings(loader, node) if addresses else {}
-    for address in addresses:
-        if address != settings.get("hostname", address):
+    for address, interface in addresses.items():
+        if interface not in unlinked and address != settings.get("hostname", address):
             yield _detour(settings, address)
+    if not has_all_links:
+        yield ()
 
 
-def _heartbeat_addresses(loader: Loader) -> list[str]:
-    """Return the addresses to which this node sends. The file does not say which peer has which."""
-    addresses = []
+def _heartbeat_addresses(loader: Loader) -> dict[str, str]:
+    """Return the interface of each address to which this node sends. The file does not name its peer."""
+    addresses = {}
     for _, row in split_columns(text_of(loader.root.hb / "monitor")):
         if len(row) > 3 and (row[0].lower(), row[1].lower()) == (loader.node, "unicast"):
-            addresses.append(row[3])
-    return list(dict.fromkeys(addresses))
+            addresses[row[3]] = row[2]
+    return addresses
 
 
 def _ssh_settings(loader: Loader, node: str) -> dict[str, str]:

@@ -8,8 +8,10 @@ import pytest
 
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.sync import routes
 from opensvc_hb.agent.sync.frequent import send_due
 from opensvc_hb.agent.sync.routes import working_routes
+from opensvc_hb.linux.network.addresses import Interface, NetState
 from opensvc_hb.node.paths import Root
 from tests.copied_pair import CopiedPair
 
@@ -53,6 +55,14 @@ def test_detour_demands_the_usual_host_key_and_ends_with_its_copy(loader):
         assert options <= set(remote.ssh_words("n2"))
         assert options.isdisjoint(remote.ssh_words("n3"))
     assert remote.ssh_words("n2") == usual
+
+
+def test_network_without_a_link_is_not_tried_first(loader, top, monkeypatch):
+    unplugged = Interface(index=2, name="eth0", is_up=False, is_loopback=False, has_arp=True, mac=b"")
+    monkeypatch.setattr(routes, "read_network", lambda: NetState((unplugged,), ()))
+    with working_routes(loader, ["n2"]):
+        assert "HostName=10.0.2.2" in remote.ssh_words("n2")
+        assert len(ssh_pids(top)) == 2, "one reads the settings, and one connects"
 
 
 def test_inner_block_keeps_the_choice_without_a_second_probe(loader, top):
