@@ -102,7 +102,7 @@ class FenceLog:
         """Record that these devices claimed a power-off, but the node kept running."""
         for device in devices:
             if power_state.says.get(device.name):
-                text = f"called {device.node} off, which went on: try it with --off (docs/2-setup/fencing.md)"
+                text = f"reported {device.node} as off, but the node kept running: fix the device"
                 self._write_fact(device, "failed", text)
                 self._write_fact(device, "took", "")
 

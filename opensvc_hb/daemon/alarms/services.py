@@ -22,7 +22,7 @@ from opensvc_hb.core.queries.relations import is_unknown, nodes_in
 from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
-from opensvc_hb.core.rules.monitor_table import MonitorVerdict
+from opensvc_hb.core.rules.monitor_table import MonitorRule, MonitorVerdict
 from opensvc_hb.core.rules.related import DATA_ARE_OLD
 from opensvc_hb.core.rules.retry import failed_lately
 from opensvc_hb.core.rules.running import RETRY_LATER_ID
@@ -149,8 +149,7 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
         obstacles = []
         if rule.taker is not None:
             obstacles = [candidate.why for candidate in candidates(state, name) if candidate.why]
-        stays = rule.verdict is MonitorVerdict.STAY
-        outlook, fix = _outlook(state, instance, resource) if stays else ("", None)
+        outlook, fix = _outlook(state, instance, resource, rule)
         yield Finding.of(
             "resource-failed",
             ERROR,
@@ -176,9 +175,15 @@ def _course(verdict: MonitorVerdict, is_tried_again: bool) -> str:
     return "The cluster restarts or moves the service."
 
 
-def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> tuple[str, Optional[Fix]]:
+def _outlook(
+    state: NodeState, instance: Instance, resource: Monitored, rule: MonitorRule
+) -> tuple[str, Optional[Fix]]:
     """Return what happens next to a resource whose service stays, and the command that follows that text."""
     name = instance.service
+    if rule.is_unseen:  # as the address of an application that already ran when its file was written
+        return "to start what is down:", command("hbmgr", "on", name)
+    if rule.verdict is not MonitorVerdict.STAY:
+        return "", None
     if is_retried(state, instance, resource):
         text = f"it is tried again, every {SLOW_RETRY_S:g} s if it keeps failing at once; see:"
         return text, command("hbmgr", "events", name)

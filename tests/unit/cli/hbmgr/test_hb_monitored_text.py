@@ -23,9 +23,9 @@ def page_of(state, shows_all=False):
     )
 
 
-def node(instance, peer_state=State.FROZEN_STOP):
+def node(instance, peer_state=State.FROZEN_STOP, **traits):
     config = make_config()
-    watched = replace(config.services["svc1"], monitoring=Monitoring((Monitored("app#1"),)))
+    watched = replace(config.services["svc1"], monitoring=Monitoring((Monitored("app#1", **traits),)))
     config = replace(config, services={"svc1": watched})
     return make_node(config, [instance], settled(make_peer(config, [make_entry(peer_state)])))
 
@@ -49,6 +49,11 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
     page = page_of(state, shows_all=True)
     assert "the monitored resource is down, and the service is frozen where it could go" in page
     assert "after the repair: hbmgr retry svc1" in page
+
+
+def test_status_names_the_command_that_starts_a_resource_that_was_never_up():
+    state = node(make_instance(State.STARTED), State.STOPPED, must_be_seen_up=True)
+    assert "Next step: hbmgr on svc1" in page_of(after_report(state, ProbeStatus.DOWN))
 
 
 def test_status_page_omits_monitored_resource_that_is_up():

@@ -97,7 +97,7 @@ def test_only_verified_power_off_restores_trust_in_a_device(monkeypatch, tmp_pat
     fence_log = tried.FenceLog(root.var)
     for beat_ages_s in ([0.5], [None]):
         assert power_off(monkeypatch, root, beat_ages_s) == 1
-        assert "called n2 off, which went on" in fence_log.fault(CARD)
+        assert "reported n2 as off, but the node kept running" in fence_log.fault(CARD)
     assert power_off(monkeypatch, root, [0.5, 0.5, 3.5]) == 0
     assert not fence_log.fault(CARD)
     assert fence_log.took_s(CARD) is not None
