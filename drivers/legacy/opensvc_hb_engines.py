@@ -18,14 +18,16 @@ def patch(container_class):
 
     def status_container_image(container):
         """The agent compares a short ID with the full one, and would warn for ever."""
-        if re.match("[0-9a-f]{12}$", container.run_image or ""):
+        if not re.match("[0-9a-f]{12}$", container.run_image or ""):
+            report_image(container)
+        elif container.container_id:
             try:
                 image = container.svc.dockerlib.docker_inspect(container.container_id)["Image"]
-            except Exception:  # there is no container
+            except (ValueError, LookupError):  # the agent has parsed the output of a failed command
+                container.status_log("docker inspect has failed, so the container's image is unknown")
                 return
-            if image.startswith("sha256:" + container.run_image):
-                return
-        report_image(container)
+            if not image.startswith("sha256:" + container.run_image):
+                report_image(container)
 
     container_class.agents_run_args = container_class._add_run_args
     container_class._add_run_args = add_run_args
