@@ -92,7 +92,7 @@ def with_orders(module):
             status = run_command(verb, lambda: on_service(self, verb, options, by_agent))
         # Hide a failed shutdown from OpenSVC's daemon: after one, it would wait for ever at each later shutdown.
         # That daemon reports no failure to the operator anyway; our patch `with_checks` does.
-        return 0 if verb == "shutdown" and is_from_agent_daemon() else status
+        return 0 if verb == "shutdown" and os.environ.get("OSVC_ACTION_ORIGIN") == "daemon" else status
 
     module.BaseSvc.action = action
 
@@ -319,21 +319,10 @@ def on_service(service, verb, options, by_agent):
     if not owners or owners[0].is_disabled:
         return by_agent()
     set_options["svcname"] = owners[0].svcname
-    if is_from_agent_daemon() and verb == "start" and set_options.get("rid"):
-        # An OpenSVC daemon that was started before our installation lacks our patch, and still restarts.
-        standby_rids = [rid for rid, resource in service.resources_by_id.items() if resource.is_standby]
-        options["rid"] = ",".join(rid for rid in set_options["rid"].split(",") if rid in standby_rids)
-        if not options["rid"]:
-            service.log.info("the heartbeat's monitor decides on restarts: see hbmgr events")
-            return 0
     if verb == "shutdown":
         flag = service.freezer.node_flag
         set_options["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
     return act(owners[0].name, verb, set_options, service.log, by_agent)
-
-
-def is_from_agent_daemon():
-    return os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
 
 
 COMPLETED = {

@@ -12,7 +12,7 @@ import sys
 from typing import Sequence
 
 from opensvc_hb.agent.adapters.installed_calls import failed_copy_flag
-from opensvc_hb.agent.adapters.installed_stops import AgentsMoveCopy, CopyLoader
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader
 from opensvc_hb.agent.config.data_copies import copy_limit_s, is_each_minute
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.model import Service, ServiceResource

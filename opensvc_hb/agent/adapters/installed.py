@@ -20,6 +20,7 @@ from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_declaration
 from opensvc_hb.agent.adapters.declare import valid_monitoring
 from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram, failed_copy_flag
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit, AgentVolume
 from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram
@@ -38,6 +39,7 @@ from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, file_holdings
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.order import WRITING_GROUPS
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.lock import service_lock
@@ -168,7 +170,7 @@ class InstalledAdapter(Agent):
         service = self._readable_service(svcname)
         if service is not None:
             self._pin_reservation_key(service)
-        exit_code = self._calls.act(svcname, "start", service, may_begin=may_begin)
+        exit_code = self._calls.start(svcname, service, may_begin=may_begin)
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
         return exit_code
@@ -194,14 +196,37 @@ class InstalledAdapter(Agent):
     def stop_after_failure(
         self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: Optional[DataCopy] = None
     ) -> int:
-        return self._stop(svcname, self._recovery_times(svcname, grace_s, failed_rids))
-
-    def _recovery_times(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> StopTimes:
         times = self._calls.stop_times(svcname, grace_s)
         with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
             service = self.loader().running(svcname)
             times = times._replace(patient_rids=self._patient_rids(service, failed_rids))
-        return times
+        return self._stop(svcname, times) if copy is None else self._stop_and_copy(svcname, copy, times)
+
+    def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
+        return self._stop_and_copy(svcname, copy, self._calls.stop_times(svcname))
+
+    def _stop_and_copy(self, svcname: str, copy: DataCopy, times: StopTimes) -> int:
+        """An agent's stop cannot pause, so a stop of the programs comes first."""
+        last_copy = self.move_copy(svcname, copy)
+        try:
+            with self._calls.freeze_suspended(svcname):
+                service = self.loader().service(svcname)
+                writers = [member for member in moving(service.members) if member.group in WRITING_GROUPS]
+                rids = [member.rid for member in writers if "/" not in member.rid]
+                exit_code = self._calls.stop(svcname, service, times, rids) if rids else 0
+                if exit_code != 0 and installed_recovery.may_have_refused(service, writers):
+                    return exit_code
+                finish(writers, times)
+        except HbError as error:  # the stop that follows decides
+            self._log_error(svcname, error)
+        if not last_copy.send_last():
+            return last_copy.exit_status(1)
+        stop_by = self._calls.stop_times(svcname).stop_by  # the copy does not use up the time of the stop
+        return last_copy.exit_status(self._stop(svcname, times._replace(stop_by=stop_by)))
+
+    def move_copy(self, svcname: str, copy: DataCopy) -> AgentsMoveCopy:
+        loader = CopyLoader(self._root, self._node, self._run_query, self._agent, is_thorough=True)
+        return AgentsMoveCopy(loader, svcname, copy)
 
     def _stop(self, svcname: str, times: StopTimes) -> int:
         try:
@@ -309,7 +334,7 @@ class InstalledAdapter(Agent):
         for member in service.members:
             member.resource.stays_here = True
         stop_exit_code = self._calls.stop(svcname, service, self._calls.stop_times(svcname), rids)
-        return (self._calls.act(svcname, "start", service, rids) or stop_exit_code) if may_begin() else 1
+        return (self._calls.start(svcname, service, rids) or stop_exit_code) if may_begin() else 1
 
     def _stop_to_restart(self, service: Service, member: ServiceResource) -> int:
         resource = member.resource
@@ -334,7 +359,7 @@ class InstalledAdapter(Agent):
         is_address = member.group == "ip" and is_known(service, member)
         is_ours = is_unit or is_address or _is_dead_container(service, member)
         if not is_ours or has_trigger(service.config, [member.rid]):
-            return self._calls.act(service.name, "start", service, [member.rid], may_begin=may_begin)
+            return self._calls.start(service.name, service, [member.rid], may_begin)
         try:
             refusal = resource.may_start()
             if refusal:

@@ -1,4 +1,4 @@
-"""How is an installed agent called for a start or a stop, and what surrounds that call?
+"""Calls an installed agent for a start or a stop, with the locks, tags and steps around that call.
 
 Runs in: a worker of the runner; commands.
 """
@@ -12,10 +12,11 @@ import sys
 from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters import installed_commands, installed_recovery, installed_steps
+from opensvc_hb.agent.adapters import installed_commands, installed_recovery
 from opensvc_hb.agent.adapters.declaration import read_timeout_s
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, moving
+from opensvc_hb.agent.adapters.installed_steps import PLAN_VARIABLE, Steps, serving
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource
@@ -53,7 +54,6 @@ class AgentCalls:
         self._agent = agent
         self._run = run
         self._make_loader = make_loader
-        self._error_lines: list[str] = []  # the error lines of the last action
         self.reason = ""  # why the daemon has ordered the action, for the agent's log
 
     def is_busy(self, svcname: str) -> bool:
@@ -86,14 +86,87 @@ class AgentCalls:
             agent_wait_s=min(AGENT_WAIT_S, AGENT_SHARE * timeout_s),
         )
 
+    def start(
+        self,
+        svcname: str,
+        service: Optional[Service],  # None if only the agent can read the file
+        rids: Sequence[str] = (),
+        may_begin: Callable[[], bool] = lambda: True,  # asked after the checks
+    ) -> int:
+        """Start a service, or its `rids`."""
+
+        def before_rollback(resource: Resource) -> None:
+            self.stop_times(svcname).give_to(resource)
+
+        steps = self._steps("start", service, rids, before_rollback)
+        try:
+            self.require_agent()
+            with contextlib.ExitStack() as stack:
+                if steps is not None:
+                    stack.enter_context(contextlib.closing(steps))
+                    steps.check()
+                    if not may_begin():
+                        return 1
+                    steps.reserve()
+                if steps is None or steps.has_mount_by_agent:
+                    stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
+                with self._starting_programs(svcname, rids):
+                    return self._call(svcname, "start", rids, steps).status
+        except HbError as error:
+            ServiceLog(svcname).error(str(error))
+            return 1
+
     def stop(
         self, svcname: str, service: Optional[Service], times: StopTimes, rids: Sequence[str] = ()
     ) -> int:
         """Stop a service, or its `rids`. Agent 1.5 exits with 0 even if a stop script has failed."""
+        try:
+            self.require_agent()
+        except AgentGone as error:
+            ServiceLog(svcname).error(str(error))
+            return 1
+        steps = self._steps("stop", service, rids, times.give_to)
         with contextlib.ExitStack() as stack:
-            if service is not None:
+            if service is not None and steps is not None:
+                stack.enter_context(contextlib.closing(steps))
                 stack.enter_context(installed_recovery.hurrying(service, _selected(service, rids), times))
-            return self.act(svcname, "stop", service, rids, times) or int(bool(self._error_lines))
+            result = self._call(svcname, "stop", rids, steps)
+        return result.status or int(bool(result.errors))
+
+    def _steps(
+        self,
+        verb: str,
+        service: Optional[Service],
+        rids: Sequence[str],
+        before_stop: Callable[[Resource], None],
+    ) -> Optional[Steps]:
+        if service is None:
+            return None
+        members = _selected(service, rids)
+        if not self._agent.keeps_status:  # with agents before 1.8, we only check
+            members = [member for member in members if member.group in ("ip", "fs")]
+        return Steps(verb, service, members, before_stop)
+
+    def _call(self, svcname: str, verb: str, rids: Sequence[str], steps: Optional[Steps]) -> ScriptExit:
+        """Run the agent, answer its questions, and log why it has failed."""
+        argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
+        variables = installed_commands.action_environment(verb)
+        lines = []
+
+        def on_line(line: str) -> None:
+            sys.stdout.write(f"{line}\n")
+            lines.append(line)
+
+        with contextlib.ExitStack() as stack:
+            if steps is not None:
+                variables[PLAN_VARIABLE] = steps.plan(self.reason)
+                variables.update(stack.enter_context(serving(steps)))
+            with tagged(self._root, svcname, verb), _in_environment(variables):
+                status = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line).status
+        errors = installed_commands.parse_errors(lines)
+        if status != 0:
+            ServiceLog(svcname).error(errors[0] if errors else f"{' '.join(argv)}: exit status {status}")
+        return ScriptExit(status, errors)
 
     @contextlib.contextmanager
     def _starting_programs(self, svcname: str, only_rids: Sequence[str]) -> Iterator[None]:
@@ -134,67 +207,6 @@ class AgentCalls:
         for flag_path, hidden_path in self._freeze_flags(svcname):
             with contextlib.suppress(FileNotFoundError):
                 hidden_path.rename(flag_path)
-
-    def act(
-        self,
-        svcname: str,
-        verb: str,
-        service: Optional[Service],
-        rids: Sequence[str] = (),
-        times: Optional[StopTimes] = None,  # None for a start
-        may_begin: Callable[[], bool] = lambda: True,  # asked after the checks of a start
-    ) -> int:
-        log = ServiceLog(svcname)
-        try:
-            self.require_agent()
-        except AgentGone as error:
-            log.error(str(error))
-            return 1
-        errors = self._error_lines = []
-
-        def on_line(line: str) -> None:
-            sys.stdout.write(f"{line}\n")
-            message = installed_commands.parse_error_line(line)
-            if errors and errors[-1].endswith(":"):  # the last error goes on in this line
-                errors[-1] += f" {message or line.strip()}"
-            elif message:
-                errors.append(message)
-
-        def give_times(resource: Resource) -> None:
-            (times or self.stop_times(svcname)).give_to(resource)  # the agent rolls a failed start back
-
-        argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
-        variables = installed_commands.action_environment(verb)
-        members = [] if service is None else _selected(service, rids)
-        with contextlib.ExitStack() as stack:
-            for member in members:
-                stack.callback(member.resource.clear_up)
-            if service is not None:
-                if not self._agent.keeps_status:  # with agents before 1.8, we only check
-                    members = [member for member in members if member.group in ("ip", "fs")]
-                steps = installed_steps.Steps(verb, service, members, give_times)
-                try:
-                    if verb == "start":
-                        steps.check()
-                        if not may_begin():
-                            return 1
-                        steps.reserve()
-                except HbError as error:
-                    log.error(str(error))
-                    return 1
-                variables[installed_steps.PLAN_VARIABLE] = steps.plan(self.reason)
-                variables.update(stack.enter_context(installed_steps.serving(steps)))
-            if verb == "start":
-                if service is None or any(
-                    member.by_agent and member.resource.options.get("mnt") for member in members
-                ):
-                    stack.enter_context(MountLock(str(self._root.run), svcname).mounting())
-                stack.enter_context(self._starting_programs(svcname, rids))
-            with tagged(self._root, svcname, verb), _in_environment(variables):
-                agent_exit = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line)
-        if agent_exit.status != 0:
-            log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
-        return agent_exit.status
 
 
 def failed_copy_flag(root: Root, svcname: str) -> str:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import ActionError, HbError, TimedOutError
 from opensvc_hb.linux.kernel_files import text_of
@@ -76,9 +76,17 @@ def config_suffix(agent: InstalledAgent) -> str:
     return ".conf" if agent.family is Family.V2 or agent.is_1_8 else ".env"
 
 
-def parse_error_line(line: str) -> str:
-    error_match = _ERROR_LINE.match(line)
-    return without_secrets(error_match.group(1)).strip() if error_match else ""
+def parse_errors(lines: Iterable[str]) -> tuple[str, ...]:
+    """Return the error messages in the output of an action."""
+    errors: list[str] = []
+    for line in lines:
+        error_match = _ERROR_LINE.match(line)
+        message = without_secrets(error_match[1] if error_match else line).strip()
+        if errors and errors[-1].endswith(":"):  # the last error goes on in this line
+            errors[-1] += f" {message}"
+        elif error_match and message:
+            errors.append(message)
+    return tuple(errors)
 
 
 class NoStatus(HbError):

@@ -12,7 +12,7 @@ import re
 import shlex
 from dataclasses import replace
 from pathlib import Path, PurePath
-from typing import Any, Iterator, NamedTuple, Optional, Sequence
+from typing import Any, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentVolume
 from opensvc_hb.agent.adapters.installed_sections import data_dir_of, volume_of
@@ -38,16 +38,15 @@ from opensvc_hb.parsing.values import Kind
 
 _PUBLISH = re.compile(r"""(?<!\S)(?:-p|--publish)[=\s]*["']?([^\s"']+)""")
 _DEFAULT_ADDRESS = re.compile(r"(?<!\S)--ip[=\s]+(\S+)")
-_WITHOUT_IPTABLES = ("--iptables=false", "--iptables=0")
 _SHARED_BRIDGE = "172.17.0.1/16"  # a file may give all its engines this --bip, and each a --fixed-cidr
 
 
 class OwnEngine(NamedTuple):
-    """The settings of a service's docker engine. The agents try each list of programs in its order."""
+    """The settings of a service's docker engine. The agents try the clients in their order."""
 
     data_dir: str
     clients: tuple[str, ...]
-    daemons: tuple[str, ...]
+    daemon: str
     arguments: str
     rids: tuple[str, ...]  # the sections of its containers
     # `locate_engine` sets the fields below
@@ -59,7 +58,7 @@ def engine_settings(config: ResolvedConfig) -> OwnEngine:
     return OwnEngine(
         data_dir=data_dir_of(config),
         clients=(value_of(config, DEFAULT, "docker_exe"), "docker.io", "docker"),
-        daemons=(value_of(config, DEFAULT, "dockerd_exe"), "dockerd"),
+        daemon=value_of(config, DEFAULT, "dockerd_exe") or "dockerd",
         arguments=value_of(config, DEFAULT, "docker_daemon_args", Kind.TEXT),
         rids=tuple(section for section in config.file.sections if _is_docker_container(config, section)),
     )
@@ -117,10 +116,6 @@ def _is_docker_container(config: ResolvedConfig, section: str) -> bool:
     return is_docker and not is_disabled(config, section)
 
 
-def _first_found(programs: tuple[str, ...]) -> Optional[str]:
-    return next((program for program in programs if program and find_program(program)), None)
-
-
 class OwnEngineContainer(AgentContainer):
     """A docker container in the service's own engine. The first one reports on that engine."""
 
@@ -160,7 +155,7 @@ class OwnEngineContainer(AgentContainer):
         defaults = {
             "docker_data_dir": self.engine.data_dir,
             "docker_daemon_private": True,
-            "dockerd_exe": next(filter(None, self.engine.daemons)),
+            "dockerd_exe": self.engine.daemon,
             "docker_daemon_args": _daemon_arguments(self.engine.arguments),
         }
         context = self.context._replace(default=lambda name: defaults.get(name) or self.context.default(name))
@@ -210,19 +205,14 @@ class OwnEngineContainer(AgentContainer):
             yield from self._port_findings()
 
     def _program_findings(self) -> Iterator[DriverFinding]:
-        arguments = self.engine.arguments.split()
-        if _first_found(self.engine.clients) is None:
+        if not any(find_program(client) for client in self.engine.clients if client):
             yield DriverFinding("docker's client is not found", install_command("docker-cli"))
-        if _first_found(("containerd", "docker-containerd")) is None:
-            yield DriverFinding("containerd is not found", install_command("containerd"))
-        if set(arguments).isdisjoint(_WITHOUT_IPTABLES) and find_program("iptables") is None:
-            fix = install_command("iptables")
-            yield DriverFinding("iptables is not found, which docker needs by default", fix, Severity.UNKNOWN)
-        daemon = _first_found(self.engine.daemons)
-        if daemon is None:
-            yield DriverFinding("dockerd is not found", install_command("docker.io"))
+        daemon = self._daemon
+        obstacle = daemon.start_obstacle()
+        if obstacle is not None:
+            yield obstacle
             return
-        refusal = argument_error(daemon, arguments, self.context.run)
+        refusal = argument_error(daemon.program, daemon.settings.arguments, self.context.run)
         if refusal:
             yield DriverFinding(refusal)
 

@@ -55,7 +55,6 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import (
     KEYS,
     KEYWORD_BY_NAME,
-    TRIGGER_KEYWORDS,
     is_stated,
 )
 from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
@@ -216,9 +215,6 @@ class _InspectionBuilder(ServiceBuilder):
         is_unchecked = not is_set(self.config, section, "check") and not check
         has_no_status = is_unchecked and value_of(self.config, section, "type").lower() != "simple"
         program.has_status = isinstance(program, AgentApplication) and (is_readable or has_no_status)
-        programs = [name for name in self.file.sections if name.startswith(("app#", "container#"))]
-        has_triggers = any(trigger.name in self.file.keywords for trigger in TRIGGER_KEYWORDS)
-        program.is_only_program = programs == [section] and not has_triggers
 
     def _unit_driver(self, program: AgentUnit) -> Resource:
         """Return our driver for the unit, as if the section said `unit`."""

@@ -39,7 +39,6 @@ class AgentProgram(ForeignResource):
     user = ""  # who runs these commands; by default the owner of the program, as in the agents
     has_status = False  # True if `status` can judge the section
     is_in_doubt = False  # set by `status`: it is not up for us, but the agent may judge otherwise
-    is_only_program = False  # True if the service has no other application, no container and no trigger
 
     @functools.cached_property
     def belongings(self) -> Optional[ManagedParts]:
@@ -75,16 +74,6 @@ class AgentProgram(ForeignResource):
     def processes(self) -> tuple[Process, ...]:
         return started_by(self.context.runtime, self.context.svcname, self.rid)
 
-    def private_processes(self) -> tuple[Process, ...]:
-        """Return the script's processes from a start by an earlier release, which tagged only the service."""
-        if self.application is None or self.application.units:
-            return ()
-        mark = f"OPENSVC_RID={self.rid}".encode()  # only agent 2.1 sets it
-        processes = started_by(self.context.runtime, self.context.svcname, "")
-        return tuple(
-            process for process in processes if self.is_only_program or mark in _environment(process)
-        )
-
     def is_running(self) -> bool:
         """Tell whether the script has a process, or its unit is active."""
         return bool(self.processes() or super().held())
@@ -114,7 +103,7 @@ class AgentProgram(ForeignResource):
         svcname = self.context.svcname
         if belongings is not None and belongings.units:
             return unit_wait_limit_s(Unit(belongings.units[0], self._run), belongings, svcname)
-        if belongings is None or self.processes() or self.private_processes():
+        if belongings is None or self.processes():
             return math.inf
         return script_wait_limit_s(belongings, svcname, self.launch_record.has_launched)
 
@@ -132,9 +121,7 @@ class AgentProgram(ForeignResource):
             raise ActionError(result.error_text)
 
     def stop(self) -> None:
-        # An earlier release's tag may also be on a helper of a mount, which only a recovery may lose.
-        ends_untagged = self.is_application and self.kill_at is not None
-        _end(self, lambda: (*self.processes(), *(self.private_processes() if ends_untagged else ())))
+        _end(self, self.processes)
         self.launch_record.remove()
         belongings = self.belongings
         if self.containers:

@@ -80,6 +80,16 @@ class Steps:
         for member in members:  # the heartbeat orders this action, so it may take a disk from a silent node
             member.resource.context = member.resource.context._replace(cluster=True)
 
+    @property
+    def has_mount_by_agent(self) -> bool:
+        return any(
+            member.by_agent and member.resource.options.get("mnt") for member in self._members.values()
+        )
+
+    def close(self) -> None:
+        for member in self._members.values():
+            member.resource.clear_up()
+
     def check(self) -> None:
         """Before a start, ask each resource for a veto; raises ActionError. Changes nothing."""
         for rid, member in self._members.items():

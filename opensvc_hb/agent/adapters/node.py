@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters.check_script import FENCE_S, check_script_of, fin
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent
 from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
@@ -73,7 +73,7 @@ from opensvc_hb.parsing.ini import DEFAULT
 def select_agent(root: Root, node: str, loader: Loader) -> Agent:
     agent_choice = choose_agent(root)
     if agent_choice.active is not None:
-        return CarefulInstalledAdapter(root, node, agent_choice.active)
+        return InstalledAdapter(root, node, agent_choice.active)
     if agent_choice.driver is Driver.NONE:
         return NoAgent(loader, agent_choice.reason, agent_choice.is_gone)
     return EmbeddedAgent(root, node, loader)

@@ -15,9 +15,9 @@ from opensvc_hb.agent.adapters import installed_limits, installed_names, install
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.copy_sender import send_beside_agent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.adapters.installed_steps import ADDRESS_VARIABLE, PLAN_VARIABLE
-from opensvc_hb.agent.adapters.installed_stops import AgentsMoveCopy, CopyLoader
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring import hung_resources
 from opensvc_hb.agent.resource import Cause, CommandResult, Status, TimedOutError

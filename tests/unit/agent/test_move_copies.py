@@ -9,8 +9,8 @@ import time
 import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
-from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
 from opensvc_hb.agent.resource import ActionError, Peer, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
@@ -125,7 +125,7 @@ def test_installed_agent_stops_its_programs_then_our_driver_copies_and_the_agent
         subprocess.run([mover.n1.top / "launcher", "stop"], check=True, capture_output=True)
         return ScriptExit(0)
 
-    agent = CarefulInstalledAdapter(root, "n1", find_agent(root.top), run_agent)
+    agent = InstalledAdapter(root, "n1", find_agent(root.top), run_agent)
     write(mover.here, {"upload": "1"})
     assert agent.copy_data("svc", REQUIRED)
     assert agent.stop_with_copy("svc", REQUIRED) == 0
@@ -229,6 +229,6 @@ def test_installed_agent_kills_only_the_failed_program_after_the_short_grace(tmp
         hurried.update([program.rid] if program.kill_at else [])
 
     monkeypatch.setattr(AgentProgram, "stop", stop)
-    agent = CarefulInstalledAdapter(root, "n1", find_agent(tmp_path), lambda *_: ScriptExit(0))
+    agent = InstalledAdapter(root, "n1", find_agent(tmp_path), lambda *_: ScriptExit(0))
     assert agent.stop_after_failure("svc", 10.0, ["app#2"]) == 0
     assert hurried == {"app#2"}

@@ -251,7 +251,6 @@ HERE = os.uname().nodename.lower()
         ("START_FAILED", "web stop local", "freeze-stop"),
         ("STARTED", "web stop upto=fs", "agent, changed"),
         ("STARTED", "web start rid=app#1", "agent, changed"),
-        ("STARTED", "web start rid=app#1 by_its_daemon", ""),
         ("STOPPED STARTED", "web start rid=app#1", "refused"),
         ("STOPPED STARTED", "web provision rid=app#1", "refused"),
         ("DOWN", "web start rid=app#1", "refused"),
@@ -349,7 +348,6 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
         "PYTHONPATH": f"{tree}:{DRIVER.parent}",
         "OPENSVC_HB_SOCKET": daemon.path,
     }
-    environment["OSVC_ACTION_ORIGIN"] = "daemon" if "by_its_daemon" in typed else "user"
     argv = [sys.executable, "-B", "-c", OM, *typed.split()]
     ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
     assert "Traceback" not in ended.stderr, ended.stderr
@@ -725,3 +723,37 @@ def test_agent_takes_over_a_reservation_only_by_the_heartbeats_order(python, add
     environment = {"OPENSVC_HB_SERVICE": "web", "OPENSVC_HB_STEPS": address}
     argv = [python, "-Bc", RESERVED]
     assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True) == expected
+
+
+IMAGES = """
+import json, sys, opensvc_hb_engines
+class Docker(object):
+    run_image, container_id, _add_run_args = "de9a91835513", sys.argv[1] or None, None
+    svc = dockerlib = property(lambda self: self)
+    def docker_inspect(self, container_id):
+        return json.loads(sys.argv[2])[0]
+    def _status_container_image(self):
+        print("another image")
+    def status_log(self, text):
+        print(text)
+opensvc_hb_engines.patch(Docker)
+Docker()._status_container_image()
+"""
+UNKNOWN_IMAGE = "docker inspect has failed, so the container's image is unknown\n"
+
+
+@pytest.mark.parametrize(
+    ("container_id", "inspection", "warning"),
+    [
+        ("", "", ""),
+        ("c1", '[{"Image": "sha256:de9a91835513ff"}]', ""),
+        ("c1", '[{"Image": "sha256:b073e328878eff"}]', "another image\n"),
+        ("c1", "[]", UNKNOWN_IMAGE),
+        ("c1", "", UNKNOWN_IMAGE),
+    ],
+)
+def test_agent_1_8_warns_unless_the_container_is_absent_or_has_the_image_of_the_short_id(
+    python, container_id, inspection, warning
+):
+    argv = [python, "-Bc", IMAGES, container_id, inspection]
+    assert subprocess.check_output(argv, cwd=DRIVER.parent, text=True) == warning

@@ -1,12 +1,12 @@
 """A spare node checks the containers that an installed agent runs in a service's own engine."""
 
+import shutil
 import signal
 import socket
 import subprocess
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_engine
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
 from opensvc_hb.agent.support.run_script import ScriptExit
@@ -43,7 +43,7 @@ def severities(tmp_path, monkeypatch):
     def check(data="/srv/web/docker", option="", run_args="", missing=""):
         root = Root(make_tree(tmp_path, "1.8"))
         (root.etc / "web.conf").write_text(WEB.format(data=data, option=option, run_args=run_args))
-        monkeypatch.setattr(installed_engine, "find_program", lambda name: None if name == missing else name)
+        monkeypatch.setattr(shutil, "which", lambda name, **_: None if name == missing else name)
         loader = InstalledAdapter(root, "n2", find_agent(tmp_path), run_query=dockerd).loader()
         first, second = (member.resource for member in loader.service("web").of_group("container"))
         return [
@@ -59,6 +59,8 @@ def severities(tmp_path, monkeypatch):
     [
         ({}, []),
         ({"missing": "dockerd"}, [Severity.ERROR]),
+        ({"missing": "iptables"}, [Severity.ERROR]),
+        ({"missing": "iptables", "option": "--iptables=false"}, []),
         ({"option": "--bad"}, [Severity.ERROR]),
         ({"data": "/srv/webdocker"}, [Severity.UNKNOWN]),
     ],
@@ -128,7 +130,7 @@ class NewAgent:
 
 @pytest.fixture
 def agent(tmp_path, monkeypatch):
-    monkeypatch.setattr(installed_engine, "find_program", lambda name: name)
+    monkeypatch.setattr(shutil, "which", lambda name, **_: name)
     made = NewAgent(tmp_path)
     yield made
     for child in made.children:
