@@ -41,7 +41,10 @@ def excuse_failed_checks(document: dict[str, Any], service: Service) -> None:
             continue
         if excuse:
             failure, _, rest = entry["log"].partition(": ")[2].partition("\n")
-            entry.update(status=Status.WARN.text, log=f"warn: {failure}; but {excuse.value}\n{rest}")
+            entry.update(
+                status=Status.WARN.text,
+                log=f"warn: {failure or 'its check fails'}; but {excuse.value}\n{rest}",
+            )
             document["unknown"] = [*document.get("unknown", ()), member.rid]
 
 
