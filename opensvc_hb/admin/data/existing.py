@@ -36,7 +36,7 @@ class ExistingService:
     def __init__(self, session: Session, name: str) -> None:
         agent = choose_agent(session.root).active
         if agent is not None:
-            raise Refused(f"{agent.name} runs the services here: mount their disks with its commands")
+            raise Refused(f"this needs the embedded agent; with {agent.name}: docs/2-setup/agents.md, Limits")
         self.name = name
         self.service = Loader(session.root, session.node).service(name)
         if session.node not in self.service.nodes:
