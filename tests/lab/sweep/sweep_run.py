@@ -16,7 +16,14 @@ from tests.nodes import LabError
 ALARM_LIMIT_S = 40.0
 REPAIR_LIMIT_S = 90.0
 # The alarms that tell a person that a service, or a part of it, is down.
-DOWN_ALARMS = ("service-rule", "start-failed", "start-retried", "stop-failed", "frozen-everywhere")
+DOWN_ALARMS = (
+    "service-rule",
+    "resource-failed",
+    "start-failed",
+    "start-retried",
+    "stop-failed",
+    "frozen-everywhere",
+)
 FROZEN_FLAGS = ("FROZEN*", "node/frozen", "svc/web/frozen", "vol/data/frozen")
 OUR_REFUSALS = ("hbmgr ", "systemctl start opensvc-hb")
 
