@@ -40,10 +40,13 @@ class AgentNode(Node):
 
     def agent(self, svcname: str, *words: str, timeout_s: float = 60.0) -> Result:
         """Do as a person does with the agent's command for services."""
+        return self.run(self.agent_argv(svcname, *words), timeout_s)
+
+    def agent_argv(self, svcname: str, *words: str) -> list[str]:
         agent = find_agent(self.root)
         command = f"/{agent.command.relative_to(self.root)}"
         names = [svcname] if agent.family is Family.V2 else ["-s", svcname]
-        return self.run([command, *names, *words], timeout_s)
+        return [command, *names, *words]
 
     def install_driver(self) -> None:
         """Give the agent its Python and the folders that its package's scripts make, and then our driver."""

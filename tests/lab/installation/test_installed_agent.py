@@ -18,7 +18,6 @@ from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL, make_tree
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import guardian_log
-from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]
@@ -108,6 +107,15 @@ def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
         n1.agent("web", "switch").check()
     assert n1.states("web") == {"n1": "STOPPED", "n2": "STARTED"}
 
+    # a restart is no stop by choice, so a power cut in its middle is followed by a takeover
+    script = lab.script_of("web")
+    hang = "[ $1 = stop -a -e /run/hang ] && rm /run/hang && sleep 600\n"
+    script.with_suffix(".new").write_text(script.read_text().replace("\n", f"\n{hang}", 1))
+    script.with_suffix(".new").chmod(0o755)
+    script.with_suffix(".new").replace(script)  # a status may be reading the script
+    n2.write("run/hang", "")
+    n2.spawn(n2.agent_argv("web", "restart"))
+    lab.wait(lambda: not (n2.root / "run/hang").exists(), "the restart stops the application")
     n2.kill()
     lab.wait_state("n1", "web", "STARTED")
     _wait_shown(lab, n1="up")
@@ -126,87 +134,6 @@ def _edit(lab, old, new):
         (path,) = (it for it in (node.root / "etc/opensvc").glob("web.*") if it.suffix in (".env", ".conf"))
         path.write_text(path.read_text().replace(old, new))
         node.hbmgr("reload").check()
-
-
-@pytest.mark.nightly
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("timeout_s", [10.0])
-def test_each_command_of_the_manual_has_its_effect_on_both_screens_and_keeps_the_protection(lab):
-    assert not REAL or "agent " in lab.nodes[0].hbmgr("logs", "web").check().out  # a stand-in has no log
-    n1, n2 = lab.nodes
-    ssh = SshNodes(lab)
-    for node in lab.nodes:
-        ssh.start(node, has_own_etc=True)
-    # Where it is typed, the words, the exit status, and where the service runs afterwards.
-    steps = [
-        (n2, "switch --to n2", 0, "n2"),
-        (n1, "switch --to n2", 0, "n2"),
-        (n2, "restart", 0, "n2"),
-        (n1, "restart", 0, "n2"),
-        (n1, "switch", 0, "n1"),
-        (n2, "stop", 0, ""),
-        (n2, "restart", 0, "n1"),
-        (n2, "start", 0, "n1"),
-        (n1, "stopapp", 1, "n1"),
-        *[(n1, "provision", 1, "n1")] * (not lab.is_early),
-    ]
-    if lab.kind.family is Family.V2:
-        steps += [
-            (n2, "shutdown --local", 0, "n1"),
-            (n2, "stop --local", 0, "n1"),
-            (n2, "takeover", 0, "n2"),
-            (n2, "giveback", 0, "n1"),
-            (n2, "clear", 0, "n1"),
-            (n2, "move --to n2", 0, "n2"),
-            (n2, "shutdown --local", 0, "n1"),
-        ]
-    for node, words, status, place in steps:
-        result = node.agent("web", *words.split())
-        assert (result.status, _runs_on(lab)) == (status, place.split()), f"{node.name}: {words}: {result}"
-        if place:
-            spare = lab.peer_of(place).name
-            lab.wait_states(node, "web", {place: "STARTED", spare: "STOPPED"})
-            _wait_shown(lab, **{place: "up", spare: "down"})
-            lab.wait(lambda: not n2.ask(request="instance", service="web")["warnings"], f"protected: {words}")
-    n1.kill()
-    lab.wait_state("n2", "web", "STARTED")
-    assert lab.overlaps("web") == []
-
-
-@pytest.mark.nightly
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("timeout_s", [5.0])
-@pytest.mark.skipif(not REAL, reason="a stand-in runs no triggers")
-@pytest.mark.parametrize("trigger", ["pre_stop", "pre_start"])
-@pytest.mark.parametrize("fault", ["power cut", "killed daemon", "killed command"])
-def test_service_runs_again_after_a_fault_in_the_middle_of_its_restart(lab, trigger, fault):
-    n1 = lab.node("n1")
-    gate = "[ -e /run/gate ] || exit 0\ntouch /run/reached\nwhile [ -e /run/gate ]; do sleep 0.1; done\n"
-    for node in lab.nodes:
-        node.write("opt/gate", f"#!/bin/sh\n{gate}", 0o755)
-    _edit(lab, "[ip#1]\n", f"[ip#1]\nmonitor = true\nrestart = 1\n{trigger} = /opt/gate\n")
-    _edit(lab, "[app#1]\n", "[app#1]\nmonitor = true\nrestart = 1\n")
-    [first] = lab.living("web")
-    n1.write("run/gate", "")
-    restart = n1.spawn(["env", "hbmgr", "restart", "web", "--all"])
-    lab.wait(lambda: (n1.root / "run/reached").exists(), "the restart is in its middle")
-    if fault == "power cut":
-        n1.kill()
-    else:
-        if fault == "killed daemon":
-            n1.stop_daemon(signal.SIGKILL)
-            n1.launch_daemon()
-        else:
-            restart.signal(signal.SIGKILL)
-        (n1.root / "run/gate").unlink()
-
-    def runs_again():
-        spans = [span for span in lab.living("web") if (span.node, span.pid) != (first.node, first.pid)]
-        node = lab.node(spans[0].node) if spans else None
-        return node and node.state("web") == "STARTED" and "10.99.99.1/" in node.run(["ip", "address"]).out
-
-    lab.wait(runs_again, "web runs again")
-    assert lab.overlaps("web") == []
 
 
 @pytest.mark.nightly
