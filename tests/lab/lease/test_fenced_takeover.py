@@ -131,6 +131,36 @@ def test_service_can_define_its_own_fence_device(lab, strip):
     assert "says that it is off" in n1.hbmgr("events", "--last", "20").out
 
 
+@pytest.mark.nightly
+@pytest.mark.any_agent
+@pytest.mark.parametrize(
+    ("lines", "program_name"),
+    [
+        ("type = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n", "switch-off"),
+        ("type = fence_strip\nplug@n1 = n2\nplug@n2 = n1\n", "fence_strip"),
+    ],
+    ids=["command", "fence agent"],
+)
+def test_stonith_section_is_tried_from_each_node_and_powers_a_hung_node_off(lab, strip, lines, program_name):
+    web = ProbeService("web", more=f"[stonith#1]\n{lines}")
+    lab.configure(5.0, [web], more="lease = no\nfence_delay = 1\n")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    program = strip.tools / program_name
+    program.rename(strip.tools / "away")
+    for node in lab.nodes:
+        assert node.hbmgr("fence", "test", lab.peer_of(node.name).name).status == 1
+    (strip.tools / "away").rename(program)
+    for node in lab.nodes:
+        node.hbmgr("fence", "test", lab.peer_of(node.name).name).check()
+    n1.hbmgr("switch", "web").check()  # n1 takes over without a wait
+    assert strip.switched_off == []
+    n2.pause()
+    lab.wait_state("n1", "web", "STARTED")
+    assert (strip.switched_off, [span.node for span in lab.living("web")]) == (["n2"], ["n1"])
+
+
 def shown(node):
     return " ".join(node.hbmgr("status", "--all").out.split())
 

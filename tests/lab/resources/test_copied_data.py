@@ -67,6 +67,16 @@ def test_old_nodes_own_file_is_set_aside_after_a_takeover_and_a_sync_brings_it_b
     assert (places(lab), files(n1)) == (["n1"], ["later", "only-on-n1"])
 
 
+def test_copy_without_a_schedule_comes_by_itself_each_minute_and_outlasts_a_power_cut(lab):
+    n1, n2 = with_copied_folder(lab)
+    for name in ("a", "b"):
+        n1.run(["touch", f"/srv/up/{name}"]).check()
+        lab.wait(lambda name=name: name in files(n2), f"n2 has got the file {name}")
+    n1.kill()
+    wait_for_takeover(lab, TIMEOUT_S)
+    assert files(n2) == ["a", "b"]
+
+
 def test_two_syncs_at_once_both_succeed(lab):
     n1, n2 = with_copied_folder(lab)
     n1.shell("echo new > /srv/up/a").check()
