@@ -331,7 +331,7 @@ class Components:
 
     def _create_version_workers(self, action_env: Mapping[str, str]) -> list[Worker]:
         if self._agent.is_installed:  # such an agent reads and sends the files itself
-            return []
+            return [self._frequent_copies]
         return [
             ProvenFileKeeper(self._root, self.board, partial(self.configuration.reload, only_services=True)),
             FileCatchUp(self._root, self.board, partial(run_transfer, action_env)),

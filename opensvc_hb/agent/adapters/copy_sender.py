@@ -11,8 +11,7 @@ from __future__ import annotations
 import sys
 from typing import Sequence
 
-from opensvc_hb.agent.adapters.installed_calls import failed_copy_flag
-from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader, CopyOutcome
 from opensvc_hb.agent.config.data_copies import copy_limit_s, is_each_minute
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -20,7 +19,6 @@ from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_
 from opensvc_hb.agent.sync import frequent
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node import paths
@@ -41,11 +39,11 @@ class _FrequentCopy(AgentsMoveCopy):
             if not is_started(root, self._svcname):
                 return False
             is_sent = self._send(lock_fd, is_last=False)
-        flag = failed_copy_flag(root, self._svcname)
-        if is_sent:
-            run_file.remove(flag)
-        else:
-            run_file.put(flag, " ".join(rids).encode())
+            outcome = CopyOutcome(root, self._svcname)
+            earlier_entries = outcome.status_entries()
+            outcome.record(rids, is_sent)
+        if outcome.status_entries() != earlier_entries:
+            self.renew_status()
         return is_sent
 
 

@@ -19,8 +19,8 @@ from opensvc_hb.agent.adapters import installed_commands, installed_recovery, in
 from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_declaration
 from opensvc_hb.agent.adapters.declare import valid_monitoring
-from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram, failed_copy_flag
-from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader
+from opensvc_hb.agent.adapters.installed_calls import AgentCalls, RunProgram
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader, CopyOutcome
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit, AgentVolume
 from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram
@@ -51,7 +51,6 @@ from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.record import ERROR, Finding
@@ -277,7 +276,7 @@ class InstalledAdapter(Agent):
     def _forget_start(self, svcname: str) -> None:
         former_holdings.forget(str(self._root.run), [svcname])
         saved_config.discard_config(self._root, svcname)
-        run_file.remove(failed_copy_flag(self._root, svcname))
+        CopyOutcome(self._root, svcname).forget()
 
     def _urgent_stop_flag(self, svcname: str) -> str:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
@@ -433,9 +432,7 @@ class InstalledAdapter(Agent):
                 with contextlib.suppress(*DRIVER_ERRORS):  # the next status tries again
                     if is_known(service, member):
                         member.resource.remind()
-            for rid in text_of(failed_copy_flag(self._root, svcname)).split():
-                log = f"warn: the last copy has failed: run hbmgr sync {svcname}\n"
-                status_doc["resources"][rid] = {"status": "warn", "log": log, "optional": True}
+            status_doc["resources"].update(CopyOutcome(self._root, svcname).status_entries())
             mark_stopped_programs(status_doc, service)
             excuse_failed_checks(status_doc, service)
         status_doc = self._augment(service, status_doc)

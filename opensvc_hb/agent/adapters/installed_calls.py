@@ -209,11 +209,6 @@ class AgentCalls:
                 hidden_path.rename(flag_path)
 
 
-def failed_copy_flag(root: Root, svcname: str) -> str:
-    """Return the file that lists the [sync#N] whose last copy by our driver has failed."""
-    return f"{root.run}/{svcname}.uncopied"  # `opensvc_hb_permission.py` reads it too
-
-
 def _selected(service: Service, rids: Sequence[str]) -> list[ServiceResource]:
     """Return the moving resources of a service, or those of its sections `rids`."""
     return [member for member in moving(service.members) if not rids or member.rid.partition("/")[0] in rids]

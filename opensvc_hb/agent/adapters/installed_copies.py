@@ -2,28 +2,74 @@
 
 Our own driver makes the copies of a move, from the agent's file: an agent exits with 0 if it skips a copy,
 and deletes files that only the other node has. Its stamps have another format, and stay as they are.
-Runs in: a worker of the runner.
+Runs in: a worker of the runner; `copy_sender`.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.sync_schedule import EACH_MINUTE_DELAY_MIN
 from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.drivers import NoDriver
 from opensvc_hb.agent.resource import Peer
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.sync.action import SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+
+
+class CopyOutcome:
+    """The last of a running service's copies of each minute. The agent's status knows only its own copies."""
+
+    def __init__(self, root: Root, svcname: str) -> None:
+        self._svcname = svcname
+        self._failed_path = f"{root.run}/{svcname}.uncopied"  # `opensvc_hb_permission.py` reads it too
+        self._sent_path = root.run / f"{svcname}.copied"
+
+    def record(self, rids: Sequence[str], is_sent: bool) -> None:
+        if is_sent:
+            replace_file(self._sent_path, json.dumps(dict.fromkeys(rids, boottime())).encode(), 0o644)
+            run_file.remove(self._failed_path)
+        else:
+            run_file.put(self._failed_path, " ".join(rids).encode())
+
+    def forget(self) -> None:
+        run_file.remove(self._failed_path)
+        self._sent_path.unlink(missing_ok=True)
+
+    def status_entries(self) -> dict[str, dict[str, object]]:
+        """Return the status of each section that was tried; the agent judges the others."""
+        problems = {}
+        for rid, sent_at in json.loads(text_of(self._sent_path) or "{}").items():
+            is_late = boottime() - sent_at > 60 * EACH_MINUTE_DELAY_MIN
+            problems[rid] = f"no copy for {EACH_MINUTE_DELAY_MIN:g} minutes" if is_late else None
+        for rid in text_of(self._failed_path).split():
+            problems[rid] = f"the last copy has failed: see hbmgr logs {self._svcname}"
+        entries: dict[str, dict[str, object]] = {}
+        for rid, problem in problems.items():
+            entries[rid] = {"status": "up", "log": "", "optional": True}
+            if problem is not None:
+                entries[rid].update(status="warn", log=f"warn: {problem}\n")
+        return entries
 
 
 class CopyLoader(InstalledLoader):
     """Also reads the sections that no start depends on."""
+
+    def log(self, svcname: str) -> ServiceLog:
+        return ServiceLog(svcname, self.root.log)  # the agent's log has no word of our copies
 
     def rsync_copy(self, svcname: str, section: str) -> Optional[ServiceResource]:
         """Return a [sync#N] as our driver reads it; None if it is of another type, or needs a snapshot."""

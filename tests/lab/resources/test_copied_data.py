@@ -72,6 +72,7 @@ def test_copy_without_a_schedule_comes_by_itself_each_minute_and_outlasts_a_powe
     for name in ("a", "b"):
         n1.run(["touch", f"/srv/up/{name}"]).check()
         lab.wait(lambda name=name: name in files(n2), f"n2 has got the file {name}")
+        lab.wait(lambda: alarm_ids(n1) == [], "the copy counts")
     n1.kill()
     wait_for_takeover(lab, TIMEOUT_S)
     assert files(n2) == ["a", "b"]

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters import installed_limits, installed_names, installed_recovery
+from opensvc_hb.agent.adapters import installed_copies, installed_limits, installed_names, installed_recovery
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.copy_sender import send_beside_agent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
@@ -25,6 +25,7 @@ from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.watchers.interfaces import services_on
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.hangs.checked_program import CheckedProgram
 from opensvc_hb.linux.managers.slow_start import last_wait_at
@@ -531,8 +532,11 @@ def test_dead_container_is_started_again_without_the_agent(node, engine):
     assert (engine.containers[0].state, node.calls) == ("running", [])
 
 
-def test_failed_copy_of_each_minute_is_late_until_one_succeeds(node, monkeypatch, capsys):
+def test_failed_copy_of_each_minute_is_late_and_a_successful_one_is_current_for_a_while(
+    node, monkeypatch, capsys
+):
     node.write("[sync#1]\ntype = rsync\nsrc = /srv/web/\ndst = /srv/web\ntarget = nodes\n")
+    node.keep_status(resources={"sync#1": {"status": "warn", "log": "warn: passive node needs update"}})
     loader = CopyLoader(node.root, "n1", node._run, node.agent, True)
     for is_sent in (False, True):
         monkeypatch.setattr(AgentsMoveCopy, "_send_all", lambda *_, is_sent=is_sent: is_sent)
@@ -540,6 +544,8 @@ def test_failed_copy_of_each_minute_is_late_until_one_succeeds(node, monkeypatch
         late = read_status(node.adapter.status("web")).late_copies
         assert [probe.rid for probe in late] == ["sync#1"] * (not is_sent)
     assert capsys.readouterr().out.split() == ["60.0", "60.0"]
+    monkeypatch.setattr(installed_copies, "boottime", lambda: boottime() + 3600)
+    assert [probe.rid for probe in read_status(node.adapter.status("web")).late_copies] == ["sync#1"]
 
 
 def test_failing_check_of_a_script_that_still_runs_is_judged_with_patience(node, monkeypatch):
