@@ -85,6 +85,17 @@ def owners_of(service):
     return [permission.Owner(hb.cluster_name(), service.svcname, True, hb.disabled) for hb in heartbeats[:1]]
 
 
+def skip_fence_agents(builder):
+    """Agent 1.8 crashes at a [stonith#N] whose type is a fence agent. Only our daemon uses such a section."""
+    add_stonith = builder.add_stonith
+
+    def add_unless_fence_agent(service, conf, section):
+        if not (conf.has_option(section, "type") and conf.get(section, "type").startswith("fence_")):
+            add_stonith(service, conf, section)
+
+    builder.add_stonith = add_unless_fence_agent
+
+
 class Hb(resHb.Hb):
     """The heartbeat resource of agents 1.5 to 1.8."""
 
@@ -249,3 +260,5 @@ if os.path.exists(KEPT) and is_openha_in_charge():
     Hb = load("resHbOpenHA_kept", KEPT).Hb
 else:
     add_column()
+    if IS_1_8 and hasattr(sys.modules.get("svcBuilder"), "add_stonith"):  # it builds [hb#N] first
+        skip_fence_agents(sys.modules["svcBuilder"])
