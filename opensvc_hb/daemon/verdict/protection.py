@@ -126,7 +126,10 @@ class ServiceJudge:
             return _concluded(Protection.CHOSEN, "one-node", active=active_node)
         if service.target is TargetState.HELD:
             held = dict.fromkeys(answers, chosen("it is held", f"hbmgr on {name}"))
-            return replace(_concluded(Protection.CHOSEN, "held", command("hbmgr", "on", name)), answers=held)
+            instance = self.state.instances.get(name)  # only a peer may have the service
+            reason = "" if instance is None or instance.target is None else instance.target.reason
+            verdict = _concluded(Protection.CHOSEN, "held", command("hbmgr", "on", name), reason=reason)
+            return replace(verdict, answers=held)
         if state is State.FROZEN_START and not self.state.config.policies.takeover_frozen:
             cause = f"it is frozen on {active_node} while it runs, so no node would take it over"
             fix = self._unfreeze_fix(name, active_node)

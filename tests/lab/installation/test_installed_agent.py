@@ -150,7 +150,7 @@ def test_added_address_is_pending_until_a_restart_and_no_command_ends_a_hold(lab
     _assert_refused(n1.agent("web", "stop"), "keep out")
     n1.agent("web", "restart").check()
     assert "10.99.99.2/" in n1.run(["ip", "address"]).out
-    assert "keep out" in n1.hbmgr("status", "web").out
+    assert "it is held (maintenance mode: keep out)" in " ".join(n1.hbmgr("status", "web").out.split())
 
 
 @pytest.mark.nightly

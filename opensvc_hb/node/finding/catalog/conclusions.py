@@ -176,7 +176,9 @@ ALARMS = {
             "frozen", "it is frozen on {active} while it runs, so no node would take it over; on {active}:"
         ),
         LongCase("frozen-everywhere", "it runs on no node, because it is frozen on all; to start it:"),
-        LongCase("held", "it is held (maintenance mode), so no node would take it over; to end that:"),
+        LongCase(
+            "held", "it is held (maintenance mode<: {reason}>), so no node would take it over; to end that:"
+        ),
         LongCase("held-stopped", "it is held while stopped; to start it:"),
         LongCase("held-unseen", "it is held, and its state on {nodes} is not known"),
         LongCase(
