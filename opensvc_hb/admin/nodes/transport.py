@@ -62,7 +62,7 @@ class _SshClient:
             reply = parse_reply(host, request, json_lines[-1])
             self._has_same_release = reply.get("version") == __version__
             return reply
-        if result.status == ExitCode.USAGE and "usage: hbmgr" in result.stderr:  # it lacks `setup`
+        if result.status == ExitCode.USAGE:  # it lacks `setup`
             raise _other_release(host, None)
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise Refused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
