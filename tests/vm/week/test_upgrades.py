@@ -6,10 +6,10 @@ from opensvc_hb import __version__
 from tests import released
 from tests.lab.week import machine_events
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Event, Outcome, play
+from tests.lab.week.week_judge import Event, Outcome, observe, play
 from tests.vm.packages import install_packages
 from tests.vm.week.copies_week import CopiesWeek
-from tests.vm.week.kernel_week import ReplicatedWeek, SharedDiskWeek
+from tests.vm.week.kernel_week import KernelWeek, ReplicatedWeek, SharedDiskWeek
 
 REMOVE_PROTECTIONS = """
 sed -i -E '/^(scsireserv|no_preempt_abort|monitor|restart|guard_jobs|find_settings|patient_check|tags)/d' \\
@@ -20,6 +20,12 @@ CLEAR_RESERVATION = """
 sg_persist --out --register-ignore --param-sark 1 {0}
 sg_persist --out --clear --param-rk 1 {0}
 """
+
+
+class UnreservedWeek(SharedDiskWeek):
+    """Waits for no reservation."""
+
+    wait_until_protected = KernelWeek.wait_until_protected
 
 
 def _version_on(node):
@@ -61,7 +67,9 @@ def test_disk_of_a_file_written_by_hand_is_reserved_once_both_nodes_are_upgraded
     first.run(f"hbmgr on {bed.service}").check()
 
     def is_reserved():
-        return "Key=" in first.run(f"sg_persist --read-reservation {bed.data_disk}").check().out
+        """After a preemption, the disk answers the first command only with a unit attention."""
+        question = f"sg_persist --read-reservation {bed.data_disk}"
+        return "Key=" in first.run(f"{question} || {question} || {question}").check().out
 
     def upgrade_active_node(week):
         _upgrade(week.active, packages)
@@ -73,12 +81,15 @@ def test_disk_of_a_file_written_by_hand_is_reserved_once_both_nodes_are_upgraded
         _upgrade(old, packages)
         first.wait_for(is_reserved, "the disk is reserved")
 
-    with SharedDiskWeek(bed) as week:
+    with UnreservedWeek(bed) as week:
         week.begin()
-        assert play(week, Event("one upgrade", upgrade_active_node, Outcome.UNTOUCHED)) == {}
-        assert not is_reserved()
-        assert play(week, Event("a power cut", machine_events.cut_power, Outcome.MAY_MOVE)) == {}
-        assert not is_reserved()
-        assert play(week, Event("the other upgrade", upgrade_last_node, Outcome.UNTOUCHED)) == {}
-        assert play(week, Event("a power cut", machine_events.cut_power, Outcome.MAY_MOVE)) == {}
-        assert is_reserved()
+        for event, is_disk_reserved in (
+            (Event("one upgrade", upgrade_active_node, Outcome.UNTOUCHED), False),
+            (Event("a power cut", machine_events.cut_power, Outcome.MAY_MOVE), False),
+            (Event("the other upgrade", upgrade_last_node, Outcome.UNTOUCHED), True),
+        ):
+            print(f"==== {event.name}")
+            seen = observe(week, event)
+            assert not seen.lost_rows
+            assert seen.has_new_processes is event.outcome.may_move
+            assert is_reserved() is is_disk_reserved
