@@ -129,5 +129,5 @@ def test_add_has_agent_1_8_make_its_first_sync(tmp_path, version, typed):
 
 @pytest.mark.parametrize("version", ["1.8", "2.1"])
 def test_commands_that_mount_a_disk_themselves_are_refused(tmp_path, version):
-    with pytest.raises(Refused, match="runs the services here"):
+    with pytest.raises(Refused, match="this needs the embedded agent"):
         ExistingService(Session(Root(make_tree(tmp_path, version)), Nodes({}), operator=None), "web")
