@@ -54,12 +54,7 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     ):
         parser.add_argument(option, type=_some_of(names), default=(), help=f"{','.join(names)}; {usual}")
     parser.add_argument(
-        "--agent",
-        type=Path,
-        action="append",
-        default=[],
-        metavar="DIR",
-        help="a real agent, for faults and commands",
+        "--agent", type=Path, action="append", default=[], metavar="DIR", help="a real agent, for faults"
     )
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help=f"sites for faults and week; {AT_ONCE}")
     parser.add_argument("--document", action="store_true", help="write each finished table into that page")

@@ -14,11 +14,9 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Sequence
 
-from opensvc_hb.node.installed_agent import Family
 from tests.bench.bench_service import BenchService, service_names
 from tests.bench.readiness import is_ready
 from tests.bench.stamps import Stamps
-from tests.lab.agent_lab import RealAgentLab
 from tests.lab.lab import Lab, Node
 from tests.nodes import LabError
 
@@ -68,7 +66,7 @@ class Cluster(ABC):
         self._directory.chmod(0o755)
         self.stamps = Stamps(self._directory / "fifo")
         try:
-            self.lab = self._new_lab(self._directory / "lab")
+            self.lab = BenchLab(self._directory / "lab", self.cables, self.with_disk)
         except BaseException:
             self._remove()
             raise
@@ -83,9 +81,6 @@ class Cluster(ABC):
         finally:  # nodes that stay would spoil all later measurements
             self.lab.close()
             self._remove()
-
-    def _new_lab(self, workdir: Path) -> Lab:
-        return BenchLab(workdir, self.cables, self.with_disk)
 
     def _remove(self) -> None:
         self.stamps.close()
@@ -185,18 +180,3 @@ class OpensvcWithDisk(Opensvc):
 
     name = "opensvc_hb with disk"
     with_disk = True
-
-
-class OpensvcWithAgent(Opensvc):
-    """opensvc_hb inside the real OpenSVC agent whose files are in `tree`."""
-
-    def __init__(self, count: int, timeout_s: float, tree: Path) -> None:
-        self._tree = tree
-        super().__init__(count, timeout_s)
-
-    def _new_lab(self, workdir: Path) -> Lab:
-        return RealAgentLab(workdir, self._tree)
-
-    @property
-    def has_agent_daemon(self) -> bool:
-        return self.lab.kind.family is Family.V2

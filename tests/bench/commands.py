@@ -10,12 +10,12 @@ from __future__ import annotations
 import sys
 import time
 from pathlib import Path
-from typing import Mapping, NamedTuple, Optional, Sequence
+from typing import Mapping, NamedTuple, Sequence
 
 from opensvc_hb.client import request
 from opensvc_hb.errors import ExitCode
-from tests.bench.clusters import READY_LIMIT_S, Cluster, OpensvcWithAgent, OpensvcWithDisk
-from tests.bench.figures import AGENT_1, AGENT_2, OURS, Target
+from tests.bench.clusters import READY_LIMIT_S, Cluster, OpensvcWithDisk
+from tests.bench.figures import OURS, Target
 from tests.bench.plan import SAMPLES, Plan, services_text
 from tests.bench.programs import command_timer
 from tests.lab.lab import Node
@@ -96,7 +96,6 @@ ORDERS = (
 )
 # These come last, with a dead peer.
 LAST_ORDERS = ("hbmgr switch SVC", "hbmgr stop SVC", "hbmgr confirm-dead n2 --reason test")
-AGENT_SCREENS = ("svcmon", "svcmgr -s SVC print status")
 
 
 class Timing(NamedTuple):
@@ -110,12 +109,6 @@ def measure_commands(plan: Plan) -> None:
         for kind in plan.among(OpensvcWithDisk):
             with plan.attempt(f"commands, {case}"), kind(count, TIMEOUT_S) as cluster:
                 _measure_our_commands(plan, cluster, case)
-        for tree in plan.agents:
-            with (
-                plan.attempt(f"commands, {case}, {tree}"),
-                OpensvcWithAgent(count, TIMEOUT_S, tree) as cluster,
-            ):
-                _measure_agent_screens(plan, cluster, case)
 
 
 def _measure_our_commands(plan: Plan, cluster: Cluster, case: str) -> None:
@@ -129,34 +122,20 @@ def _measure_our_commands(plan: Plan, cluster: Cluster, case: str) -> None:
     cluster.begin()
     cluster.lab.wait(lambda: _kept_results(n1) == cluster.count, "all services have a status", READY_LIMIT_S)
     _serve_page(cluster)
-    _add_answers(plan, cluster, case, OURS, READING)
+    _add_answers(plan, cluster, case)
     _add_first_steps(plan, cluster, case, (*PLANNING, *ORDERS))
     n2.kill()
     n1.wait_for(lambda: n1.states(cluster.services[0])["n2"] == "UNKNOWN", "n2 is silent")
-    _add_answers(plan, cluster, f"{case}, the peer dead", OURS, READING)
+    _add_answers(plan, cluster, f"{case}, the peer dead")
     _add_first_steps(plan, cluster, f"{case}, the peer dead", (*PLANNING, *LAST_ORDERS))
     leave_s = _time(cluster, "hbmgr leave").first_output_s
     plan.add("commands", f"{case}, the peer dead", "`hbmgr leave`, first step", OURS, [leave_s], FIRST_STEP)
 
 
-def _measure_agent_screens(plan: Plan, cluster: OpensvcWithAgent, case: str) -> None:
-    """They have no target, because most of the time is the agent's own."""
-    n1, n2 = cluster.lab.nodes
-    column = AGENT_2 if cluster.has_agent_daemon else AGENT_1
-    screens = dict.fromkeys(AGENT_SCREENS)
-    cluster.begin()
-    _add_answers(plan, cluster, case, column, screens)
-    n2.kill()
-    n1.wait_for(lambda: n1.states(cluster.services[0])["n2"] == "UNKNOWN", "n2 is silent")
-    _add_answers(plan, cluster, f"{case}, the peer dead", column, screens)
-
-
-def _add_answers(
-    plan: Plan, cluster: Cluster, case: str, column: str, targets: Mapping[str, Optional[Target]]
-) -> None:
-    for command, target in targets.items():
+def _add_answers(plan: Plan, cluster: Cluster, case: str) -> None:
+    for command, target in READING.items():
         samples = [_time(cluster, command).end_s for _ in range(plan.times(SAMPLES))]
-        plan.add("commands", case, f"`{command.replace(FETCH, 'GET ')}`", column, samples, target)
+        plan.add("commands", case, f"`{command.replace(FETCH, 'GET ')}`", OURS, samples, target)
 
 
 def _add_first_steps(plan: Plan, cluster: Cluster, case: str, commands: Sequence[str]) -> None:
