@@ -27,8 +27,9 @@ from opensvc_hb.core.peers import duplicate_node, restart_promises, restored_nod
 from opensvc_hb.core.peers.membership import new_peer
 from opensvc_hb.core.queries.owners import uninformed_peers
 from opensvc_hb.core.rules import retry
+from opensvc_hb.core.storage.reservations import loss_freeze, merge_freezes
 from opensvc_hb.core.turn import Turn, order_stop, plan_copy, stop_verb
-from opensvc_hb.core.writers import instance_health, pending_stop
+from opensvc_hb.core.writers import disk_loss, instance_health, pending_stop
 from opensvc_hb.core.writers.next_start import postpone_undo, with_last_error
 
 VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
@@ -218,6 +219,11 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     failed = new_state is State.STOP_FAILED
     start_failed = new_state is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
+    loss = _loss_without_daemon(turn, instance, new_state)
+    if loss is not None:
+        freeze = merge_freezes(freeze, loss) if freeze and new_state in FROZEN else loss
+        new_state = State.FROZEN_STOP
+        instance = disk_loss.distrust_heartbeats(instance, turn.now + turn.config.longest_timeout_s)
     instance = pending_stop.set_outcome(instance, ends_as if failed else None, freeze if failed else None)
     instance = pending_stop.stop_children_first(
         instance, is_half_stopped and instance.pending_stop.stops_children
@@ -260,6 +266,13 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     turn.persist()
     turn.send()
     finish_probing(turn)
+
+
+def _loss_without_daemon(turn: Turn, instance: Instance, new_state: State) -> Optional[Freeze]:
+    """Return the freeze for a service that has ended while no daemon watched its reserved disks."""
+    if instance.state not in RUNNING or new_state not in PERMISSIVE:
+        return None
+    return loss_freeze(turn.current(), instance, turn.now, permitted=False)
 
 
 def _is_half_stopped(instance: Instance, avail: Avail) -> bool:

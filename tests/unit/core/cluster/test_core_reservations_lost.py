@@ -11,14 +11,17 @@ from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     AgentFlagsSeen,
+    DaemonStarted,
     DisksReleased,
     DisksReserved,
     DisksTaken,
     PeerConfirmedDead,
+    Stored,
+    StoredInstance,
     Ticked,
 )
 from opensvc_hb.core.model.instance import DiskLoss, Freeze, Purpose, RunningAction
-from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.node_state import Lease, Liveness, new_node
 from opensvc_hb.core.model.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.core.storage.reservations import BY_WATCH, may_reserve_in_place
@@ -269,6 +272,18 @@ def test_reservations_are_checked_after_any_stop_if_peer_may_hold_them(purpose, 
     assert state.instances["svc1"].freeze.who == BY_WATCH
     state, effects = step(state, DisksReleased("svc1", 3), NOW + 1.5)
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
+
+
+@pytest.mark.parametrize(("booted", "after"), [(False, State.FROZEN_STOP), (True, State.STOPPED)])
+def test_reservations_are_checked_after_a_stop_without_a_daemon(booted, after):
+    made = make_config()
+    made = replace(made, services={"svc1": replace(made.services["svc1"], reserves=True)})
+    stored = Stored(6, {"svc1": StoredInstance(State.STARTED, 5, 3, 3)})
+    state, effects = step(new_node(made), DaemonStarted(made, stored, booted), NOW)
+    state, _ = ended(state, effects, ActionVerb.VERIFY)
+    assert state.instances["svc1"].state is after
+    state, _ = step(state, DisksReleased("svc1", 3), NOW + 1.5)
+    assert state.instances["svc1"].state is State.STOPPED
 
 
 def test_node_that_takes_our_reservation_is_no_longer_considered_dead():
