@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from opensvc_hb.errors import ExitCode, HbError
 
 
@@ -13,3 +15,8 @@ class Refused(HbError):
 
 class StepFailed(HbError):
     """Something that a step needs has failed on this node."""
+
+
+def must_be_root() -> None:
+    if os.geteuid() != 0:
+        raise Refused("only root can do this: put sudo before the command")

@@ -8,7 +8,7 @@ import pkgutil
 from typing import Any, Callable, Mapping
 
 from opensvc_hb import __version__, admin
-from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.errors import Refused, must_be_root
 from opensvc_hb.admin.nodes.request import REQUESTS, Request
 from opensvc_hb.admin.nodes.transport import Client, Nodes, ssh_client
 from opensvc_hb.admin.plan import STEP_ERRORS, failure_text
@@ -65,11 +65,6 @@ def local_client(root: Root, node: str) -> Client:
         return reply
 
     return send
-
-
-def must_be_root() -> None:
-    if os.geteuid() != 0:
-        raise Refused("only root can do this: put sudo before the command")
 
 
 def own_node(root: Root, connect: Callable[[str], Client] = ssh_client) -> Nodes:

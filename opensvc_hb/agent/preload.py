@@ -16,8 +16,8 @@ import re
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
-from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.drivers import NoDriver, group_of
 from opensvc_hb.agent.service.declared_keywords import keywords_of
 from opensvc_hb.errors import HbError

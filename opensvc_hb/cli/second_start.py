@@ -79,7 +79,7 @@ def _duplicate_risk(status: NodeStatus, name: str, instances: Mapping[str, Insta
 def risk_without_daemon(loader: Loader, svcname: str) -> str:
     """Return why a service may run elsewhere although no daemon answers here; "" if it cannot."""
     from opensvc_hb.agent.adapters.declaration import read_declaration
-    from opensvc_hb.agent.adapters.script_services import find_script_service
+    from opensvc_hb.agent.config.script_lines import find_script_service
     from opensvc_hb.daemon.openha.beside import running_daemons
     from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest_state
 

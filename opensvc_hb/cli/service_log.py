@@ -32,7 +32,7 @@ def print_log(loader: Loader, svcname: str, cmdline: CommandLine) -> int:
     newest_log = loader.root.log / f"{svcname}.log"
     files = log_files(newest_log)
     if not files:
-        from opensvc_hb.agent.adapters.script_services import find_script_service
+        from opensvc_hb.agent.config.script_lines import find_script_service
 
         try:
             service_file(loader.root, svcname)

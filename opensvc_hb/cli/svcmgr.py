@@ -92,7 +92,7 @@ def _main(cmdline: CommandLine, program: str, invocation: Optional[Invocation]) 
 
 def _service_exists(root: paths.Root, svcname: str) -> bool:
     """Tell whether a service has a file, or a line of the services file."""
-    from opensvc_hb.agent.adapters.script_services import find_script_service
+    from opensvc_hb.agent.config.script_lines import find_script_service
     from opensvc_hb.agent.support import saved_config
 
     try:
@@ -178,7 +178,8 @@ class _SvcmgrCommand:
 
     def _act(self, svcname: str) -> int:
         from opensvc_hb.agent.actions.run import run_action
-        from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
+        from opensvc_hb.agent.adapters.script_services import ScriptService
+        from opensvc_hb.agent.config.script_lines import find_script_service
 
         script_entry = find_script_service(self.loader.root, svcname)
         may_start = self._second_start_check(svcname)

@@ -28,7 +28,8 @@ def handlers(
 
     def send(svcname: str) -> int:
         from opensvc_hb.agent.actions.sequences import Options
-        from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
+        from opensvc_hb.agent.adapters.script_services import ScriptService
+        from opensvc_hb.agent.config.script_lines import find_script_service
         from opensvc_hb.agent.sync.action import run_sync
 
         script_service = find_script_service(loader.root, svcname)

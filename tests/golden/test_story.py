@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.history.explain import read_journals, story_text
+from opensvc_hb.cli.hbmgr.history.explain import story_text
+from opensvc_hb.cli.hbmgr.history.journals import read_journals
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import histories

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Callable, Iterable, Mapping, Protocol, Sequence, TypeVar, runtime_checkable
 
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
-from opensvc_hb.agent.adapters.script_services import find_script_service
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource, Severity

@@ -23,8 +23,9 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent
 from opensvc_hb.agent.adapters.preflight import round_document
-from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
+from opensvc_hb.agent.adapters.script_services import ScriptService
 from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
+from opensvc_hb.agent.config.script_lines import find_script_service, has_svc_file
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run as run_tool
@@ -384,7 +385,7 @@ class NodeAdapter:
             raise self._line_error(line, "service", problem_text)
         if self._node not in line.nodes:
             return None
-        if linked_name is None and not script_services.has_svc_file(self._root, svcname):
+        if linked_name is None and not has_svc_file(self._root, svcname):
             limits_s = (script_services.START_LIMIT_S, script_services.STOP_LIMIT_S)
             holdings = (WHOLE_SCRIPT, UNKNOWN_HOLDING)
             return Declaration(line.name, line.name, line.nodes, *limits_s, holds=holdings)

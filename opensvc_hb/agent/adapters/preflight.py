@@ -18,9 +18,10 @@ from opensvc_hb.agent.adapters.installed_limits import limit_findings
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.repairs import requirement_command
-from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
+from opensvc_hb.agent.adapters.script_services import script_use
 from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.config.useless_sections import useless_sections

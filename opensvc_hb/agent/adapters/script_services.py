@@ -11,29 +11,27 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from typing import Callable, Mapping, Optional
+from typing import Callable, Mapping
 
 from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.adapters.check_script import RunScript, call_script, run_check
-from opensvc_hb.agent.config.names import NoSuchServiceError, service_file
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, LockHeldError, service_lock
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.support.tagging import tagged
-from opensvc_hb.errors import ActionError, ConfigurationError
+from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import started_by
-from opensvc_hb.node import services_table
-from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.ownership import WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import NO_OP_CHECKS, ServiceLine, services_path
+from opensvc_hb.node.services_table import NO_OP_CHECKS, ServiceLine
 
 SCRIPT_RID = "app#script"  # the only resource of a script-driven service
 
@@ -46,27 +44,6 @@ STOP_LIMIT_S = 600.0  # the original OpenHA has no such limit, and a hung script
 def script_use(root: Root, script: str) -> ExternalUse:
     """Return what belongs to the service that a script drives."""
     return ExternalUse.lookup((WHOLE_SCRIPT,), {SCRIPT_RID: script_belongings(root, script)})
-
-
-def find_script_service(root: Root, svcname: str) -> Optional[ServiceLine]:
-    """Return the line of a script-driven service, even if other lines are invalid; else None."""
-    line = services_table.find_service(services_path(root), svcname)
-    if line is None or services_table.linked_service(line.script) is not None or has_svc_file(root, svcname):
-        return None
-    return line
-
-
-def has_svc_file(root: Root, svcname: str) -> bool:
-    """Tell whether an agent drives this service: the service has a file, and this node has an agent."""
-    if choose_agent(root).driver is Driver.NONE:
-        return False
-    try:
-        service_file(root, svcname)
-    except NoSuchServiceError:
-        return False
-    except ConfigurationError:
-        return True  # the service has two files: the agent reports that error
-    return True
 
 
 def declare_states(root: Root, state_by_svc: Mapping[str, str]) -> None:

@@ -9,8 +9,8 @@ import contextlib
 from typing import Iterator, Optional
 
 from opensvc_hb.agent.adapters.installed_commands import config_suffix
-from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.config.values import FALSE_WORDS
 from opensvc_hb.errors import ConfigurationError, HbError

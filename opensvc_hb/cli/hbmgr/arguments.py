@@ -138,10 +138,12 @@ def make_parser(only: Optional[Collection[str]] = None) -> HbmgrParser:
     subparsers = parser.add_subparsers(
         dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
     )
-    for name, entry in all_entries().items():
-        description = entry.summary[0].upper() + entry.summary[1:] + "."
-        subparser = subparsers.add_parser(name, description=description)
-        if only is None or name in only:
+    entries = all_entries()
+    chosen = [name for name in entries if only is None or name in only]
+    for name in chosen or entries:  # only the error for an unknown command needs all names
+        summary = entries[name].summary
+        subparser = subparsers.add_parser(name, description=f"{summary[0].upper()}{summary[1:]}.")
+        if chosen:
             subparser.add_argument("--format", choices=("text", "json"), default="text", help="default text")
             load_command(name).add_options(subparser)
     return parser

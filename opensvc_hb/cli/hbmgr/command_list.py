@@ -24,11 +24,11 @@ MAIN_GROUPS: Groups = {
         Entry("status", "status.command", "show alarms, nodes, heartbeats, services and replication lag"),
         Entry("check", "commands.check", "report problems, and how to fix them"),
         Entry("events", "history.events", "show each failover, and why; without SVC, all decisions"),
-        Entry("logs", "commands.running_node", "show a service's log and its application's; -f follows"),
+        Entry("logs", "commands.logs", "show a service's log and its application's; -f follows"),
     ],
     "move, start and stop a service": [
         Entry("switch", "commands.services", "switchover: move a service to another node, or --to NODE"),
-        Entry("restart", "commands.running_node", "restart a service's application where it runs"),
+        Entry("restart", "commands.restart", "restart a service's application where it runs"),
         Entry("on", "commands.services", "start a service, and let it fail over"),
         Entry("off", "commands.services", "stop a service wherever it runs, and keep it off on all nodes"),
     ],

@@ -10,7 +10,7 @@ import json
 import sys
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Callable, Optional, Sequence, TypedDict
+from typing import TYPE_CHECKING, Callable, Optional, Sequence, TypedDict
 
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
@@ -26,6 +26,9 @@ from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import duration_text
+
+if TYPE_CHECKING:
+    from opensvc_hb.agent.service.loader import Loader
 
 
 class NoFenceDevice(HbError):
@@ -132,11 +135,22 @@ def service_devices(root: Root) -> Sequence[Device]:
     """Return the fence devices in the services' files."""
     if choose_agent(root).driver is Driver.NONE:
         return ()
-    from opensvc_hb.agent.adapters.declare import declare
     from opensvc_hb.agent.adapters.installed_loader import agents_loader
+
+    loader = agents_loader(root, node_name())
+    if not any(_has_stonith(loader, svcname) for svcname in loader.svcnames()):
+        return ()  # building all services takes five times as long as reading their files
+    from opensvc_hb.agent.adapters.declare import declare
     from opensvc_hb.daemon.watchers.fences import devices_of
 
-    return devices_of(node_name(), (), declare(agents_loader(root, node_name())).services)
+    return devices_of(node_name(), (), declare(loader).services)
+
+
+def _has_stonith(loader: Loader, svcname: str) -> bool:
+    try:
+        return any(section.startswith("stonith") for section in loader.file(svcname).sections)
+    except HbError:  # the daemon does not load such a file either
+        return False
 
 
 def _configured_devices(root: Root) -> Sequence[Device]:

@@ -20,7 +20,8 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
     # Raises HbError if this user may not write the flag, or if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return
-    from opensvc_hb.agent.adapters.script_services import declare_states, find_script_service
+    from opensvc_hb.agent.adapters.script_services import declare_states
+    from opensvc_hb.agent.config.script_lines import find_script_service
     from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 
     for name, instance in query_daemon(root, {"request": "instances"}).get("instances", {}).items():

@@ -9,8 +9,8 @@ import select
 import sys
 from typing import Iterator, Mapping, Sequence, cast
 
-from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import NoSuchServiceError
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service

@@ -5,8 +5,9 @@ Pure. Called by all that hbmgr shows to people.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING, Mapping
+
+from opensvc_hb.core.model.replace import replace
 
 if TYPE_CHECKING:
     from opensvc_hb.core.model.journal_entry import JournalRecord

@@ -11,8 +11,7 @@ from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.client import sudo_user
-from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
-from opensvc_hb.core.model.states import FROZEN_BY_AGENT
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.copy_pace import TIMER_S
 from opensvc_hb.node.finding.entries import Entry

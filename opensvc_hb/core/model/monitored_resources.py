@@ -12,9 +12,14 @@ from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import AWAITED_FAULTS, NODE_FAULTS, Cause, ProbeStatus, State
-
-RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up
+from opensvc_hb.core.model.states import (
+    AWAITED_FAULTS,
+    NODE_FAULTS,
+    RESOURCE_UP_RULE,
+    Cause,
+    ProbeStatus,
+    State,
+)
 
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may hang at a prompt
 

@@ -150,3 +150,4 @@ class Avail(enum.Enum):
 
 # The author recorded for a freeze that comes from this node's OpenSVC agent; shown in status and journal.
 FROZEN_BY_AGENT = "the agent"
+RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up

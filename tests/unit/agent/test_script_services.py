@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states, find_script_service
+from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.cli import svcmgr

@@ -19,9 +19,10 @@ from opensvc_hb.admin.cluster.revoking import revoke_logins
 from opensvc_hb.admin.cluster.running import change_settings
 from opensvc_hb.admin.cluster.setup import Setup
 from opensvc_hb.admin.cluster.wanted import SetupOptions
+from opensvc_hb.admin.errors import must_be_root
 from opensvc_hb.admin.nodes.login import Logins
 from opensvc_hb.admin.nodes.transport import client_of
-from opensvc_hb.admin.requests import answer_other_node, cluster_members, must_be_root, own_node
+from opensvc_hb.admin.requests import answer_other_node, cluster_members, own_node
 from opensvc_hb.cli.hbmgr import questions
 from opensvc_hb.cli.hbmgr.arguments import (
     Command,

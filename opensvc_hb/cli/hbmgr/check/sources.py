@@ -81,7 +81,7 @@ def former_logins(root: Root, members: Sequence[str]) -> list[Finding]:
 def stop_obstacles(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[Finding]:
     """Report each service that runs here, and cannot stop."""
     from opensvc_hb.agent.adapters.node import NodeAdapter
-    from opensvc_hb.agent.adapters.script_services import find_script_service
+    from opensvc_hb.agent.config.script_lines import find_script_service
 
     adapter = NodeAdapter(root, node)
     for service in services:

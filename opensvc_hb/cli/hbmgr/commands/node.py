@@ -73,7 +73,8 @@ def _add_online_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _run_reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
-    return send_order(options, node_root, {"request": "reload", "force": options.force, "acknowledge": True})
+    message = {"request": "reload", "force": options.force, "acknowledge": True}
+    return send_order(options, node_root, message, activity("reading the files"))
 
 
 def _add_reload_options(parser: argparse.ArgumentParser) -> None:

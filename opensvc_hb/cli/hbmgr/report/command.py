@@ -9,7 +9,7 @@ from datetime import datetime
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
 from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.history.events import flush_journal, parse_since_option
-from opensvc_hb.cli.hbmgr.history.explain import read_journals
+from opensvc_hb.cli.hbmgr.history.journals import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Link

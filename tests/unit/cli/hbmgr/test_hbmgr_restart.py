@@ -5,6 +5,7 @@ from argparse import Namespace
 import pytest
 
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.cli.hbmgr.commands import restart as restart_command
 from opensvc_hb.cli.hbmgr.commands import running_node
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
@@ -23,16 +24,15 @@ def restart(tmp_path, monkeypatch):
     script.chmod(0o755)
     head = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n"
     monkeypatch.setenv("OSVC_NODENAME", "n1")
-    monkeypatch.setattr(running_node, "must_be_root", lambda: None)
+    monkeypatch.setattr(restart_command, "must_be_root", lambda: None)
+    monkeypatch.setattr(restart_command, "query", lambda _root, _sent: {})
 
     def run(*states, has_app=True, is_whole=False):
         app = f"[app#1]\nscript = {script}\nstart = 10\nstop = 10\n"
         (root.etc / "web.env").write_text(head + app * has_app)
         answers = [{"service": "web", "nodes": nodes} for nodes in states]
-        monkeypatch.setattr(
-            running_node, "query", lambda _root, sent: answers.pop(0) if sent["request"] == "instance" else {}
-        )
-        running_node.COMMANDS["restart"].run(
+        monkeypatch.setattr(running_node, "query", lambda _root, _sent: answers.pop(0))
+        restart_command.COMMANDS["restart"].run(
             Namespace(service="web", node=None, reason="", format="text", all=is_whole), root
         )
 
