@@ -42,6 +42,7 @@ class _Job:
     occasion: Optional[_Occasion] = None  # of the last try
     process: Optional[subprocess.Popen[bytes]] = None
     began_at: float = 0.0
+    took_s: float = 0.0  # of the last try
     due_at: float = 0.0
     retry_s: Optional[float] = None  # the pause after the last try, if that has failed
 
@@ -155,4 +156,8 @@ class FrequentCopies(Worker):
             job.retry_s = None
         else:
             job.retry_s = min(2 * job.retry_s if job.retry_s else RETRY_FIRST_S, interval_s, TIMER_S)
-        job.due_at = max(job.began_at + (job.retry_s or interval_s), now + pause_s(now - job.began_at))
+        took_s = now - job.began_at
+        # One long copy has only caught up, as after a takeover. Two in a row show a slow scan.
+        rested_at = now + pause_s(min(took_s, job.took_s))
+        job.took_s = took_s
+        job.due_at = max(job.began_at + (job.retry_s or interval_s), rested_at)

@@ -37,10 +37,15 @@ class Scene:
         return pause_s
 
 
-def test_copies_keep_their_interval_and_a_long_one_is_followed_by_a_pause():
+def test_copies_keep_their_interval_and_long_ones_are_followed_by_a_pause():
     scene = Scene(node())
-    assert [scene.copy(took_s) for took_s in (2, 50, 3600)] == [58, 150, 600]
-    assert scene.calls == [["svc1", when, "deb2"] for when in ("now", "due", "due")]
+    assert [scene.copy(took_s) for took_s in (2, 50, 50, 3600, 3600)] == [58, 10, 150, 150, 600]
+    assert scene.calls == [["svc1", when, "deb2"] for when in ("now", *["due"] * 4)]
+
+
+def test_long_first_copy_after_a_takeover_does_not_delay_the_next_ones():
+    scene = Scene(node())
+    assert [scene.copy(took_s) for took_s in (44, 5)] == [16, 55]
 
 
 def test_failed_copy_is_repeated_soon_and_then_less_often():
