@@ -9,6 +9,7 @@ from typing import Callable, Optional, Union
 
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.effects import Reply
+from opensvc_hb.core.model.link_events import LinkEvent
 from opensvc_hb.guardian.client import GuardianUp, GuardianUpdate
 from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.wakeup import Wakeup
@@ -47,10 +48,7 @@ Item = Union[ev.Event, OperatorRequest, Reconfigured, GuardianUp, GuardianUpdate
 
 # These events decide whether this node may run services, so they are handled before commands and finished
 # actions. `DaemonStarted` is included, because link events handled before it would be lost.
-_LINK_EVENTS = (
-    *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.OpenHaBeatReceived),
-    *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten, ev.TableFound),
-)
+_LINK_EVENTS = (ev.DaemonStarted, LinkEvent)
 # If their permit ends, all queued starts end at once. One turn for all of them would delay the lease.
 _RESULTS = (ev.ActionFinished, ev.ResourcesReported)
 RESULTS_MAX = 100

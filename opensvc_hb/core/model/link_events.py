@@ -19,8 +19,12 @@ class Event:
     """Something that has happened to a node; `step.EVENT_HANDLERS` has the handlers of each kind."""
 
 
+class LinkEvent(Event):
+    """An event of a link's thread. The order of these matters: a name query after a beat means a clone."""
+
+
 @dataclass(frozen=True)
-class BeatReceived(Event):
+class BeatReceived(LinkEvent):
     """An authentic beat, newer than the last one on this link, was read from it."""
 
     link_id: str
@@ -32,7 +36,7 @@ class BeatReceived(Event):
 
 
 @dataclass(frozen=True)
-class OpenHaBeatReceived(Event):
+class OpenHaBeatReceived(LinkEvent):
     """A beat of a node that runs the C program, fresh on this link: no dialogue, states only."""
 
     link_id: str
@@ -45,7 +49,7 @@ class OpenHaBeatReceived(Event):
 
 
 @dataclass(frozen=True)
-class LinkFailed(Event):
+class LinkFailed(LinkEvent):
     """A link's thread reports an error; the path counts as silent."""
 
     link_id: str
@@ -56,14 +60,14 @@ class LinkFailed(Event):
 
 
 @dataclass(frozen=True)
-class LinkWorks(Event):
+class LinkWorks(LinkEvent):
     """A failed link works again."""
 
     link_id: str
 
 
 @dataclass(frozen=True)
-class BeatRefused(Event):
+class BeatRefused(LinkEvent):
     """A message in a node's name arrived that we cannot read: it has another key, or is the C program's.
 
     Anybody could send it. Told again as long as it goes on, `REFUSAL_EVENTS_PER_TIMEOUT`.
@@ -98,7 +102,7 @@ class SlotView:
 
 
 @dataclass(frozen=True)
-class LinkDrained(Event):
+class LinkDrained(LinkEvent):
     """A listener answers `DrainLinks`: all that had arrived was handed over before this event."""
 
     link_id: str
@@ -109,7 +113,7 @@ class LinkDrained(Event):
 
 
 @dataclass(frozen=True)
-class SlotWritten(Event):
+class SlotWritten(LinkEvent):
     """Our slot was written, read back past every cache, and is as we wrote it."""
 
     link_id: str
@@ -120,7 +124,7 @@ class SlotWritten(Event):
 
 
 @dataclass(frozen=True)
-class SlotFound(Event):
+class SlotFound(LinkEvent):
     """Our own slot holds an authentic beat of this node, above the one to be written there.
 
     Nobody who has read it accepts less. The slot is left as it is until our beats are above it; as
@@ -134,7 +138,7 @@ class SlotFound(Event):
 
 
 @dataclass(frozen=True)
-class PromiseFound(Event):
+class PromiseFound(LinkEvent):
     """The first read of a peer's slot showed a restart promise.
 
     The promise predates our first read, so it is no beat, and its age is unknown.
@@ -148,7 +152,7 @@ class PromiseFound(Event):
 
 
 @dataclass(frozen=True)
-class TableFound(Event):
+class TableFound(LinkEvent):
     """The first read of a peer's slot showed a whole table. Its age is unknown, so it is no sign of life."""
 
     link_id: str
@@ -156,7 +160,7 @@ class TableFound(Event):
 
 
 @dataclass(frozen=True)
-class RunTimeFound(Event):
+class RunTimeFound(LinkEvent):
     """Before this daemon wrote our own slot, the slot had a higher run time than the beat to be written."""
 
     link_id: str
@@ -164,7 +168,7 @@ class RunTimeFound(Event):
 
 
 @dataclass(frozen=True)
-class OwnLinkListening(Event):
+class OwnLinkListening(LinkEvent):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
     link_id: str
@@ -174,14 +178,14 @@ class OwnLinkListening(Event):
 
 
 @dataclass(frozen=True)
-class OwnSlotUnchanged(Event):
+class OwnSlotUnchanged(LinkEvent):
     """During the duplicate name check, a read has found this node's own slot as the previous read left it."""
 
     link_id: str
 
 
 @dataclass(frozen=True)
-class DuplicateNodeDetected(Event):
+class DuplicateNodeDetected(LinkEvent):
     """A second machine uses the name of the node that owns this link.
 
     On one of our own links that is any other sender with our key, or any other writer of our slot. On a

@@ -8,6 +8,7 @@ from opensvc_hb.core.model.events import (
     BeatReceived,
     ConfigurationChanged,
     DaemonStarted,
+    DuplicateNodeDetected,
     LinkDrained,
     LinkFailed,
     ResourcesReported,
@@ -43,6 +44,13 @@ def test_link_events_have_priority_over_commands():
         inbox.put(item)
     assert inbox.take(60.0) == [*heard, *crowd]
     assert inbox.take(0.0) == []
+
+
+def test_first_heartbeat_of_a_booted_peer_does_not_overtake_its_last_name_query():
+    inbox = Inbox()
+    items = [DuplicateNodeDetected("net"), BeatReceived("net", None)]
+    inbox.put(Ticked(), *items)
+    assert inbox.take(0.0) == [*items, Ticked()]
 
 
 def test_link_events_are_not_delivered_before_daemon_start_event():
