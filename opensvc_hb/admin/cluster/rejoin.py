@@ -6,6 +6,7 @@ then do its rules permit a start. With `--keep` it gets nothing, because its bac
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Mapping, Sequence
 
 from opensvc_hb.admin.cluster.fill import fill_node
@@ -85,7 +86,11 @@ def _run_times(session: Session, node: str) -> dict[str, RunTimes]:
         raise failures[node]
     for error in failures.values():
         session.report(f"warning: {error}")
-    return answers
+    # A slow node remembers newer run times than the others had when they answered, as if they were restored.
+    return {
+        name: replace(answer, own_s=session.nodes.send(name, read_run_times()).own_s)
+        for name, answer in answers.items()
+    }
 
 
 def _is_restored(node: str, run_times: Mapping[str, RunTimes]) -> bool:
