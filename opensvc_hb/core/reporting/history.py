@@ -593,6 +593,10 @@ class HistoryBuilder:
             cause = Cause(f"{facts.node} came back without it", is_node_loss=True)
         if facts.life:
             service.incarnations[facts.node] = facts.life
+        if facts.before in UP and facts.after not in UP and facts.node in service.unsure_runs:
+            service.states[facts.node] = facts.after  # it has changed at some time during the silence
+            service.confirm_run_ended(facts.node, at_s)
+            return
         self._on_state_change(service, facts.node, at_s, facts, cause, heard_s)
 
     def _on_state_change(

@@ -139,6 +139,19 @@ def test_nodes_failing_one_after_the_other_are_not_reported_as_split_brain(rule,
     assert (" ".join(run.node for run in web.runs), len(web.split_brains)) == (nodes, doubles)
 
 
+def test_outage_begins_with_the_silence_if_the_old_node_is_heard_again_during_the_takeover():
+    records = [
+        heard(10, "STARTING", "STARTED"),
+        entry("n1", 30, "peer", Facts("n2", before="alive", after=SILENT, seconds=10.0)),
+        entry("n1", 30, "state", Facts("n2", "", "STOPPED", "STARTING", 10.0), "web", rule="U12"),
+        heard(74, "STARTED", "STOP_FAILED"),
+        entry("n1", 74, "peer", Facts("n2", before=SILENT, after="alive")),
+        change("n1", 75, "STARTING", "STARTED"),
+    ]
+    outage = histories([records])["web"].outages[-1]
+    assert (outage.is_takeover, outage.duration_range(0.0)[1]) == (True, 55)
+
+
 def test_history_gives_time_range_for_end_of_service_on_peer_after_both_nodes_reboot():
     """That n2 is heard again does not prove that the service ran there until then."""
     records = [
