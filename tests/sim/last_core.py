@@ -14,7 +14,7 @@ import sys
 from functools import cache
 
 from opensvc_hb.core.model import events, node_state
-from opensvc_hb.sim.cluster import inboxes
+from opensvc_hb.sim.cluster import inboxes, reservations
 
 TODAY = "opensvc_hb"
 PACKAGE = "last_hb"  # where the fixture `released_cores` puts the last core
@@ -102,7 +102,8 @@ def peers_are_too_old():
 def decides_on(nodes):
     """Have these nodes decide by the last core; the test needs the fixture `released_cores`."""
     released_steps = importlib.import_module(f"{PACKAGE}.core.step").steps
-    steps = inboxes.steps
+    released_must_lock_out = importlib.import_module(f"{PACKAGE}.core.storage.reservations").must_lock_out
+    steps, must_lock_out = inboxes.steps, reservations.must_lock_out
 
     def steps_there(core, happened, now):
         if core.config.node not in nodes:
@@ -111,8 +112,13 @@ def decides_on(nodes):
         state, effects = released_steps(state, _translate(tuple(happened), PACKAGE), now)
         return _ReleasedState(state), _translate(effects, TODAY)
 
-    inboxes.steps = steps_there
+    def must_lock_out_there(core, instance):
+        if not isinstance(core, _ReleasedState):
+            return must_lock_out(core, instance)
+        return released_must_lock_out(core.released, core.released.instances[instance.service])
+
+    inboxes.steps, reservations.must_lock_out = steps_there, must_lock_out_there
     try:
         yield
     finally:
-        inboxes.steps = steps
+        inboxes.steps, reservations.must_lock_out = steps, must_lock_out

@@ -8,6 +8,7 @@ import pytest
 
 from opensvc_hb.core.lease import replica_wait
 from opensvc_hb.core.model import guardian_schedule
+from opensvc_hb.core.queries import summarise
 from opensvc_hb.core.storage import reservations
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -115,11 +116,11 @@ def test_kept_reservation_ends_when_the_silent_node_can_write_no_more(end, links
 
 
 @pytest.mark.usefixtures("released_cores")
-@pytest.mark.parametrize(("older_node", "expected"), [("deb1", set()), ("deb2", LATE)])
-def test_node_of_the_last_release_is_locked_out_but_locks_nobody_out(older_node, expected):
+@pytest.mark.parametrize("older_node", ["deb1", "deb2"])
+def test_node_of_the_last_release_is_locked_out_and_locks_out(older_node):
     with decides_on({older_node}):
         pair = Pair(RESERVED, has_release=True).do("stall deb1", 10, *STOP, "resume deb1", 15)
-    assert (pair.late_writes, pair.world.nodes_running("svc1")) == (expected, ["deb1"])
+    assert (pair.late_writes, pair.world.nodes_running("svc1")) == (set(), ["deb1"])
 
 
 ONE_NETWORK = f"{RESERVED} has_one_array=True holds_more=True kill_s=0.05"
@@ -175,15 +176,30 @@ def test_node_is_reset_if_only_its_own_reserved_disk_stays_away():
 
 
 @pytest.mark.usefixtures("released_cores")
+@pytest.mark.parametrize("older_node", ["deb1", "deb2"])
+def test_node_waits_for_its_hung_reserved_disk_next_to_the_last_release(older_node):
+    with decides_on({older_node}):
+        pair = Pair(ONE_NETWORK, has_release=True).do(*ISOLATED, 10, *STOP)
+        assert pair.world.resets_count == 0
+        assert pair.do(*RECONNECTED).late_writes == set()
+
+
 def test_node_with_a_hung_reserved_disk_is_reset_if_its_peer_may_release_the_disk():
     def play():
-        with decides_on({"deb2"}):
-            pair = Pair(ONE_NETWORK, has_release=True).do(*ISOLATED, 10, *STOP, *RECONNECTED)
-        return pair.world.resets_count, pair.late_writes
+        pair = Pair(ONE_NETWORK, has_release=True).do(*ISOLATED, 10, *STOP)
+        return pair.world.resets_count, pair.do(*RECONNECTED).late_writes
 
-    assert play() == (1, set())
-    with broken(Edit(replica_wait._locks_out, "return name in", "return True or name in")):
-        assert play()[1] == LATE
+    promises_nothing = Edit(
+        summarise._table_entry, "locks_out=service is not None and", "locks_out=False and"
+    )
+    waits_anyway = Edit(replica_wait._locks_out, "return name in", "return True or name in")
+    with broken(NEVER_LOCKS_OUT, promises_nothing):
+        assert play() == (1, set())
+    with (
+        broken(NEVER_LOCKS_OUT, promises_nothing, waits_anyway),
+        pytest.raises(AssertionError, match="writes to the disk"),
+    ):
+        play()
 
 
 def test_array_that_forgets_its_reservations_would_accept_the_writes_that_have_waited():

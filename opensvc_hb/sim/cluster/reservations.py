@@ -12,7 +12,6 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken
-from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import HAS_DISKS
 from opensvc_hb.core.storage.reservations import lost_disks, must_lock_out
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -43,8 +42,8 @@ class DiskReservations:
         self._is_polling = False
         self._lockouts: set[tuple[str, str]] = set()  # (node, service) whose stop must keep the disks
         self._keepers: dict[str, str] = {}  # by service, the node that has kept its disks after a stop
-        # The services whose disks may be free in spite of a silent node: their last holder was a stranger or
-        # of an earlier release, or took a node for dead.
+        # The services whose disks may be free in spite of a silent node: their last holder was a stranger,
+        # or took a node for dead.
         self.may_be_free: set[str] = set()
 
     def holder(self, service: str) -> Optional[str]:
@@ -55,14 +54,13 @@ class DiskReservations:
         core = self._sim_state.hosts[node].core
         if core is None or service not in core.instances:
             return
-        knows_lockouts = isinstance(core, NodeState)  # a test may put the core of an earlier release here
-        if knows_lockouts and must_lock_out(core, core.instances[service]):
+        if must_lock_out(core, core.instances[service]):
             self._lockouts.add((node, service))
             return
         self._lockouts.discard((node, service))
         if self.holder(service) != node:
             return
-        if not knows_lockouts or any(peer.confirmed_dead for peer in core.peers.values()):
+        if any(peer.confirmed_dead for peer in core.peers.values()):
             self.may_be_free.add(service)
         if self._keepers.pop(service, None):
             self.unreserved_since[service] = self._sim_state.now
