@@ -81,16 +81,20 @@ def _make_spare(session: Session, node: str) -> None:
 
 def _run_times(session: Session, node: str) -> dict[str, RunTimes]:
     """Return the answers by node; only the node that rejoins must answer."""
+    # A slow node remembers newer run times than the others had when they answered, as if they were restored.
+    # So each node's own time is read after all have said what they remember.
+    memories = _read_run_times(session, node)
+    answers = _read_run_times(session.on_nodes(list(memories)), node)
+    return {name: replace(memories[name], own_s=answer.own_s) for name, answer in answers.items()}
+
+
+def _read_run_times(session: Session, node: str) -> dict[str, RunTimes]:
     answers, failures = session.nodes.try_all(read_run_times())
     if node in failures:
         raise failures[node]
     for error in failures.values():
         session.report(f"warning: {error}")
-    # A slow node remembers newer run times than the others had when they answered, as if they were restored.
-    return {
-        name: replace(answer, own_s=session.nodes.send(name, read_run_times()).own_s)
-        for name, answer in answers.items()
-    }
+    return answers
 
 
 def _is_restored(node: str, run_times: Mapping[str, RunTimes]) -> bool:
