@@ -8,7 +8,6 @@ import json
 import os
 import socket
 import subprocess
-import time
 
 SOCKET = os.environ.get("OPENSVC_HB_SOCKET") or "/run/opensvc/hb.sock"
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
@@ -40,6 +39,10 @@ class DaemonSlow(DaemonError):
     """The daemon did not answer in time, and may still carry out the request."""
 
 
+def _monotonic_s():
+    return os.times()[4]  # the elapsed time, because Python 2 has no `time.monotonic`
+
+
 class Daemon(object):
     """The daemon of this node, asked once for all the services that this process looks at."""
 
@@ -52,7 +55,7 @@ class Daemon(object):
         """Return the answer to one request; raise DaemonError when there is none."""
         if os.environ.get("SUDO_USER", "root") != "root":
             request = dict(request, who=os.environ["SUDO_USER"])
-        deadline = time.time() + wait_s
+        deadline = _monotonic_s() + wait_s
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             connection.settimeout(ANSWER_S)
@@ -60,7 +63,7 @@ class Daemon(object):
             connection.sendall((json.dumps(dict(request, version=PROTOCOL)) + "\n").encode("utf-8"))
             reply = b""
             while not reply.endswith(b"\n"):
-                connection.settimeout(max(0.01, min(wait_s, deadline - time.time())))
+                connection.settimeout(max(0.01, min(wait_s, deadline - _monotonic_s())))
                 chunk = connection.recv(65536)
                 if not chunk:
                     raise DaemonError(NOT_RUNNING)
@@ -79,17 +82,17 @@ class Daemon(object):
 
     def instance(self, name):
         """Return the daemon's cached record of a service here; None if the service is unknown."""
-        now = time.time()
-        if self.slow_at is not None and abs(now - self.slow_at) < SILENT_S:
+        now = _monotonic_s()
+        if self.slow_at is not None and now - self.slow_at < SILENT_S:
             raise DaemonSlow("the heartbeat daemon does not answer")
-        if self.asked_at is None or abs(now - self.asked_at) > BELIEVED_S:
+        if self.asked_at is None or now - self.asked_at > BELIEVED_S:
             try:
                 reply = self.ask({"request": "instances"}, ANSWER_S)
             except DaemonSlow:
-                self.slow_at = time.time()
+                self.slow_at = _monotonic_s()
                 raise
             self.instances = reply.get("instances") or {}
-            self.asked_at = time.time()
+            self.asked_at = _monotonic_s()
         return self.instances.get(name)
 
     def instance_now(self, name):
