@@ -3,13 +3,10 @@
 AGENT=DIRECTORY .venv/bin/pytest -s tests/vm/real_agent_disks.py
 """
 
-import shutil
-import subprocess
-from pathlib import Path
+import pytest
 
-from opensvc_hb.node.installed_agent import Family, find_agent
-from tests.lab.agents.trees import REAL
 from tests.vm.cluster import ETC, Cluster
+from tests.vm.real_agent import agent_command, boot_with_agent
 from tests.vm.services import APP_ONLY, MAKE_STACK_DISK, MOUNT_POINT, STACK, STACK_DISK, WEB
 from tests.vm.vm import STATE_LIMIT_S, File
 from tests.vm.week.disk_check import block_sums
@@ -26,21 +23,23 @@ resource web { device /dev/drbd0; disk /dev/own-disk; meta-disk internal;
 ON_REPLICA = f"[disk#1]\ntype = drbd\nres = web\n[fs#1]\ntype = ext4\ndev = /dev/drbd0\nmnt = {MOUNT_POINT}\n"
 
 
+@pytest.fixture
+def bed(make_bed, vm_image, packages):
+    made = make_bed(root_disk=vm_image.disk)
+    boot_with_agent(made, packages)
+    return made
+
+
 def configure(bed, text, *files):
-    """Put the agent in place of the embedded one, and write the cluster's files."""
     cluster = Cluster(bed, 20)  # these kernels start a program slowly
     cluster.configure(WEB, text.replace("service_type = ", "env = "), *files)
-    archive = subprocess.check_output(["tar", "--directory", REAL, "--create", "usr", "etc/default", "var"])
     for node in bed.nodes:
-        node.run("tar --directory / --extract --no-overwrite-dir", 300, data=archive).check()
-        node.write(File("/usr/sbin/ifconfig", Path(shutil.which("ifconfig")).read_bytes(), 0o755))
-        node.run(f"mv {ETC}/{WEB}.env {ETC}/{WEB}.conf && hbmgr agent install && sync", 300).check()
+        node.run(f"mv {ETC}/{WEB}.env {ETC}/{WEB}.conf && sync").check()
     return cluster
 
 
 def agents_status(node):
-    command = f"om {WEB}" if find_agent(Path(REAL)).family is Family.V2 else f"svcmgr -s {WEB}"
-    return node.run(f"{command} print status --refresh", 120).out
+    return node.run(f"{agent_command(WEB)} print status --refresh", 120).out
 
 
 def test_paused_node_changes_no_block_of_a_reserved_disk(bed, tell):
