@@ -229,7 +229,9 @@ def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_ha
     lab.wait_state("n2", "web", "STARTED")
     assert lab.overlaps("web") == []
     assert "10.99.99.1" not in n1.run(["ip", "address"]).check().out
-    lab.wait(lambda: "finds nothing left of web" in guardian_log(n1), "the guardian's proof")
+    # The stop by our own drivers races with the guardian's release after its kill.
+    proofs = ("has stopped web", "finds nothing left of web")
+    lab.wait(lambda: any(proof in guardian_log(n1) for proof in proofs), "the guardian's proof")
     n1.run(["mv", f"{command}.kept", command]).check()
     if is_replaced:
         n1.stop_daemon(signal.SIGKILL)
