@@ -261,7 +261,7 @@ class SyncCommand:
             running.update(view.running)
         chosen: Optional[str] = self._wanted.source
         if not running:
-            return chosen
+            return chosen or self._only_holder(svcname)
         where = f"{svcname} runs on {' and '.join(sorted(running))}"
         if len(running) > 1:
             raise Refused(f"{where}, so no node is the source: see hbmgr status")
@@ -270,6 +270,12 @@ class SyncCommand:
             remedy = f"leave out --from, or take only what is newer on {chosen}: {fetch}"
             raise Refused(f"{where}, and --from never writes there: {remedy}")
         return running.pop()
+
+    def _only_holder(self, svcname: str) -> Optional[str]:
+        """Return the node of a named service that no other node has yet."""
+        holder, *others = self._views[svcname]
+        is_new = not (others or self._unreachable or self._wanted.all or self._wanted.fetch_from)
+        return holder if is_new else None
 
     def _record_plan(self) -> None:
         rows = []

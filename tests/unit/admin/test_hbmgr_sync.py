@@ -54,6 +54,27 @@ def test_file_for_a_node_that_is_off_is_left_to_the_daemon(cluster):
 
 
 @pytest.mark.parametrize("typed_on", NODES)
+def test_stopped_service_is_sent_from_the_only_node_that_has_its_file(cluster, typed_on):
+    cluster.running["web"] = ""
+    missing = cluster.roots["n2"].etc / "web.env"
+    missing.unlink()
+    assert cluster.sync("--all", typed_on) is ExitCode.DONE
+    assert not missing.exists()
+    assert cluster.sync("web", typed_on) is ExitCode.DONE
+    assert missing.read_text() == (cluster.roots["n1"].etc / "web.env").read_text()
+
+
+def test_stopped_service_has_no_source_while_a_node_does_not_answer(cluster):
+    def refuse():
+        raise HbError("n2: no route to host")
+
+    cluster.running["web"] = ""
+    cluster.before["n2", "services"] = refuse
+    assert cluster.sync() is ExitCode.REFUSED
+    assert unsent_files.transfers(cluster.roots["n1"]) == []
+
+
+@pytest.mark.parametrize("typed_on", NODES)
 def test_spare_node_gets_contents_modes_and_removals_and_keeps_its_old_files(cluster, typed_on):
     cluster.differ("conf/a b")
     cluster.write("n1", "conf/new/key", "secret").chmod(0o640)
