@@ -144,7 +144,7 @@ def test_added_address_is_pending_until_a_restart_and_no_command_ends_a_hold(lab
     address = "[ip#2]\nipname = 10.99.99.2\nipdev = eth1\nnetmask = 24\nmonitor = true\nrestart = 0\n"
     _edit(lab, "[app#1]\n", f"{address}[app#1]\n")
     lab.wait(lambda: "hbmgr restart web --all" in n1.hbmgr("status", "--all").out, "the change is pending")
-    lab.wait(lambda: "is pending" in n1.agent("web", "print", "status").out, "the agent says so too")
+    lab.wait(lambda: "pending:" in n1.agent("web", "print", "status").out, "the agent says so too")
     assert (len(lab.spans("web")), n1.state("web")) == (1, "STARTED")
     n1.hbmgr("hold", "web", "--reason", "keep out").check()
     _assert_refused(n1.agent("web", "stop"), "keep out")
