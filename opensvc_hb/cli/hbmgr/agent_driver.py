@@ -45,6 +45,7 @@ BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own dr
 CHANGES_FILE_NAME = "hb.agent-driver"
 OWNER = "opensvc-hb"  # the package name that we pass to dpkg-divert
 DAEMON_UNIT = "opensvc-hb.service"
+AGENTS_UNIT = "opensvc-agent.service"
 UP_COMMAND = "usr/bin/allupservices"
 _UP_COMMAND_HEADER = "#!/bin/sh\n# Made by hbmgr agent install.\n"
 COMMAND_LIMIT_S = 60.0
@@ -118,8 +119,12 @@ def _restart_agents_daemon(agent: InstalledAgent) -> str:
     pid = text_of(agent.var / "osvcd.pid").strip()
     if not pid.isdecimal() or "opensvc" not in text_of(f"/proc/{pid}/cmdline"):
         return ""
+    # Without a login, as in an unattended upgrade, `om` would start the new daemon outside its unit.
+    is_in_unit = f"/{AGENTS_UNIT}" in text_of(f"/proc/{pid}/cgroup")
     try:
-        _run([str(agent.command), "daemon", "restart"])
+        _run(
+            ["systemctl", "restart", AGENTS_UNIT] if is_in_unit else [str(agent.command), "daemon", "restart"]
+        )
     except Refused as error:
         return f"; its daemon lacks it ({error}): run om daemon restart"
     return "; its daemon was restarted"

@@ -178,3 +178,16 @@ def test_link_of_a_unit_still_starts_that_unit_after_our_package_is_gone(root, m
     assert subprocess.check_output([link, "start"]) == b"hbmgr start\n"
     (tools / "hbmgr").unlink()
     assert subprocess.check_output([link, "start"]) == b"systemctl start -- nginx.service\n"
+
+
+@pytest.mark.parametrize(
+    ("group", "expected"),
+    [("system.slice/opensvc-agent.service", "systemctl restart"), ("user.slice", "/om daemon restart")],
+)
+def test_agents_daemon_stays_in_its_unit_when_it_is_restarted(monkeypatch, group, expected):
+    texts = {"osvcd.pid": "7\n", "cmdline": "python3\0-m\0opensvc.daemon", "cgroup": f"0::/{group}\n"}
+    calls = []
+    monkeypatch.setattr(agent_driver, "text_of", lambda path: texts[Path(path).name])
+    monkeypatch.setattr(agent_driver, "_run", lambda argv: calls.append(" ".join(argv)))
+    agent_driver._restart_agents_daemon(SimpleNamespace(var=Path("/var"), command=Path("/om")))
+    assert [call.startswith(expected) for call in calls] == [True]
