@@ -22,7 +22,9 @@ Architecture: all
 Maintainer: nobody <nobody@example.org>
 Description: the files of a real agent
 """
-POSTINST = "#!/bin/sh -e\npython3 /usr/share/opensvc/bin/postinstall\n"
+POSTINST_2 = "python3 /usr/share/opensvc/bin/postinstall; systemctl restart opensvc-agent"
+# The agent runs on Python 3, but its own installation needs Python 2, which Debian 12 lacks.
+POSTINST_1 = "mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock /var/tmp/opensvc"
 
 
 def is_agent_2() -> bool:
@@ -34,7 +36,7 @@ def agent_command(svcname: str) -> str:
 
 
 def boot_with_agent(bed: Bed, our_packages: Sequence[Path]) -> None:
-    """Each node runs the agent's own installation, which gives it an identity of its own."""
+    """Agent 2.1 runs its own installation on each node, which gives it an identity."""
     agents_package = _agents_package(bed.workdir)
     ours = [package for package in our_packages if package.name.startswith("opensvc-hb_")]
     needed = stock_packages(bed.workdir, ["net-tools", "psmisc", "python-is-python3"])
@@ -44,6 +46,8 @@ def boot_with_agent(bed: Bed, our_packages: Sequence[Path]) -> None:
         node.write(hosts_file())
         install_packages(node, [*needed, agents_package])
         install_packages(node, ours)
+        if is_agent_2():  # our package has restarted its daemon
+            node.run("systemctl is-active opensvc-agent").check()
         node.run("sync").check()
 
     on_each(bed.nodes, install)
@@ -54,7 +58,7 @@ def _agents_package(workdir: Path) -> Path:
     shutil.copytree(REAL, tree, symlinks=True)
     (tree / "DEBIAN").mkdir()
     (tree / "DEBIAN/control").write_text(CONTROL)
-    (tree / "DEBIAN/postinst").write_text(POSTINST)
+    (tree / "DEBIAN/postinst").write_text(f"#!/bin/sh -e\n{POSTINST_2 if is_agent_2() else POSTINST_1}\n")
     (tree / "DEBIAN/postinst").chmod(0o755)
     package = workdir / "opensvc.deb"
     subprocess.run(["dpkg-deb", "-Znone", "--build", tree, package], check=True, capture_output=True)

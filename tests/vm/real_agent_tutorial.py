@@ -3,7 +3,8 @@
 AGENT=DIRECTORY .venv/bin/pytest -s tests/vm/real_agent_tutorial.py
 
 User-mode Linux has no iptables and never loses a carrier. So docker's proxy publishes the port, and an
-interface is taken down in place of a pulled cable.
+interface is taken down in place of a pulled cable. An agent needs up to a minute for a container there, so
+each service keeps only its first one; tests/lab/installation/test_openha_docker_page.py runs all eight.
 """
 
 import re
@@ -12,7 +13,7 @@ import sys
 import time
 
 from tests.lab.docker_node import write_image
-from tests.lab.tutorial_services import CONTAINERS, IMAGES, TEXT
+from tests.lab.tutorial_services import IMAGES, TEXT
 from tests.vm.bed import NETWORKS
 from tests.vm.cluster import ETC, HOSTS
 from tests.vm.readme_beds import COMMAND_LIMIT_S, typist_file
@@ -41,7 +42,7 @@ HOLDINGS = """
 ip address | grep -cE ' 37.59.71.2[45]/'; grep -cE '^/dev/mapper/vg[^ ]* /opt/[^ ]* ext4' /proc/mounts
 pgrep -cf 'containerd-shim.* -namespace'
 """
-CONTAINERS_COUNT = sum(map(len, CONTAINERS.values()))
+FURTHER_CONTAINERS = re.compile(r"(?m)^\[(container#[2-9]|subset#.*)\]\n(.+\n)*\n")
 
 
 def write_services(bed):
@@ -55,6 +56,7 @@ def write_services(bed):
         script = IMPORT_IMAGE.format(name=name, volume=DATA_VOLUMES[name], program=program, image=image)
         image_id = deb1.shell(script).check().out.partition(":")[2][:12]
         text = (TEXT / f"{name}.opensvc.com.env").read_text().replace(written_id, image_id)
+        text = FURTHER_CONTAINERS.sub("", text)
         text = text.replace("scsireserv = false\n", "").replace("--ip ", "--iptables=false --ip ")
         disk = "[disk#1]\ntype = vg\nname" if is_agent_2() else "[vg#1]\nvgname"
         text = re.sub(r"\[vg#1\]\nvgname(.*)", rf"{disk}\1\nscsi_reserve = true", text)
@@ -80,7 +82,7 @@ def wait_until_protected_on(bed, node):
     wait(is_protected, LIMIT_S, f"both services are protected on {node.name}", bed.report)
     for each in bed.nodes:
         addresses, mounts, containers = holdings(each)
-        expected = (2, True, CONTAINERS_COUNT) if each is node else (0, False, 0)
+        expected = (2, True, len(SERVICES)) if each is node else (0, False, 0)
         assert (addresses, mounts > 0, containers) == expected, each.name
     for disk in ("registry", "busybox"):
         assert "Key=" in node.run(f"sg_persist -r /dev/shared-{disk}").out
