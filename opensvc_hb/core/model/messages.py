@@ -85,7 +85,7 @@ class Entry:
     # `NODE=SECONDS` for each node that gets no copies, with the sender's run time at the beginning of that
     # gap, separated by blanks. It bumps `state_sequence`; older releases do not send it.
     copy_gaps: str = ""
-    # Whether the sender reserves the disks, and keeps them while a node is silent; in 0.8.0 only with a lease.
+    # Whether the sender reserves the disks, and keeps them while a node is silent; 0.8.0 needs a lease.
     locks_out: bool = False
     replica_stamps: str = ""  # `ReplicaReported.stamps`, or `PROBING`; in the digest, never in older releases
 
