@@ -31,7 +31,7 @@ from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
 from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
-from opensvc_hb.agent.monitoring.hung_resources import mark_stopped_programs
+from opensvc_hb.agent.monitoring.hung_resources import mark_stopped_programs, shorten_hung_checks
 from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
 from opensvc_hb.agent.resource import CommandResult
@@ -419,6 +419,7 @@ class InstalledAdapter(Agent):
             self._take_charge(service)
             self._pin_reservation_key(service)
             end_lockouts(loader, service)
+        shorten_hung_checks(self._root, service)
         judgement = judge(loader, service, self._agent)
         if is_started and not is_busy and restore_reservations(loader, service, judgement.down_rids):
             judgement = judge(loader, service, self._agent)

@@ -26,6 +26,7 @@ from opensvc_hb.linux.containers.docker_engine import Container, Engine, restart
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
 from opensvc_hb.linux.managers.unit_groups import is_permitted, processes_of
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.tracking.ended_programs import ENDED_TEXT, UNWATCHED_TEXT
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.parsing.values import Kind
 
@@ -78,8 +79,10 @@ class AgentApplication(AgentProgram):
     def status(self) -> Status:
         """Run the section's check. It may lack one of the agent's variables, so a failure is in doubt."""
         self.is_in_doubt = False
-        if not self.status_command or self.is_elsewhere:
+        if self.is_elsewhere:
             return Status.NA
+        if not self.status_command:
+            return self._status_of_processes()
         began_at = boottime()
         try:
             exit_code = self._run_as_agent(self.status_command, min(self.probe_limit_s, CHECK_LIMIT_S)).status
@@ -97,6 +100,14 @@ class AgentApplication(AgentProgram):
             self.check_failure = CheckFailure(boottime() - began_at) if self.is_in_doubt else None
             return Status.DOWN
         return self.report(Status.WARN, f"check reports errors ({exit_code})")
+
+    def _status_of_processes(self) -> Status:
+        if not self.is_watched or self.belongings is None:
+            return Status.NA
+        is_running = self.launch_record.is_running(self.processes(), self.belongings)
+        if is_running is None:
+            return self.report(Status.NA, UNWATCHED_TEXT)
+        return Status.UP if is_running else self.report(Status.DOWN, ENDED_TEXT)
 
 
 class AgentUnit(AgentApplication):

@@ -122,7 +122,7 @@ class AgentProgram(ForeignResource):
 
     def stop(self) -> None:
         _end(self, self.processes)
-        self.launch_record.remove()
+        self.launch_record.remove(is_restart=self.stays_here)
         belongings = self.belongings
         if self.containers:
             belongings = ManagedParts(

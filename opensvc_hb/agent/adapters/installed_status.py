@@ -109,7 +109,7 @@ def judge(
         member._replace(disable=True) if _section_of(member) in unstarted_rids else member
         for member in members
     ]
-    known = [member for member in members if is_known(service, member)]
+    known = [member for member in members if is_known(service, member) or _is_unchecked(member)]
     foreign_rids = _foreign_rids(service, members, known)
     foreign_rids.update([_WITHOUT_SECTION] if _may_lack_sections(service, agent) else [])
     if foreign_rids and not is_started(loader.root, service.name):
@@ -170,6 +170,14 @@ def _rank(probed: ResourceStatus) -> int:
 
 def _is_script(member: ServiceResource) -> bool:
     return isinstance(member.resource, AgentApplication) and not isinstance(member.resource, AgentUnit)
+
+
+def _is_unchecked(member: ServiceResource) -> bool:
+    """Tell whether only its processes show a script's status, however the agent has started it."""
+    resource = member.resource
+    if not isinstance(resource, AgentProgram) or not _is_script(member):
+        return False
+    return resource.has_status and not resource.status_command and _AGENTS_TAGS.isdisjoint(member.tags)
 
 
 def is_known(service: Service, member: ServiceResource) -> bool:

@@ -17,6 +17,7 @@ from opensvc_hb.agent.monitoring.hung_resources import (
     mark_hung_resources,
     mark_stopped_programs,
     mark_unhealthy_containers,
+    shorten_hung_checks,
 )
 from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import (
@@ -51,6 +52,7 @@ def background_status(loader: Loader, svcname: str, shared: Optional[SharedResul
         protect(service)
     if not is_locked:
         end_lockouts(loader, service)
+    shorten_hung_checks(root, service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
     down_rids = {resource.rid for resource in service_status.resources if resource.status is Status.DOWN}
     if runs_here and restore_reservations(loader, service, down_rids):

@@ -8,34 +8,38 @@ Runs in: a worker of the daemon's runner.
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Mapping
+from typing import Any, Iterator, Mapping
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers, includes, is_one_off
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.hangs.activity import is_stopped
-from opensvc_hb.linux.hangs.record import read_hangs
+from opensvc_hb.linux.hangs.record import Hang, read_hangs
 from opensvc_hb.linux.managers.unit_groups import processes_of, units_of
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
 from opensvc_hb.node.paths import Root
 
+HUNG_CHECK_LIMIT_S = 1.0
+
+
+def shorten_hung_checks(root: Root, service: Service) -> None:
+    """Call this before a status. A check that asks a hung server would delay its restart."""
+    for member, _ in _hung_members(root, service):
+        if member.resource.is_watched:
+            member.resource.probe_limit_s = HUNG_CHECK_LIMIT_S
+
 
 def mark_hung_resources(document: Mapping[str, Any], root: Root, service: Service) -> None:
     """Change the status document of a service."""
-    for hang in read_hangs(str(root.run), service.name):
-        try:
-            rids = _rids_to_restart(service, hang.server)
-        except HbError:
-            continue  # the status reports a bad file or a silent manager, and the hang stays an alarm
-        for rid in rids:
-            problem = f"it hangs: process {hang.server.pid} accepts no client on port {hang.port}"
-            _mark_down(document, rid, problem)
+    for member, hang in _hung_members(root, service):
+        problem = f"it hangs: process {hang.server.pid} accepts no client on port {hang.port}"
+        _mark_down(document, member.rid, problem)
 
 
 def mark_stopped_programs(document: Mapping[str, Any], service: Service) -> None:
@@ -96,9 +100,12 @@ def _container_holdings(resource: Resource) -> list[Holding]:
     return [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
 
 
-def _rids_to_restart(service: Service, server: Process) -> list[str]:
-    members = [member for member in service.enabled if member.ends_hangs]
-    return [member.rid for member in members if server in resource_processes(member.resource)]
+def _hung_members(root: Root, service: Service) -> Iterator[tuple[ServiceResource, Hang]]:
+    for hang in read_hangs(str(root.run), service.name):
+        # The status reports a bad file or a silent manager, and the hang stays an alarm.
+        with contextlib.suppress(HbError):
+            members = [member for member in service.enabled if member.ends_hangs]
+            yield from [(it, hang) for it in members if hang.server in resource_processes(it.resource)]
 
 
 def resource_processes(resource: Resource) -> list[Process]:

@@ -177,7 +177,7 @@ def _probe_resources(
         member.resource for member in resources if isinstance(member.resource.options.get("check"), tuple)
     ]
     for checked_resource in checked:
-        checked_resource.probe_limit_s = limit_s
+        checked_resource.probe_limit_s = min(checked_resource.probe_limit_s, limit_s)
     limit_s += CHECK_MARGIN_S if checked else 0.0
     inline_resources = [resource for resource in resources if resource.disable or resource.group == "hb"]
     to_fork = [resource for resource in resources if not resource.disable and resource.group != "hb"]

@@ -23,6 +23,7 @@ from opensvc_hb.linux.tracking.process_tags import TagReader
 # so the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).
 NO_PROCESS_WAIT_S = 3.0
 LASTING_S = 3.0  # a process of a start that is seen at this age counts as its program
+ENDED_TEXT = "the processes of its start have ended"
 UNWATCHED_TEXT = "no process of its start is known: write a check, or check = false if no program stays"
 
 

@@ -49,6 +49,25 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
 
 @pytest.mark.nightly
 @pytest.mark.any_agent
+def test_program_without_a_check_is_watched_by_its_processes(lab):
+    lab.configure(TIMEOUT_S, [ProbeService("web")], more=PACE)
+    for node in lab.nodes:
+        path = node.service_file("web")
+        path.write_text(path.read_text().replace("check = 10\n", ""))
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1 = lab.node("n1")
+    record = n1.root / "run/opensvc/web.app#1.lasting"
+    for runs_count in (2, 3):
+        lab.wait(record.exists, "its program has lasted")
+        kill_application(lab, "n1")
+        lab.wait(lambda: len(lab.spans("web")) == runs_count and lab.living("web"), "web lives again")  # noqa: B023  # called at once
+        lab.wait(lambda: len(texts(lab, "n1", "M1")) == runs_count - 1, "it is seen up again")  # noqa: B023  # called at once
+    assert {span.node for span in lab.spans("web")} == {"n1"}
+
+
+@pytest.mark.nightly
+@pytest.mark.any_agent
 def test_failed_application_with_no_restarts_allowed_moves_and_its_old_node_is_a_spare(lab):
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()

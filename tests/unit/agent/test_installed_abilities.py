@@ -61,6 +61,7 @@ class Node:
         self.systemd = FakeSystemd(top, {UNIT: {"Restart": "always", "NRestarts": "3"}})
         self.slow_starts = 0
         self.check_status = 0
+        self.check_limits_s = []
         self.calls = []  # the verbs with which the agent was called
         self.answers = {}  # the agent's status, by rid
         self.act = lambda _verb: 0
@@ -109,6 +110,7 @@ class Node:
             resources = {rid: {"status": word} for rid, word in self.answers.items()}
             return CommandResult(tuple(argv), 0, json.dumps({"resources": resources}), "")
         if argv[0] not in ("systemctl", "busctl"):
+            self.check_limits_s.append(timeout_s)
             return CommandResult(tuple(argv), self.check_status, "", "")
         if argv[1] == "start" and self.slow_starts:
             self.slow_starts -= 1
@@ -306,6 +308,26 @@ def test_hung_server_is_down_if_its_section_asks_for_a_restart(node, monkeypatch
     server = SimpleNamespace(pid=7)
     monkeypatch.setattr(hung_resources, "read_hangs", lambda *_: [SimpleNamespace(server=server, port=80)])
     monkeypatch.setattr(hung_resources, "processes_of", lambda _unit: [server])
+    assert node.statuses() == {"app#1": "down"}
+
+
+def test_check_of_a_hung_server_does_not_delay_its_restart(node, monkeypatch):
+    node.write("[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\ncheck = 1\n")
+    server = SimpleNamespace(pid=7)
+    hangs = []
+    monkeypatch.setattr(hung_resources, "read_hangs", lambda *_: hangs)
+    monkeypatch.setattr(hung_resources, "started_by", lambda *_: [server])
+    assert node.statuses() == {"app#1": "up"}
+    hangs.append(SimpleNamespace(server=server, port=80))
+    assert node.statuses() == {"app#1": "down"}
+    assert node.check_limits_s == [installed_names.CHECK_LIMIT_S, hung_resources.HUNG_CHECK_LIMIT_S]
+
+
+@pytest.mark.parametrize("more", ["", "cwd = /srv\n"])
+def test_script_without_a_check_is_judged_by_the_processes_of_its_start(node, more):
+    node.write(f"[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\n{more}")
+    assert "write a check" in node.adapter.status("web")["resources"]["app#1"]["log"]
+    (node.root.run / "web.app#1.lasting").touch()
     assert node.statuses() == {"app#1": "down"}
 
 
