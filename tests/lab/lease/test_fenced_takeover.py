@@ -154,6 +154,7 @@ def test_stonith_section_is_tried_from_each_node_and_powers_a_hung_node_off(lab,
     (strip.tools / "away").rename(program)
     for node in lab.nodes:
         node.hbmgr("fence", "test", lab.peer_of(node.name).name).check()
+        node.hbmgr("check")  # a status may have seen that the program was away
     n1.hbmgr("switch", "web").check()  # n1 takes over without a wait
     assert strip.switched_off == []
     n2.pause()
