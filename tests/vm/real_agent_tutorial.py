@@ -3,8 +3,9 @@
 AGENT=DIRECTORY .venv/bin/pytest -s tests/vm/real_agent_tutorial.py
 
 User-mode Linux has no iptables and never loses a carrier. So docker's proxy publishes the port, and an
-interface is taken down in place of a pulled cable. An agent needs up to a minute for a container there, so
-each service keeps only its first one; tests/lab/installation/test_openha_docker_page.py runs all eight.
+interface is taken down in place of a pulled cable. Programs are about twenty times slower there, so each
+service keeps only its first container, and the timeout is longer than the 5 s that `setup` proposes.
+tests/lab/installation/test_openha_docker_page.py has such services with those 5 s, but no reservations.
 """
 
 import re
@@ -23,7 +24,7 @@ from tests.vm.vm import File, wait
 
 SERVICES = ("registry.opensvc.com", "busybox.opensvc.com")
 COMMANDS = (
-    "hbmgr setup deb2.opensvc.com --networks eth1,eth2 --disk /dev/mapper/disk.hb.0",
+    "hbmgr setup deb2.opensvc.com --networks eth1,eth2 --disk /dev/mapper/disk.hb.0 --timeout 20",
     f"hbmgr sync {' '.join(SERVICES)}",
     f"hbmgr on {','.join(SERVICES)}",
 )
@@ -57,6 +58,8 @@ def write_services(bed):
         image_id = deb1.shell(script).check().out.partition(":")[2][:12]
         text = (TEXT / f"{name}.opensvc.com.env").read_text().replace(written_id, image_id)
         text = FURTHER_CONTAINERS.sub("", text)
+        if is_agent_2():  # by default it gives a container no network
+            text = text.replace("-p 5000:5000", "--net host")
         text = text.replace("scsireserv = false\n", "").replace("--ip ", "--iptables=false --ip ")
         disk = "[disk#1]\ntype = vg\nname" if is_agent_2() else "[vg#1]\nvgname"
         text = re.sub(r"\[vg#1\]\nvgname(.*)", rf"{disk}\1\nscsi_reserve = true", text)

@@ -161,6 +161,17 @@ def cut_power(lab, active, spare):
     assert holdings(spare) == EVERYTHING
 
 
+def kill_containers_and_isolate(lab, active, spare):
+    """With the timeout that `setup` proposes. The lab fails a test in which a guardian would reset a node."""
+    active.run(["/usr/bin/hbmgr", "setup", "--timeout", "5", "--yes"], LIMIT_S).check()
+    active.run(["pkill", "-KILL", "-f", "/bin/httpd$"]).check()
+    lab.wait(lambda: "container#1 is up" in active.hbmgr("events", "registry", "--all").out, "it is back")
+    lab.wait(lambda: holdings(active) == EVERYTHING, "all containers run again", LIMIT_S)
+    lab.isolate(active.name)
+    lab.wait(lambda: set(map(spare.state, SERVICES)) == {"STARTED"}, f"{spare.name} has both", LIMIT_S)
+    assert (holdings(active), holdings(spare)) == (NOTHING, EVERYTHING)
+
+
 def test_two_docker_services_survive_a_cable_and_a_power_cut_of_each_node(workdir, needs_root, request):
     with PageLab(workdir, Path(REAL or workdir / "no-agent")) as lab:
         request.node.stash[LABS] = lab
@@ -189,3 +200,4 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut_of_each_node(workdi
         assert [change for change in changes if "START_FAILED" in change] == []
         if reader.agent != "2.1":  # its sync#i0 always warns here
             assert (healthy.count("warn"), degraded.count("warn")) == (0, 2)
+        kill_containers_and_isolate(lab, n2, n1)
