@@ -217,7 +217,8 @@ def _may_lack_sections(service: Service, agent: InstalledAgent) -> bool:
 
 def _is_doubted(member: ServiceResource, probed: ResourceStatus) -> bool:
     """Tell whether the agent may have started a resource in a way that our driver does not recognise."""
-    if probed.cause is not None:
+    # Only the kernel decides a replica's role. The agents warn of a Secondary, which would count as unknown.
+    if probed.cause is not None or member.resource.replicates:
         return False
     if isinstance(member.resource, AgentProgram):
         return member.resource.is_in_doubt

@@ -547,6 +547,15 @@ def test_daemon_gets_the_fence_commands_and_the_replicas_of_an_agents_file(node)
     assert node.adapter.leaves_fencing_to_daemon("web")
 
 
+@pytest.mark.parametrize("is_started", [False, True])
+def test_secondary_replica_is_down_although_the_agent_warns_of_it(node, is_started):
+    node.write("[disk#1]\ntype = drbd\nres = web\n", is_started=is_started)
+    node.fake("disk#1", status=lambda _self: Status.DOWN, held=lambda _self: ())
+    node.answers = {"disk#1": "warn"}
+    assert node.statuses() == {"disk#1": "down"}
+    assert node.adapter.verify("web").avail is Avail.DOWN
+
+
 def test_dead_container_is_started_again_without_the_agent(node, engine):
     node.write(CONTAINER)
     engine.containers[0].state = "exited"
