@@ -233,7 +233,7 @@ def test_search_for_service_child_processes_does_not_descend_into_our_daemon():
     )
     mine = Process(marked.pid, marked.pid, 100, True, 1, "app")
     child = Process(4_000_001, 1, 101, True, marked.pid, "child")
-    daemon = Process(os.getppid(), 1, 102, True, marked.pid, "hbmgr")
+    daemon = Process(4_000_004, 1, 102, True, marked.pid, "hbmgr")
     runner = Process(4_000_002, 1, 103, True, daemon.pid, "runner")
     zombie = Process(4_000_003, 1, 104, False, marked.pid, "zombie")
     everyone = {p.pid: p for p in (mine, child, daemon, runner, zombie)}
