@@ -14,6 +14,7 @@ from opensvc_hb.linux.kernel_files import command_line
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
+from tests.unit.fake_engine import short_directory
 from tests.waiting import wait_for
 
 WEB = """[DEFAULT]
@@ -39,12 +40,18 @@ def dockerd(argv, *_limits):
 
 
 @pytest.fixture
-def severities(tmp_path, monkeypatch):
+def top():
+    with short_directory() as path:
+        yield path
+
+
+@pytest.fixture
+def severities(top, monkeypatch):
     def check(data="/srv/web/docker", option="", run_args="", missing=""):
-        root = Root(make_tree(tmp_path, "1.8"))
+        root = Root(make_tree(top, "1.8"))
         (root.etc / "web.conf").write_text(WEB.format(data=data, option=option, run_args=run_args))
         monkeypatch.setattr(shutil, "which", lambda name, **_: None if name == missing else name)
-        loader = InstalledAdapter(root, "n2", find_agent(tmp_path), run_query=dockerd).loader()
+        loader = InstalledAdapter(root, "n2", find_agent(top), run_query=dockerd).loader()
         first, second = (member.resource for member in loader.service("web").of_group("container"))
         return [
             finding.severity
@@ -129,9 +136,9 @@ class NewAgent:
 
 
 @pytest.fixture
-def agent(tmp_path, monkeypatch):
+def agent(top, monkeypatch):
     monkeypatch.setattr(shutil, "which", lambda name, **_: name)
-    made = NewAgent(tmp_path)
+    made = NewAgent(top)
     yield made
     for child in made.children:
         child.communicate()
