@@ -231,6 +231,8 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
     if peer.liveness is not Liveness.ALIVE:
         reason = f"{node} {_UNHEARD_TEXTS.get(peer.liveness, 'is not heard')}"
         return Candidate(node, TakeoverReadiness.UNHEARD, reason)
+    if peer.promise.within_s > 0:  # it counts as alive for one more timeout, but starts nothing
+        return Candidate(node, TakeoverReadiness.UNHEARD, f"{node} {_UNHEARD_TEXTS[Liveness.RESTARTING]}")
     if peer.table_error is not None:
         reason = f"the states that {node} sends cannot be read"
         return Candidate(node, TakeoverReadiness.UNHEARD, reason)

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.peers.restart_promises import counted_from
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
 from opensvc_hb.core.step import step
@@ -97,6 +98,15 @@ def ended(state):
     action_id = state.instances["svc1"].action.action_id
     done = ActionFinished("svc1", action_id, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     return step(state, done, NOW + 1.0)[1]
+
+
+def test_switch_stops_nothing_for_a_node_whose_daemon_has_just_ended():
+    state = runs_here(Liveness.ALIVE, STOPPED)
+    peer = replace(state.peers["deb2"], promise=counted_from(NOW, 60.0))
+    _, effects = command(replace(state, peers={"deb2": peer}), Verb.SWITCH)
+    (reply,) = answers(effects)
+    assert (reply.code, stops(effects)) == (ExitCode.REFUSED, False)
+    assert "deb2 is not heard while its daemon restarts" in reply.text
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
