@@ -45,6 +45,7 @@ from opensvc_hb.core.queries.health import (
     health_of,
     still_up,
     summary,
+    without_answer,
 )
 from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
 from opensvc_hb.errors import HbError
@@ -204,6 +205,8 @@ class Agent(abc.ABC):
             # Name the resources that are down only if the service is expected to be up.
             down_text = f"; {result.because}" if is_started and not after_stop else ""
             result = replace(result, because=still_up(probes) + down_text)
+        elif result.avail is Avail.UNKNOWN and not self.proves_all_resources:
+            result = replace(result, because=without_answer(probes) or result.because)
         with contextlib.suppress(HbError):  # a service without a readable file is no copy
             if not is_started and not after_stop and is_duplicate(loader, service):
                 return ProbeResult(

@@ -102,6 +102,15 @@ def check_result_text(check: ResourceReport) -> str:
     return f"{check.rid} {CHECK_RESULTS[check.status.value]} here ({check.detail})"
 
 
+def without_answer(probes: Iterable[ResourceProbe]) -> str:
+    """Return which resources keep a service that is not up from counting as down."""
+    return summary(
+        ResourceReport(probe.rid, ProbeStatus.UNKNOWN, probe.detail)
+        for probe in probes
+        if probe.needed and probe.status in (AgentStatus.WARNS, AgentStatus.UNKNOWN)
+    )
+
+
 def still_up(probes: Iterable[ResourceProbe]) -> str:
     return "still up: " + ", ".join(
         probe.rid for probe in probes if probe.status is AgentStatus.UP and not probe.standby

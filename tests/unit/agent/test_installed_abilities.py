@@ -556,6 +556,14 @@ def test_secondary_replica_is_down_although_the_agent_warns_of_it(node, is_start
     assert node.adapter.verify("web").avail is Avail.DOWN
 
 
+def test_unknown_result_names_the_resource_that_gave_no_answer(node):
+    node.write(MOUNT + ADDRESS, is_started=False)
+    node.fake("fs#1", status=lambda self: self.report(Status.WARN, "lvs did not end in time"))
+    result = node.adapter.verify("web")
+    assert result.avail is Avail.UNKNOWN
+    assert result.because == "fs#1 cannot tell whether it is up (lvs did not end in time)"
+
+
 def test_dead_container_is_started_again_without_the_agent(node, engine):
     node.write(CONTAINER)
     engine.containers[0].state = "exited"
