@@ -156,6 +156,7 @@ def measure(name: str, plan: Plan, versions: Mapping[str, str]) -> Results:
         BENCHMARKS[name](plan)
     facts = {
         **machine,
+        **plan.versions,
         "a million rounds of a loop": figures.loop_text(plan.speeds_s),
         "processor time taken by the host": figures.taken_text(time_before, processor_time()),
         "duration": f"{(time.monotonic() - began_at) / 60:.0f} min",

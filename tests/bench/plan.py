@@ -58,6 +58,7 @@ class Plan:
     figures: list[Figure] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     speeds_s: list[float] = field(default_factory=list)
+    versions: dict[str, str] = field(default_factory=dict)  # by column, if not those of this machine
 
     def counts(self, *usual: int) -> tuple[int, ...]:
         """Return the numbers of services to take."""

@@ -45,6 +45,7 @@ class Setup:
     """One software."""
 
     column = ""
+    package = ""  # a peer's Debian package
     applications: Collection[str] = tuple(APPLICATIONS)
     faults: Collection[str] = ("power", "crash", "cable", "ifdown", "disk", "hang", "move")
     period_s = 1.0  # the interval of its checks; a fault comes at a random moment of that interval
@@ -54,6 +55,11 @@ class Setup:
     def stock(self) -> Path:
         """Return the Debian on which it runs."""
         return stock_system("trixie", _DEBIAN_13.split(), "faults")
+
+    def version(self) -> str:
+        """Return the version of `package` in that Debian."""
+        query = ["dpkg-query", f"--root={self.stock()}", "-Wf", "${source:Upstream-Version}", self.package]
+        return subprocess.run(query, capture_output=True, text=True, check=True).stdout
 
     def install(self, system: CleanSystem) -> None:
         """Add the files with which both nodes boot."""
@@ -173,6 +179,7 @@ class KeepalivedSetup(Setup):
     """Only the address moves. The application runs on both nodes, each with its own data."""
 
     column = figures.KEEPALIVED
+    package = "keepalived"
     faults = ("cable", "ifdown")
 
     def install(self, system: CleanSystem) -> None:
@@ -215,6 +222,7 @@ class PacemakerSetup(Setup):
     """A group, a fence device and a ping of the users' network, with our interval of checks."""
 
     column = figures.PACEMAKER
+    package = "pacemaker"
     period_s = Ours.period_s
     move = "crm_resource --move --resource cache --node n2"
     history = f"set +e; cibadmin --query --scope resources; crm_mon --one-shot; {Setup.history}"

@@ -70,6 +70,8 @@ def _prepare_cells(plan: Plan, setup: Setup, kept: contextlib.ExitStack) -> list
     if applications and faults:
         with plan.attempt(f"faults, {setup.column}"):
             blank = kept.enter_context(installed(setup))
+            if setup.package:
+                plan.versions[setup.column] = setup.version()
             for application in applications:
                 with plan.attempt(f"{setup.column} {application}"):
                     files = kept.enter_context(configured(setup, blank, APPLICATIONS[application]))
