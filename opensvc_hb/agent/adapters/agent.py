@@ -198,7 +198,7 @@ class Agent(abc.ABC):
         is_started = started_flag.is_started(self._root, svcname)
         probes = read_status(document).probes
         health = health_of(probes, is_started)
-        result = replace(self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S), document=document)
+        result = _with_status(self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S), document)
         if result.avail is Avail.DOWN:
             return result
         if health.avail is Avail.MIXED:
@@ -239,7 +239,7 @@ class Agent(abc.ABC):
             document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         is_started = was_started or started_flag.is_started(self._root, svcname)
         health = health_of(_after_start(service, read_status(document).probes), is_started)
-        result = replace(self._judge(service, health, is_started, STATUS_LIMIT_S), document=document)
+        result = _with_status(self._judge(service, health, is_started, STATUS_LIMIT_S), document)
         return _with_awaited(result, service, health) if was_started and health.down else result
 
     def _judge(self, service: Service, health: Health, was_started: bool, limit_s: float) -> ProbeResult:
@@ -265,6 +265,12 @@ class Agent(abc.ABC):
         log = self.loader().log(svcname)
         for line in str(error).splitlines():
             log.error(line)
+
+
+def _with_status(result: ProbeResult, document: dict[str, Any]) -> ProbeResult:
+    """Offer a probe's document as the next status, unless it counts an address without a link as up."""
+    lacks_link = any(probe.cause is Cause.NO_LINK for probe in read_status(document).probes)
+    return result if lacks_link else replace(result, document=document)
 
 
 def _after_start(service: Service, probes: Sequence[ResourceProbe]) -> Sequence[ResourceProbe]:

@@ -302,6 +302,18 @@ def test_daemon_knows_the_interface_whose_link_an_address_needs(node):
     assert earlier.resource.holds() == ()
 
 
+@pytest.mark.parametrize("cause", [None, Cause.NO_LINK])
+def test_probe_is_no_status_if_it_counts_an_address_without_a_link_as_up(node, cause):
+    def status(resource):
+        resource.cause = cause
+        return Status.UP
+
+    node.write(ADDRESS)
+    node.fake("ip#1", status=status)
+    for result in (node.adapter.verify("web"), node.adapter.examine("web", was_started=True)):
+        assert (result.avail, result.document is None) == (Avail.UP, cause is not None)
+
+
 def test_hung_server_is_down_if_its_section_asks_for_a_restart(node, monkeypatch):
     node.systemd.units[UNIT]["ActiveState"] = "active"
     node.write(f"{UNIT_SECTION}tags = restart_on_hang\n")
