@@ -10,13 +10,13 @@ import contextlib
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Sequence
 
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import PATH, CleanSystem
 from tests.lab.lease.resets import JUDGE, refused_resets
+from tests.lab.real_agent_system import AGENT_PACKAGES, put_agent
 from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
 from tests.lab.stock.recipes import read_recipes
 from tests.lab.week.watch import Parts
@@ -25,7 +25,6 @@ from tests.nodes import on_each
 
 POSTGRESQL_VERSION, PHP_VERSION, PYTHON_VERSION = ("15", "8.2", "3.11") if REAL else ("17", "8.4", "3.13")
 PACKAGES = "postgresql nginx php-fpm logrotate nftables python3-psycopg2 sudo"
-AGENT_PACKAGES = " psmisc net-tools iputils-ping python3-distutils udev"
 CLUSTER_PACKAGES = "/today/opensvc-hb_*.deb" if REAL else OUR_PACKAGES
 SERVERS = f"postgresql-{POSTGRESQL_VERSION} nginx php{PHP_VERSION}-fpm"
 PYTHON = f"python3 python{PYTHON_VERSION}-minimal"
@@ -54,25 +53,6 @@ PROTECT_SYS = "mount -o remount,bind,ro /sys\n"
 PREPARATION = f"""
 apt-get update -qq; {REINSTALL} --download-only {SERVERS} {PYTHON}
 systemctl enable systemd-networkd; systemctl mask systemd-networkd-wait-online
-"""
-# An empty package stands for the agent's, so that apt finds no broken dependency.
-AGENT_INSTALLATION = """
-grep -qs ^OSVC_PYTHON= /etc/default/opensvc || echo OSVC_PYTHON=python3 >>/etc/default/opensvc
-mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock /root/agent/DEBIAN
-ln -sf /bin/udevadm /sbin/
-systemctl mask systemd-udevd systemd-udevd-control.socket systemd-udevd-kernel.socket systemd-udev-trigger
-echo 'd /dev/mapper' >/etc/tmpfiles.d/mapper.conf
-printf 'Package: opensvc\\nVersion: 2\\nArchitecture: all\\n' >/root/agent/DEBIAN/control
-dpkg-deb --build /root/agent; dpkg --install /root/agent.deb
-[ ! -e /usr/bin/om ] || systemctl enable opensvc-agent
-"""
-AGENT_UNIT = """\
-[Service]
-Type=forking
-ExecStart=/usr/bin/om daemon start
-KillMode=process
-[Install]
-WantedBy=multi-user.target
 """
 NETWORK = "[Match]\nName=eth0\n[Network]\nAddress=192.0.2.{number}/24\n"
 LEFT_BEHIND = "'env.node_paths=/var/www/html /var/lib/php/sessions'"
@@ -121,9 +101,8 @@ class Week(Site, BaseWeek):
         if not REAL:
             super().install(system)
             return
-        subprocess.run(["cp", "--archive", f"{REAL}/.", system.root], check=True)
-        (system.root / "etc/systemd/system/opensvc-agent.service").write_text(AGENT_UNIT)
-        system.run(f"{PREPARATION}{AGENT_INSTALLATION}dpkg --install {CLUSTER_PACKAGES}{INSTALL}")
+        put_agent(system)
+        system.run(f"{PREPARATION}dpkg --install {CLUSTER_PACKAGES}{INSTALL}")
 
     def make_server(self, root: Path, disks: dict[str, str]) -> Server:
         image = root.with_suffix(".img")
