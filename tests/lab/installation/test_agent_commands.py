@@ -106,7 +106,9 @@ def agent_shows(node, state: str) -> bool:
     screen = node.agent("web", "print", "status").out
     shown = dict(re.findall(r"(ip#1|hb#0)\s+[.\w/]+\s+(\S+)", screen))
     address = "up" if state in ("STARTED", "FROZEN_START") else "down"
-    return shown == {"ip#1": address, "hb#0": HB_STATUS.get(state, "warn")}
+    # Agent 2.1 freezes and thaws after the command has returned, and refuses the next order until then.
+    is_busy = re.search("freezing|thawing|>frozen|>thawed", screen)
+    return not is_busy and shown == {"ip#1": address, "hb#0": HB_STATUS.get(state, "warn")}
 
 
 def wait_until_we_show(lab, states: tuple[str, str], after: str) -> None:
