@@ -15,6 +15,8 @@ OLDEST_VERSION := 3.9
 NO_PYTHON := This needs Python $(OLDEST_VERSION) or newer with venv. As root: apt install python3-venv, or dnf install python3
 
 PYTEST := $(BIN)/pytest --timeout 300
+PYTEST_WITH_AGENT = AGENT=$(abspath $(AGENT)) $(PYTEST)
+AGENT_COMMANDS := tests/lab/installation/test_agent_commands.py
 RUN_STAGES := $(BIN)/python tests/run_stages.py
 # tests/stages.ini declares the stages. Three run at once, in this order.
 # The lab ends first, and packaging follows: beside the lab, a build gets too little processor time.
@@ -26,7 +28,8 @@ TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_take
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
 .PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-rotation test-all test-results \
-	test-quick test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm repo clean
+	test-quick test-takeovers monkey test-agents test-agent-commands test-agent-recovery \
+	vm-clean sim bench docs site deb rpm repo clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -96,10 +99,14 @@ monkey: venv setup-slow ## random use of two real nodes, judged from outside (ro
 	LAB_SEED=$$seed LAB_ROUNDS=$(or $(ROUNDS),10) LAB_STEPS=$(or $(STEPS),25) \
 		$(PYTEST) -n 2 -p no:randomly --show-capture=no tests/lab/operators/test_random_use.py
 
-test-agents: venv setup-slow ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
-	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py tests/lab/sweep
-	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab -m any_agent)
-	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab/installation/real_agent_readings.py)
+test-agents: test-agent-commands test-agent-recovery ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
+
+test-agent-commands: venv setup-slow
+	$(PYTEST_WITH_AGENT) $(AGENT_COMMANDS) tests/lab/sweep
+
+test-agent-recovery: venv setup-slow
+	$(PYTEST_WITH_AGENT) tests/lab/installation/test_installed_agent.py $(if $(AGENT),tests/lab/installation/real_agent_readings.py)
+	$(if $(AGENT),$(PYTEST_WITH_AGENT) -m any_agent --ignore $(AGENT_COMMANDS) tests/lab)
 
 vm-clean: ## remove the image of the VM tier's machines and the kept clusters (up to 25 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*
