@@ -1,6 +1,6 @@
 """The last release drives the real agent in AGENT, by files written by hand, and is upgraded node by node.
 
-The file has no `test_` in its name, because only `make test-agents` has an agent.
+The file has no `test_` in its name, because only the stage `agent-1.8` has an agent for it.
 """
 
 from __future__ import annotations
