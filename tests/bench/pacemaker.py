@@ -12,7 +12,7 @@ import subprocess
 from typing import Mapping
 from xml.etree import ElementTree
 
-from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S
+from opensvc_hb.daemon.watchers.status_schedule import MONITOR_INTERVAL_S
 from tests.bench.bench_service import ocf_text
 from tests.bench.clusters import READY_LIMIT_S, Cluster
 from tests.lab.lab import Node
@@ -101,7 +101,7 @@ class Pacemaker(Cluster):
             nodes += MEMBER.format(name=node.name, number=node.number, rings=rings)
         text = COROSYNC.format(nodes=nodes, **corosync_timeouts_ms(self.timeout_s))
         resources = "".join(
-            _RESOURCE.format(name=name, interval_s=STATUS_INTERVAL_S) for name in self.services
+            _RESOURCE.format(name=name, interval_s=MONITOR_INTERVAL_S) for name in self.services
         )
         options = "".join(OPTION.format(name=name, value=value) for name, value in self.options.items())
         for node in self.lab.nodes:
