@@ -28,7 +28,7 @@ TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_take
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
 .PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-release test-rotation test-all test-results \
-	test-quick test-takeovers monkey test-agents test-agent-commands test-agent-recovery \
+	test-quick test-takeovers monkey test-agents test-agent-commands test-agent-installation test-agent-recovery \
 	vm-clean sim bench docs site deb rpm repo clean
 
 help: ## show this list
@@ -99,13 +99,15 @@ monkey: venv setup-slow ## random use of two real nodes, judged from outside (ro
 	LAB_SEED=$$seed LAB_ROUNDS=$(or $(ROUNDS),10) LAB_STEPS=$(or $(STEPS),25) \
 		$(PYTEST) -n 2 -p no:randomly --show-capture=no tests/lab/operators/test_random_use.py
 
-test-agents: test-agent-commands test-agent-recovery ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
+test-agents: test-agent-commands test-agent-installation test-agent-recovery ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
 
 test-agent-commands: venv setup-slow
 	$(PYTEST_WITH_AGENT) $(AGENT_COMMANDS) tests/lab/sweep
 
-test-agent-recovery: venv setup-slow
+test-agent-installation: venv setup-slow
 	$(PYTEST_WITH_AGENT) tests/lab/installation/test_installed_agent.py $(if $(AGENT),tests/lab/installation/real_agent_readings.py)
+
+test-agent-recovery: venv setup-slow
 	$(if $(AGENT),$(PYTEST_WITH_AGENT) -m any_agent --ignore $(AGENT_COMMANDS) tests/lab)
 
 vm-clean: ## remove the image of the VM tier's machines and the kept clusters (up to 25 GB), and the lab's stock Debian
