@@ -6,12 +6,13 @@ clock times, since two nodes compare them.
 
 from __future__ import annotations
 
+import errno
 import math
 import os
 import re
 import tempfile
 import time
-from typing import Collection, Optional, Sequence
+from typing import Callable, Collection, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -40,11 +41,14 @@ TARGET_KINDS = ("nodes", "drpnodes")
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
+EXIT_PARTIAL = 23  # rsync's exit status if it has left out some files, and its deletions
 EXIT_VANISHED = 24  # rsync's exit status if files vanished while it ran; all others were sent
+TRIES_MAX = 5
 
 EXAMPLE_CHARS_MAX = 60
 _WILDCARD = re.compile(rb"[*?\[\n\r]")
 _SPECIAL = re.compile(rb"[*?\[\\]")
+_MISSING_FILE = re.compile(rf"\({errno.ENOENT}\)$", re.MULTILINE)  # rsync ends an error with its number
 _RSYNC_STATS = re.compile(
     r"Number of regular files transferred: (?P<files>[\d,.]+).*?"
     r"Total transferred file size: (?P<bytes>[\d,.]+) bytes",
@@ -145,8 +149,7 @@ class RsyncCopy(SyncResource):
     def rsync(self, options: Sequence[str], sources: Sequence[str], destination: str) -> CommandResult:
         """Run rsync with these additional options; raises ActionError."""
         argv = remote.rsync_argv((*FLAGS, *options), sources, destination)
-        result = self.context.run(argv, self.transfer_limit_s)
-        require_success(result)
+        result, _ = _complete_pass(lambda: (self.context.run(argv, self.transfer_limit_s), b""))
         return result
 
     def rsync_without(
@@ -181,9 +184,21 @@ class RsyncCopy(SyncResource):
         args = [arg.replace("q", "") if re.fullmatch(r"-[a-zA-Z]+", arg) else arg for arg in args]
         args += ["--dry-run", "--out-format=%i %n"]
         argv = remote.rsync_argv(args, sources, destination)
-        dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)
-        require_success(dry_run)
+        _, itemized = _complete_pass(lambda: run_with_files(self.context, argv, b"", self.transfer_limit_s))
         return itemized
+
+
+def _complete_pass(run: Callable[[], tuple[CommandResult, bytes]]) -> tuple[CommandResult, bytes]:
+    """Repeat a run of rsync in which a file has vanished just before its ACL or attributes were read.
+
+    Rsync takes that for an I/O error, and then neither deletes nor lists what the other node must lose.
+    """
+    for _ in range(TRIES_MAX):
+        result, output = run()
+        if result.status != EXIT_PARTIAL or not _MISSING_FILE.search(result.stderr):
+            break
+    require_success(result)
+    return result, output
 
 
 def run_with_files(

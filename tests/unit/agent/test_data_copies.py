@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import sqlite3
 import struct
 import subprocess
@@ -53,6 +54,18 @@ for number in range(10**6):
         print(flush=True)
     time.sleep(0.02 * (number >= 99))
 """
+# As the real one after an I/O error, it deletes nothing. Only each `period`th run succeeds.
+RSYNC_WITH_ERROR = """#!/bin/bash
+[ "$1" = --server ] && exec {rsync} "$@"
+echo >>"$0.runs"
+(($(wc -l <"$0.runs") % {period})) || exec {rsync} "$@"
+for word; do shift; [ "$word" = --delete ] || set -- "$@" "$word"; done
+{rsync} "$@"
+echo 'rsync: [sender] get_acl: sys_acl_get_file(./journal, ACL_TYPE_ACCESS): {error}' >&2
+echo 'rsync error: some files/attrs were not transferred (see previous errors) (code 23)' >&2
+exit 23
+"""
+VANISHED = "No such file or directory (2)"
 
 
 @pytest.fixture
@@ -150,6 +163,30 @@ def test_copy_has_acls_unless_its_options_say_no(tmp_path, monkeypatch, policy):
     assert (pair.data("deb2") / "image").stat().st_blocks < 100
     assert ("system.posix_acl_access" in os.listxattr(pair.data("deb2") / "image")) is not bool(policy)
     assert findings(pair, "deb1") == []
+
+
+def let_rsync_fail(pair, error, period):
+    program = pair.top / "bin/rsync"
+    program.write_text(RSYNC_WITH_ERROR.format(rsync=shutil.which("rsync"), error=error, period=period))
+    program.chmod(0o755)
+
+
+def test_file_that_vanishes_before_its_acl_is_read_stops_no_copy_and_no_deletion(pair):
+    pair.write("deb1", {"old": "0"})
+    pair.copy("deb1")
+    (pair.data("deb1") / "old").rename(pair.data("deb1") / "new")
+    let_rsync_fail(pair, VANISHED, period=2)
+    pair.copy("deb1")
+    assert pair.files("deb2") == {"new": "0"}
+    assert len(list(pair.sites["deb2"].root.var.glob("replaced/svc.sync.1/*/old"))) == 1
+
+
+@pytest.mark.parametrize(("error", "runs"), [(VANISHED, 5), ("Input/output error (5)", 1)])
+def test_copy_fails_if_rsync_keeps_leaving_files_out(pair, error, runs):
+    pair.write("deb1", {"a": "0"})
+    let_rsync_fail(pair, error, period=100)
+    assert not pair.copy_from("deb1").send_first()
+    assert (pair.top / "bin/rsync.runs").read_text() == "\n" * runs
 
 
 @contextlib.contextmanager
