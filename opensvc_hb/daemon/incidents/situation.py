@@ -69,7 +69,7 @@ def assess(status: NodeStatus, histories: Mapping[str, History], in_work: Contai
     past_events = {}
     for finding in notable_findings(status, with_repetitions=False):
         if finding.id in (*_GRAVE_PAST_IDS, *_HARMLESS_PAST_IDS):
-            past_events[_key(finding)] = finding
+            past_events.update(dict.fromkeys(_event_keys(finding), finding))
         elif (finding.id, finding.variant) not in _FAILED_MESSAGES:
             lasting.append(finding)
     interruptions = _interruptions(status, histories)
@@ -100,6 +100,13 @@ def starting_services(status: NodeStatus) -> set[str]:
     return starting
 
 
+def _event_keys(finding: Finding) -> list[str]:
+    """A note of conflicts has a folder for each. It is no news if one of them is settled."""
+    if finding.id == "copy-conflict" and "folder" in finding.facts:
+        return [f"{finding.id} {folder}" for folder in finding.facts["folder"].split(", ")]
+    return [_key(finding)]
+
+
 def _key(finding: Finding) -> str:
     if finding.id in ABSENCE_IDS:
         return f"absent {finding.subject}"
@@ -107,8 +114,6 @@ def _key(finding: Finding) -> str:
         return f"absent {finding.facts.get('peer')}"
     if finding.id in LINK_IDS and PATHS in finding.facts:  # its subject changes with the links' errors
         return f"path {finding.facts[PATHS]}"
-    if finding.id == "copy-conflict" and "folder" in finding.facts:  # each conflict has its own
-        return f"{finding.id} {finding.facts['folder']}"
     if finding.id in (*DIFFERENCE_IDS, "resource-failed"):  # each move or restart changes the subject
         return f"{finding.id} {finding.service}"
     return f"{finding.id} {finding.service or finding.node} {finding.subject}"

@@ -2,7 +2,9 @@
 
 import pytest
 
+from opensvc_hb.daemon.incidents.course import Course, Memory
 from opensvc_hb.daemon.incidents.situation import assess
+from opensvc_hb.daemon.incidents.wording import compose
 from opensvc_hb.daemon.notifications.selection import Sight, may_still_hold, must_last_s
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.node.finding.catalog import ALARMS
@@ -92,6 +94,20 @@ def test_past_event_opens_no_lasting_incident(alarm_id, is_grave):
     situation = situation_with(found(alarm_id))
     assert (len(situation.past_events), situation.waits_s) == (1, {})
     assert bool(situation.grave_events) == is_grave
+
+
+def test_note_of_conflicts_is_told_once_and_again_only_for_a_further_conflict():
+    def situation_of(*folders):
+        return situation_with(found("copy-conflict", folder=", ".join(folders)))
+
+    course = Course(Memory(), 0.0)
+    both = situation_of("/aside/2", "/aside/1")
+    notice = course.next_notice(both, 0.0, 0.0)
+    assert compose(both, [], course.memory, notice, 0.0).body.count("copy-conflict") == 1
+    course.record(notice, 0.0, 0.0)
+    assert not course.is_pending(situation_of("/aside/1"), 0.0)
+    assert not course.is_pending(situation_of("/aside/2"), 0.0)
+    assert course.is_pending(situation_of("/aside/3", "/aside/1"), 0.0)
 
 
 def test_absent_node_is_one_incident_whatever_its_alarm():
