@@ -96,7 +96,7 @@ def test_past_event_opens_no_lasting_incident(alarm_id, is_grave):
     assert bool(situation.grave_events) == is_grave
 
 
-def test_note_of_conflicts_is_told_once_and_again_only_for_a_further_conflict():
+def test_note_of_conflicts_is_sent_once_and_again_only_for_a_further_conflict():
     def situation_of(*folders):
         return situation_with(found("copy-conflict", folder=", ".join(folders)))
 
