@@ -24,6 +24,8 @@ SITE, ATTACHMENTS = FOLDERS = (Path("/var/lib/web"), Path("/var/lib/web-attachme
 DATABASE, REPOSITORY, MAILDIR = SITE / "site.db", SITE / "pages.git", SITE / "Maildir"
 # So many uploads lie between two of these. A start of git costs a slow machine much.
 MAIL_STEP, COMMIT_STEP, REPACK_STEP = 10, 50, 500
+# With a file for each upload, a slow machine would soon need more than the manual's 15 s for a copy.
+ATTACHMENT_STEP = MAIL_STEP
 COMMIT = """\
 commit refs/heads/main
 committer site <site@example.org> now
@@ -36,7 +38,7 @@ END
 
 def writes_of(number):
     """Return the lasting writes of an upload. Every second mail is deleted later."""
-    steps = {"row": 1, "attachment": 1, "mail": 2 * MAIL_STEP, "commit": COMMIT_STEP}
+    steps = {"row": 1, "attachment": ATTACHMENT_STEP, "mail": 2 * MAIL_STEP, "commit": COMMIT_STEP}
     return {f"{kind}:{number}" for kind, step in steps.items() if number % step == 0}
 
 
@@ -109,6 +111,7 @@ def write_file(path, text):
 
 def add_row(number):
     with contextlib.closing(sqlite3.connect(DATABASE)) as database, database:
+        database.execute("pragma synchronous = extra")  # else a power cut may bring the journal back
         database.execute("create table if not exists uploads (number)")
         database.execute("insert into uploads values (?)", (number,))
 
@@ -155,7 +158,8 @@ class Uploads(http.server.BaseHTTPRequestHandler):
                         write(number)
             with self.ledger.changing(DATABASE, Path(f"{DATABASE}-journal"), attachment):
                 add_row(number)
-                write_file(attachment, f"attachment:{number}")
+                if number % ATTACHMENT_STEP == 0:
+                    write_file(attachment, f"attachment:{number}")
         self._answer("")
 
     def do_GET(self):

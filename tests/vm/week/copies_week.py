@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import AbstractSet, Iterable, Iterator, Sequence
 
 from opensvc_hb.node.findings import findings_of
-from tests.lab.programs.upload_server import ATTACHMENTS, FOLDERS, MAILDIR, writes_of
+from tests.lab.programs.upload_server import ATTACHMENT_STEP, ATTACHMENTS, FOLDERS, MAILDIR, writes_of
 from tests.lab.week.week_base import LIMIT_S, Answer, Trait, type_on
 from tests.vm.readme_beds import CopiesBed
 from tests.vm.vm import Vm
@@ -143,7 +143,8 @@ class CopiesWeek(KernelWeek):
 
     def do_days_work(self) -> None:
         super().do_days_work()
-        attachment = ATTACHMENTS / str(self.answers(self.bed.service)[-1].number)
+        numbers = [answer.number for answer in self.answers(self.bed.service)]
+        attachment = ATTACHMENTS / str(max(number for number in numbers if number % ATTACHMENT_STEP == 0))
         self.spare.wait_for(lambda: self.spare.run(f"test -e {attachment}").status == 0, "a new copy")
         self._copied |= self._writes_in(self.spare, "kept", [ATTACHMENTS])
 
