@@ -56,11 +56,13 @@ def etcd_carriers(
     # `config` supplies the other nodes' etcd keys and the longest timeout; with None both are unknown.
     distrust_s = 0.0 if config is None else config.longest_timeout_s
     links = () if config is None else config.links
+    served_links: set[str] = set()  # a further carrier of such a link only listens for a duplicate node
 
     def make_etcd(link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> SlotCarrier:
         from opensvc_hb.links.etcd.carrier import EtcdCarrier
 
-        identity = None if identities is None else identities.for_link(link)
+        identity = None if identities is None else identities.for_link(link, link.id not in served_links)
+        served_links.add(link.id)
         peer_keys = [lnk.address for lnk in links if lnk.device == link.device and lnk.node != link.node]
         return EtcdCarrier(link, cluster_tag, wire_format, access, identity, distrust_s, peer_keys)
 

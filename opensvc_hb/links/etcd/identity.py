@@ -10,11 +10,13 @@ one. If another etcd answers than before:
 All lines of one etcd learn of it from the first one. A later daemon learns of it from a file, which exists
 only until another node was seen at the new etcd.
 
-An `EtcdIdentity` belongs to the thread of one link, then to that of the next one of the same line.
+An `EtcdIdentity` belongs to one thread, and another thread of the same line gets a copy. If they shared it,
+a late answer to one of them would look like an older etcd.
 """
 
 from __future__ import annotations
 
+import copy
 import logging
 import threading
 import time
@@ -152,9 +154,13 @@ class EtcdIdentities:
         self._endpoints = {urls: Endpoint(True, self._save_doubted) for urls in doubted_urls}
         self._identities: dict[str, EtcdIdentity] = {}
 
-    def for_link(self, link: Link) -> EtcdIdentity:
+    def for_link(self, link: Link, is_successor: bool) -> EtcdIdentity:
+        """Return a copy of what the link knows. Only a successor's knowledge is kept for the next one."""
         endpoint = self._endpoints.setdefault(link.device, Endpoint(save=self._save_doubted))
-        return self._identities.setdefault(link.id, EtcdIdentity(endpoint, self._clock))
+        identity = copy.copy(self._identities.get(link.id) or EtcdIdentity(endpoint, self._clock))
+        if is_successor:
+            self._identities[link.id] = identity
+        return identity
 
     def _save_doubted(self) -> None:
         """Save the URLs of each etcd in doubt for the next daemon; a failure is only logged."""

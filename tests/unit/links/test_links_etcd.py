@@ -21,6 +21,7 @@ from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.etcd.carrier import EtcdCarrier
 from opensvc_hb.links.etcd.check import check_etcd, placement_notes
+from opensvc_hb.links.etcd.client import EtcdClient
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.links.etcd.identity import Endpoint, EtcdIdentities, EtcdIdentity
 from opensvc_hb.links.manager import etcd_carriers
@@ -233,25 +234,54 @@ def test_reopening_link_does_not_make_replaced_etcd_trusted(ends, etcd_of):
     link = line(old.ready().url, timeout_s=100.0)
     slow = make_link(timeout_s=200.0)
     config = make_config(NODES[0], [link, slow])
-    make = etcd_carriers(NO_ACCESS, EtcdIdentities(clock=clock), config)[LinkType.ETCD]
-    writer = make(link, KEYRING.cluster_tag)
+    identities = EtcdIdentities(clock=clock)
+    writer = etcd_carriers(NO_ACCESS, identities, config)[LinkType.ETCD](link, KEYRING.cluster_tag)
     writer.open(LinkRole.SENDER)
     for sequence in (1, 2, 3):
         writer.write(make_slot(link, sequence))
     writer.close()
     old.stop()
     new = etcd_of("new", ports=(old.client_port, old.peer_port), cluster=f"new={old.peer_url}").ready()
-    after_reload = make(link, KEYRING.cluster_tag)
-    for end in (writer, writer, after_reload):
+    for is_reloaded in (False, False, True):
+        if is_reloaded:
+            writer = etcd_carriers(NO_ACCESS, identities, config)[LinkType.ETCD](link, KEYRING.cluster_tag)
         with pytest.raises(OSError, match="answers there than before: it counts after a timeout"):
-            end.open(LinkRole.SENDER)
-        end.close()
+            writer.open(LinkRole.SENDER)
+        writer.close()
         clock.now += 60.0
     assert new.get(link.address) is None
     clock.now += 60.0
-    after_reload.open(LinkRole.SENDER)
-    after_reload.write(make_slot(link, 4))
-    after_reload.close()
+    writer.open(LinkRole.SENDER)
+    writer.write(make_slot(link, 4))
+    writer.close()
+
+
+@pytest.mark.parametrize("is_reloaded", [False, True], ids=["duplicate check", "thread before a reload"])
+def test_late_answer_to_another_thread_of_the_link_is_no_older_etcd(etcd_of, monkeypatch, is_reloaded):
+    link = line(etcd_of().ready().url)
+    identities, config = EtcdIdentities(), make_config(NODES[0], [link])
+    make = etcd_carriers(NO_ACCESS, identities, config)[LinkType.ETCD]
+    if is_reloaded:
+        late = make(link, KEYRING.cluster_tag)
+        sender = etcd_carriers(NO_ACCESS, identities, config)[LinkType.ETCD](link, KEYRING.cluster_tag)
+    else:
+        sender, late = make(link, KEYRING.cluster_tag), make(link, KEYRING.cluster_tag)
+    with contextlib.closing(sender), contextlib.closing(late):
+        sender.open(LinkRole.SENDER)
+        late.open(LinkRole.LISTENER)
+        post = EtcdClient._post
+
+        def answer_after_the_first_heartbeat(*request):
+            reply = post(*request)
+            monkeypatch.setattr(EtcdClient, "_post", post)
+            sender.write(make_slot(link, 1))
+            return reply
+
+        monkeypatch.setattr(EtcdClient, "_post", answer_after_the_first_heartbeat)
+        assert late.read() == bytes(SLOT_BYTES)
+        slot = make_slot(link, 2)
+        sender.write(slot)
+        assert late.read() == slot
 
 
 def test_replaced_etcd_with_equally_many_revisions_is_detected_by_age_of_our_key(ends, etcd_of):
