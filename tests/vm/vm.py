@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
 from opensvc_hb import client
+from opensvc_hb.linux.process.priority import make_urgent
 from tests.nodes import ClusterNode, LabError, Result
 from tests.vm.image import Image, copy_disk
 from tests.waiting import poll
@@ -211,7 +212,9 @@ class Vm(ClusterNode):
         folder = Path(tempfile.mkdtemp(prefix="snapshot-", dir=self.folder))
         self.pause()
         try:  # no flush, because the machine's peer must not lose its patience
-            subprocess.run(["cp", "--sparse=always", "--reflink=auto", *disks, folder], check=True)
+            with subprocess.Popen(["cp", "--sparse=always", "--reflink=auto", *disks, folder]) as copying:
+                make_urgent(copying.pid)  # beside a busy stage, the pause could outlast the timeout
+            assert copying.returncode == 0
         finally:
             self.resume()
         return {disk: folder / disk.name for disk in disks}

@@ -1,7 +1,7 @@
 """The users of a site: `week_clients.py NAME=KIND:HOST...`, of the kinds sql, web and upload.
 
 Runs on the client of a site. Each answer is a line: the name, a number, and the seconds of CLOCK_BOOTTIME.
-For a database, that number is a row which it has confirmed, and for an upload it is the attachment's name.
+For a database and for an upload, that number is a row which the server has confirmed.
 `week_clients.py --stored HOST` prints the numbers that a database has.
 """
 
