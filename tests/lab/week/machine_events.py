@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from typing import Callable
 
-from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import BaseWeek, Trait, type_on
 from tests.nodes import on_each
 
@@ -52,7 +51,6 @@ def crash_daemon(week: BaseWeek) -> None:
 
 def stop_daemon(week: BaseWeek) -> None:
     type_on([week.active], "systemctl stop opensvc-hb")
-    week.daemon_stopped_at = now_s()
     week.wait_until_moved()
     if Trait.DATA_DISK in week.traits:
         last_line = week.active.status("tail -n 1 /var/log/postgresql/postgresql-*-main.log")

@@ -65,7 +65,6 @@ class BaseWeek(contextlib.ExitStack):
     nodes: Sequence[ClusterNode]  # all three machines
     active: ClusterNode
     spare: ClusterNode
-    daemon_stopped_at = 0.0  # by hand, on the active node
     _log: Path  # the output of week_clients.py
     _outage_ends: tuple[float, ...] = ()
 

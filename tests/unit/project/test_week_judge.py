@@ -324,8 +324,6 @@ def test_missing_upload_is_lost_unless_each_write_is_recent_set_aside_and_was_ne
         assert lost_uploads(answers, served, excused=last - {f"{kind}:100"}, copied=set()) == [100]
     assert lost_uploads(answers, served, excused=last, copied={"row:99"}) == [99]
     assert lost_uploads(answers, set(), excused=served | last, copied=set()) == [1, 99, 100]
-    for stopped_at, lost in ((LOSS_MAX_S, []), (LOSS_MAX_S + 0.5, [1, 99, 100]), (-1.0, [1, 99, 100])):
-        assert lost_uploads(answers, set(), served | last, set(), daemon_stopped_at=stopped_at) == lost
 
 
 def test_server_names_each_file_that_another_program_has_added_replaced_or_deleted(tmp_path):

@@ -34,26 +34,19 @@ umount /mnt
 
 
 def lost_uploads(
-    answers: Sequence[Answer],
-    served: AbstractSet[str],
-    excused: AbstractSet[str],
-    copied: AbstractSet[str],
-    daemon_stopped_at: float = 0.0,
+    answers: Sequence[Answer], served: AbstractSet[str], excused: AbstractSet[str], copied: AbstractSet[str]
 ) -> list[int]:
     """Return the confirmed uploads of which a write is lost.
 
     Args:
         excused: the writes that only a dead node had, and that were set aside or went with its disk.
         copied: the writes that both nodes once had. Nothing excuses their absence.
-        daemon_stopped_at: a service runs on without copies, so the lag counts only up to this moment.
     """
     lost = []
     for is_served, group in itertools.groupby(answers, lambda answer: writes_of(answer.number) <= served):
         if not is_served:
             run = list(group)
-            first_at, last_at = run[0].at, run[-1].at
-            lag_s = (daemon_stopped_at if first_at < daemon_stopped_at < last_at else last_at) - first_at
-            allowed = excused - copied if lag_s <= LOSS_MAX_S else set()
+            allowed = excused - copied if run[-1].at - run[0].at <= LOSS_MAX_S else set()
             lost += [answer.number for answer in run if writes_of(answer.number) - served - allowed]
     return lost
 
@@ -86,10 +79,10 @@ class CopiesWeek(KernelWeek):
 
         def lost() -> list[int]:
             self._read_note()
-            return lost_uploads(answers, served, self._excused, self._copied, self.daemon_stopped_at)
+            return lost_uploads(answers, served, self._excused, self._copied)
 
         poll(lambda: not lost(), LIMIT_S, pause_s=3.0)
-        return lost_uploads(answers, served, self._excused, self._copied, self.daemon_stopped_at)
+        return lost_uploads(answers, served, self._excused, self._copied)
 
     def _served(self) -> set[str]:
         """The server may rename a mail between the listing and the reading, so the mails are read again."""
