@@ -277,5 +277,5 @@ hbmgr compat install || echo "opensvc-hb-openha: mend that, then: hbmgr compat i
 [ $1 -gt 0 ] || hbmgr compat remove || :
 
 %changelog
-* Wed Jan 06 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.9.0-1
+* Sat Jan 09 2027 OpenSVC HB maintainers <opensvc-hb@example.org> - 0.9.0-1
 - Release 0.9.0. CHANGELOG.md lists the changes and the upgrade steps.
