@@ -166,7 +166,9 @@ def test_slow_daemon_delays_opensvc_agent_only_once_by_half_a_second(tmp_path, p
     daemon.requests.clear()
     waited_s, word, fences = scene(answer_s=0.5)
     assert (word, fences) == ("warn", "False")
-    assert 0.499 <= float(waited_s) < 20 * 0.5  # Python 2.7 rounds a timeout to the nearest millisecond
+    # The driver's clock counts in ticks, and Python 2.7 rounds a timeout to the nearest millisecond.
+    imprecision_s = 1 / os.sysconf("SC_CLK_TCK") + 0.001
+    assert 0.5 - imprecision_s <= float(waited_s) < 20 * 0.5
     wait_for(lambda: "instances" in daemon.requests, "the daemon has read the request")
     assert daemon.requests.count("instances") == 1
 
