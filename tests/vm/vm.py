@@ -214,7 +214,7 @@ class Vm(ClusterNode):
         try:  # no flush, because the machine's peer must not lose its patience
             with subprocess.Popen(["cp", "--sparse=always", "--reflink=auto", *disks, folder]) as copying:
                 make_urgent(copying.pid)  # beside a busy stage, the pause could outlast the timeout
-            assert copying.returncode == 0
+            assert copying.returncode == 0, f"cp could not copy the disks of {self.name}"
         finally:
             self.resume()
         return {disk: folder / disk.name for disk in disks}
