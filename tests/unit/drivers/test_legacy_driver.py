@@ -137,6 +137,7 @@ import sys, time
 sys.path.insert(0, sys.argv[1])
 import resHbOpenHA as driver
 driver.daemon.ANSWER_S = float(sys.argv[2])
+driver.daemon._monotonic_s = time.time  # the driver's own clock ticks each 10 ms, and may cut a wait by that
 class Service(object):
     svcname = "web"
 one = driver.Hb("hb#0")
@@ -166,9 +167,7 @@ def test_slow_daemon_delays_opensvc_agent_only_once_by_half_a_second(tmp_path, p
     daemon.requests.clear()
     waited_s, word, fences = scene(answer_s=0.5)
     assert (word, fences) == ("warn", "False")
-    # The driver's clock counts in ticks, and Python 2.7 rounds a timeout to the nearest millisecond.
-    imprecision_s = 1 / os.sysconf("SC_CLK_TCK") + 0.001
-    assert 0.5 - imprecision_s <= float(waited_s) < 20 * 0.5
+    assert 0.499 <= float(waited_s) < 20 * 0.5  # Python 2.7 rounds a timeout to the nearest millisecond
     wait_for(lambda: "instances" in daemon.requests, "the daemon has read the request")
     assert daemon.requests.count("instances") == 1
 
