@@ -23,8 +23,8 @@ from opensvc_hb.admin.nodes.request import Request
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ExitCode, HbError, plain_text
-from opensvc_hb.linux.json_records import to_json_value
 from opensvc_hb.node.atomic_file import remove_file, replace_file
+from opensvc_hb.node.json_records import to_json_value
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import StoredPlan, is_plan_running, plan_lock_name, plan_path, stored_plans
 

@@ -18,8 +18,8 @@ from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import CancelToken, kill_process_group, run
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.priority import drop_priority
+from opensvc_hb.node.json_records import read_record
 
 
 def encode_request(operation: str, devices: Sequence[Device]) -> str:

@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
 from opensvc_hb.guardian.wire import Acted
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.libc import pidfd_open
 from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.node.json_records import read_record, to_json_value
 
 LOG_BYTES_MAX = 1 << 20
 BATCH_DELAY_S = 0.25  # how long a line that is not urgent waits to be batched with others

@@ -16,8 +16,8 @@ from typing import Any
 
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.links.wire.prepared_put import PreparedPut
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.storage.prepared_write import PreparedWrite
+from opensvc_hb.node.json_records import read_order, to_json_value
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 VERSION = 1
@@ -186,7 +186,7 @@ def _decode_message(line: bytes, class_by_name: Mapping[str, Any]) -> Any:
             values["order"] = {"services": None, **values}  # an absent "services" key is an error
         if isinstance(values.get("held"), dict):
             values["held"] = {name: _known_holdings(holdings) for name, holdings in values["held"].items()}
-        message = read_record(cls, values)
+        message = read_order(cls, values)
         _validate_order(getattr(message, "order", None))
     except ValueError as error:
         raise WireError(str(error), line_number) from None

@@ -7,23 +7,13 @@ rename: if the writer is killed, a partial file may remain, and its reader must 
 import os
 from pathlib import Path
 
+from opensvc_hb.node.state_file import StateFile
+
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 
 def put(path: str, content: bytes, mode: int = 0o644) -> None:
-    """Write or replace a file whole; after an OSError no partial file is left."""
-    temp_path = f"{path}.new"
-    try:
-        add(temp_path, content, mode)
-    except FileExistsError:  # a killed process has left its temporary file behind
-        remove(temp_path)
-        add(temp_path, content, mode)
-    try:
-        remove(path)  # a rename over an existing file would wait for the disk
-        os.rename(temp_path, path)  # noqa: PTH104  # faster than pathlib
-    except OSError:
-        remove(temp_path)
-        raise
+    StateFile(path, bytes, mode=mode).write(content)
 
 
 def add(path: str, content: bytes, mode: int = 0o644) -> None:

@@ -37,12 +37,12 @@ from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.links.cluster_files import valid_links
 from opensvc_hb.links.host_check import device_facts
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.network.hosts_file import HOSTS, names_until_boot
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
+from opensvc_hb.node.json_records import read_record
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.requirements import require_hash
 from opensvc_hb.parsing.printable import printable

@@ -26,7 +26,6 @@ from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.clock import wait_until
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.remedies import DRBD_MODULE, install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
@@ -41,6 +40,7 @@ from opensvc_hb.linux.storage.drbd import (
 )
 from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
 from opensvc_hb.node.atomic_file import remove_file, replace_file
+from opensvc_hb.node.json_records import read_record, to_json_value
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import plans_folder
 from opensvc_hb.parsing.printable import escape_document

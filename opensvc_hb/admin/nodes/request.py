@@ -19,8 +19,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, is_dataclass
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, get_type_hints
 
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.node.daemon_queries import COMMAND_LIMIT_S
+from opensvc_hb.node.json_records import read_order, to_json
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import escape_document
 
@@ -107,16 +107,16 @@ class Request(Generic[Reply]):
         if reply_type is type(None):
             return cast(Reply, None)
         if hasattr(reply_type, "__dataclass_fields__"):
-            return cast(Reply, read_record(reply_type, _encoded(document)))
+            return cast(Reply, read_order(reply_type, _encoded(document)))
         return cast(Reply, _read_value(reply_type, _encoded(document), self.kind.reply_key))
 
 
 def _read_value(value_type: Any, document: Document, key: str) -> Any:
     try:
-        return read_record(value_type, document.get(key))
+        return read_order(value_type, document.get(key))
     except ValueError as error:
         raise ValueError(f"{key}: {error}") from None
 
 
 def _encoded(record: object) -> dict[str, Any]:
-    return dict(json.loads(json.dumps(record, default=to_json_value)))
+    return dict(json.loads(to_json(record)))

@@ -20,9 +20,9 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.client import sudo_user
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.kept_program import KeptProgram
+from opensvc_hb.node.json_records import read_record
 from opensvc_hb.parsing.printable import printable, sanitize
 
 _ANSWERING = ("hbmgr", "setup", "--told")

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.node import run_history
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import printable
 from opensvc_hb.parsing.text_file import read, split_columns
@@ -114,6 +113,8 @@ def service_file(root: Root, svcname: str) -> Path:
     if not is_service_name(svcname):
         raise ConfigurationError(printable(str(files[0])), 0, "", _bad_name_text(svcname))
     if len(files) > 1:
+        from opensvc_hb.node import run_history  # imported late, so that svcmon starts fast
+
         used_files = {(record.svcname, record.suffix) for record in run_history.read(root).values()}
         files = [path for path in files if (svcname, path.suffix) in used_files] or files
     if len(files) > 1:

@@ -23,10 +23,10 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.links.wire.documents import MESSAGES_TOPIC, Documents
 from opensvc_hb.linux import apprise
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.record import WARNING, Finding, command
+from opensvc_hb.node.json_records import read_record, to_json_value
 from opensvc_hb.node.notify_url import read_url, targets_of, url_path
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus

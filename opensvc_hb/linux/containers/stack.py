@@ -13,9 +13,9 @@ from pathlib import Path
 
 from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.docker_networks import Network
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
+from opensvc_hb.node.json_records import read_record, to_json_value
 
 
 @dataclass(frozen=True)

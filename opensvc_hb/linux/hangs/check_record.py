@@ -11,8 +11,8 @@ from typing import NamedTuple
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.judgement import FailureSeries
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.json_records import read_record, to_json_value
 
 SERIES_GAP_S = 300.0  # an older failure belongs to an earlier run of the service
 

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.node.json_records import read_record
 
 RESTART_TAG = "restart_on_hang"  # a word of `tags`: each agent and each release accepts any word there
 NO_RESTART_TAG = "no_restart_on_hang"

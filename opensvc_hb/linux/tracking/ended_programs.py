@@ -17,13 +17,13 @@ from typing import NamedTuple
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime, wait_until
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT, TCP, Listener, read_listeners
 from opensvc_hb.linux.process.table import Process, age_s, list_user_processes
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.node.json_records import read_record
 
 # The wait for a start script whose processes have ended. They may have asked a manager that we do not know,
 # so the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).

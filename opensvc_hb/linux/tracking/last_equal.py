@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.json_records import read_record, to_json_value
 from opensvc_hb.node.paths import Root
 
 MISSING = ""  # the version of a file or an image that does not exist

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.json_records import read_record
 from opensvc_hb.node.paths import Root
 
 

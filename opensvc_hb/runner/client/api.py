@@ -20,11 +20,11 @@ from opensvc_hb.core.model.events import ActionFinished, ActionResult, StartWait
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.node.finding.encoding import decode_reported
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.json_records import read_record
 from opensvc_hb.node.ownership import Holding, without_tags
 from opensvc_hb.runner.client.supervisor import CloseCommand, Commands, Submit, Supervisor
 from opensvc_hb.runner.protocol.messages import Awaits, Evaluated, Finished, Request, Void

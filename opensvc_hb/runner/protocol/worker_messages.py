@@ -13,7 +13,7 @@ import os
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple, cast
 
-from opensvc_hb.linux.json_records import to_json_value
+from opensvc_hb.node.json_records import to_json_value
 from opensvc_hb.runner.protocol.messages import Request
 
 

@@ -23,7 +23,7 @@ from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, CancelToken, Result, kill_process_group, run
 from opensvc_hb.links.wire.keyring import generate
-from opensvc_hb.linux.json_records import read_record
+from opensvc_hb.node.json_records import read_record
 from tests.waiting import LIMIT_S, wait_for
 
 CARD = """
