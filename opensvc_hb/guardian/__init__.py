@@ -8,7 +8,7 @@
 | the same, to see what is left | `observer`, `service_remains`, `queries` |
 | a child of the guardian | `release`, `unmounting` |
 
-After a crash of the daemon, the guardian announces a restart: `crash`.
+After a crash of the daemon, the guardian announces a restart: `crash`. If none follows: `first_copy`.
 What they say to each other: `wire`; whether both run from the same files: `installation`.
 When an instance must end is decided by `core/model/guardian_schedule.py`.
 """

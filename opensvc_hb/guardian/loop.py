@@ -27,6 +27,7 @@ from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.crash import CrashAnnouncer
 from opensvc_hb.guardian.devices import DeviceProofs
+from opensvc_hb.guardian.first_copy import FirstCopies
 from opensvc_hb.guardian.freezer import Freezer
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
@@ -113,6 +114,7 @@ class GuardianLoop:
             lambda: self._memory,
             self._report,
         )
+        self._first_copies = FirstCopies(dependencies.runtime, dependencies.make_stops)
         self._observer = Observer(self._scanner, self._measures, lambda: self._memory, sleep)
         self._freezer = Freezer(self._scanner.pause)
         self._server = GuardianServer(listener, selector, self._on_line, self._on_connection_closed, clock)
@@ -222,6 +224,9 @@ class GuardianLoop:
                 takeover_at = order.at(1.0)
         self._has_only_waited = self._only_waits()
         due_times += self._measures.advance(self._config, now)
+        if self._config is not None:
+            has_daemon = self._daemon_connection is not None
+            due_times.append(self._first_copies.advance(self._memory, self._config, has_daemon, now))
         self._freeze_or_thaw(now)
         self._serve_watchdog(timeout_s, takeover_at, now)
         self._server.resume_accepting(now)

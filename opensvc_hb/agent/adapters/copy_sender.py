@@ -3,7 +3,7 @@
 An installed agent's scheduler would copy once a night. So the copies without a stated schedule are made each
 minute, as the first copy of a move is. The other ones remain the agent's.
 
-Runs in: a process of its own, which the daemon starts.
+Runs in: a process of its own, which the daemon starts; or the guardian, with the arguments `SVCNAME ahead`.
 """
 
 import sys
@@ -16,13 +16,15 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
 from opensvc_hb.agent.sync import frequent
+from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.agent.sync.routes import lasting_routes
-from opensvc_hb.agent.sync.without_daemon import remember_run
+from opensvc_hb.agent.sync.without_daemon import copy_of_guardian, remember_run
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node import paths
+from opensvc_hb.node.copy_senders import AHEAD_OF_STOP
 from opensvc_hb.node.installed_agent import choose_agent
 
 INTERVAL_S = 60.0
@@ -68,9 +70,24 @@ def send_beside_agent(loader: CopyLoader, svcname: str, nodes: Sequence[str]) ->
         return 1
 
 
+def send_ahead_of_stop(root: paths.Root, svcname: str) -> int:
+    copy = copy_of_guardian(root, svcname)
+    if copy is None:
+        return 0
+    node = paths.node_name()
+    agent = choose_agent(root).active
+    if agent is None:
+        move_copy = MoveCopy(Loader(root, node), svcname, copy)
+    else:
+        move_copy = AgentsMoveCopy(CopyLoader(root, node, run, agent, True), svcname, copy)
+    return 0 if move_copy.send_first() else 1
+
+
 def main() -> int:
     root = paths.root()
-    svcname, _when, *nodes = sys.argv[1:]
+    svcname, when, *nodes = sys.argv[1:]
+    if when == AHEAD_OF_STOP:
+        return send_ahead_of_stop(root, svcname)
     remember_run(Loader(root, paths.node_name()), svcname, nodes)
     agent = choose_agent(root).active
     if agent is None:

@@ -13,7 +13,7 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
 from opensvc_hb.agent.config.sync_schedule import KEYWORDS, SCHEDULE, schedule_of
 from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
-from opensvc_hb.node.copy_pace import TIMER_S
+from opensvc_hb.node.copy_senders import TIMER_S
 from opensvc_hb.parsing.values import seconds
 
 COPY_LIMIT_S = 600.0  # for each copy of a move, unless the section states a `timeout`

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from opensvc_hb.agent.config.keywords import Keyword, Names
-from opensvc_hb.node.copy_pace import pause_s
+from opensvc_hb.node.copy_senders import pause_s
 from opensvc_hb.parsing.printable import duration_text
 from opensvc_hb.parsing.values import Kind, parse_number
 

@@ -27,7 +27,7 @@ from opensvc_hb.agent.sync.routes import lasting_routes
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
-from opensvc_hb.node.copy_pace import TIMER_S
+from opensvc_hb.node.copy_senders import TIMER_S
 
 
 def frequent_copies(service: Service) -> list[ServiceResource]:

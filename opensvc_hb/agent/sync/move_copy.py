@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from opensvc_hb.agent.actions.sequences import STOP, Options
-from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.data_copies import data_sections, is_each_minute
 from opensvc_hb.agent.config.sync_schedule import last_copy_name
 from opensvc_hb.agent.resource import AsideFile, Peer, Settlement, SyncResource
 from opensvc_hb.agent.service.loader import Loader
@@ -129,6 +129,8 @@ class MoveCopy:
     def _send_all(self, lock_fd: int | None, is_last: bool) -> bool:
         service = self._service()
         declared = self._declared_copies(service)
+        if self._copy.ends_at is not None and not is_last:  # the daemon may still return, and nothing moves
+            declared = [member for member in declared if is_each_minute(service.config, member.rid)]
         lost = [member for member in declared if self._is_on_failed_storage(service, member)]
         members = [member for member in declared if member not in lost and self._is_mounted(service, member)]
         is_whole = all(member.optional for member in lost)

@@ -1,4 +1,4 @@
-"""Lets the guardian's stop make a last copy, although no daemon answers.
+"""Lets the guardian copy the data before and in its stop, although no daemon answers.
 
 Each of the daemon's copies notes its receivers, and what the daemon knows of the service. The guardian's copy
 goes by that note. It has a fixed end, before the guardian's kill and so before any takeover.
@@ -16,6 +16,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.copy_senders import receivers_path
 from opensvc_hb.node.ownership import COPY_BY_VARIABLE
 from opensvc_hb.node.paths import Root
 
@@ -36,7 +37,7 @@ def forget_run(root: Root, svcname: str) -> None:
 
 
 def copy_of_guardian(root: Root, svcname: str, reserve_s: float = 0.0) -> DataCopy | None:
-    """Return the last copy of this process's stop; None unless the guardian has left time for one."""
+    """Return the copy that this process is to make; None unless the guardian has left time for one."""
     note = _read_note(root, svcname)
     ends_at = float(os.environ.get(COPY_BY_VARIABLE, "0")) - reserve_s
     limit_s = ends_at - boottime()
@@ -58,4 +59,4 @@ def _read_note(root: Root, svcname: str) -> Mapping[str, Any]:
 
 
 def _note_path(root: Root, svcname: str) -> str:
-    return f"{root.run}/{svcname}.receivers"
+    return receivers_path(str(root.run), svcname)

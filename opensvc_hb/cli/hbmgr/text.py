@@ -14,7 +14,7 @@ from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.client import sudo_user
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT, RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
-from opensvc_hb.node.copy_pace import TIMER_S
+from opensvc_hb.node.copy_senders import TIMER_S
 from opensvc_hb.node.finding.entries import Entry
 from opensvc_hb.node.findings import WELL, entries_of, verdict_of
 from opensvc_hb.parsing.printable import duration_text, escape_document

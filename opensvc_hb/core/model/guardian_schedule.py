@@ -43,6 +43,7 @@ HUNG_RESET_SHARE = 0.95
 # Of the time by which an announced restart extends the lease, this last part is for a clean stop.
 CLEAN_STOP_SHARE = 0.2
 CLEAN_GRACE_SHARE = 0.7  # the part of a clean stop's time after which its programs are killed
+FIRST_COPY_FACTOR = 2  # before a clean stop, a first copy of the data has so many times the stop's time
 
 # A last copy in the guardian's stop ends so long before the kill, which leaves time for the rest of the stop.
 AFTER_COPY_SHARE = 0.05
@@ -179,6 +180,13 @@ class GuardianMemory:
 
     def level_of(self, service: str) -> Level:
         return self.levels.get(service, Level.NOTHING)
+
+    @property
+    def first_copy_at(self) -> float | None:
+        """When the data are copied ahead of a clean stop; None if there will be no such stop."""
+        if self.order is None or self.clean_stop_at is None:
+            return None
+        return self.clean_stop_at - FIRST_COPY_FACTOR * (self.order.at(STOP_SHARE) - self.clean_stop_at)
 
 
 def apply_order(memory: GuardianMemory, order: GuardOrder, now: float) -> GuardianMemory:

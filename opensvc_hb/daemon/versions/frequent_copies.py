@@ -5,7 +5,6 @@ Runs in: its own thread; each service's copy in a process (`agent/sync/frequent`
 
 import math
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -17,9 +16,8 @@ from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.programs import Program
-from opensvc_hb.node.copy_pace import TIMER_S, pause_s
+from opensvc_hb.node.copy_senders import SENDER_ARGV, TIMER_S, pause_s
 
-SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.adapters.copy_sender")
 POLL_S = 1.0
 RETRY_FIRST_S = 2.0  # a booting node may be heard before its sshd listens; the pause doubles each time
 PARALLEL_MAX = 4

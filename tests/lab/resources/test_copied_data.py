@@ -14,17 +14,16 @@ from tests.lab.ssh_node import SshNodes
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 
 TIMEOUT_S = 20.0
-LONG_CLEAN_STOP = "restart_within = 100\n"  # the guardian then has 18 s, which suffice on a busy machine
 SYNC = "[sync#1]\ntype = rsync\nsrc = /srv/up/\ndst = /srv/up/\ntarget = nodes\n"
 
 
-def with_copied_folder(lab, more="", timeout_s=TIMEOUT_S, settings=""):
+def with_copied_folder(lab, more="", timeout_s=TIMEOUT_S):
     with_commands(lab)
     ssh = SshNodes(lab)
     for node in lab.nodes:
         ssh.start(node)
         node.run(["mkdir", "/srv/up"]).check()
-    ready(lab, timeout_s, ProbeService("web", more=SYNC + more), more=settings)
+    ready(lab, timeout_s, ProbeService("web", more=SYNC + more))
     return lab.nodes
 
 
@@ -80,18 +79,24 @@ def test_copy_without_a_schedule_comes_by_itself_each_minute_and_outlasts_a_powe
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_guardian_makes_the_last_copy_if_the_daemon_stays_away(lab, number):
-    n1, n2 = with_copied_folder(lab, timeout_s=10.0, settings=LONG_CLEAN_STOP)
+    for node in lab.nodes:  # only under a service manager is a crash announced, which leaves time for copies
+        node.machine.environment = {**node.machine.environment, "NOTIFY_SOCKET": str(node.root / "notify")}
+    n1, n2 = with_copied_folder(lab, timeout_s=10.0)
     n1.run(["touch", "/srv/up/a"]).check()
     lab.wait(lambda: files(n2) == ["a"], "n2 has a copy")
+    lab.wait(lambda: n1.run(["pgrep", "-f", "copy_sender"]).status == 1, "the daemon's copy has ended")
     n1.stop_daemon(number)
     n1.run(["touch", "/srv/up/b"]).check()
+    lab.wait(lambda: files(n2) == ["a", "b"], "the guardian has made a first copy")
+    assert places(lab) == ["n1"]
+    n1.run(["touch", "/srv/up/c"]).check()
     lab.wait(lambda: places(lab) == ["n2"], "n2 takes over")
-    assert files(n2) == ["a", "b"]
+    assert files(n2) == ["a", "b", "c"]
     assert "may have newer files" not in " ".join(n2.hbmgr("status").out.split())
 
 
 def test_guardians_copy_that_hangs_delays_neither_the_stop_nor_the_takeover(lab):
-    n1, n2 = with_copied_folder(lab, "options = --rsync-path=/srv/rsync\n", 10.0, LONG_CLEAN_STOP)
+    n1, n2 = with_copied_folder(lab, "options = --rsync-path=/srv/rsync\n", 10.0)
     n2.shell("ln -s /usr/bin/rsync /srv/rsync").check()
     n1.run(["touch", "/srv/up/a"]).check()
     n1.svcmgr("-s", "web", "syncnodes", "--force")

@@ -118,6 +118,11 @@ def test_last_part_of_an_announced_restart_is_for_one_clean_stop():
     assert next_actions(memory, {"web": RUNS}, ORDER.at(KILL_SHARE), has_daemon=False)[1] == (KILL,)
 
 
+def test_data_are_copied_only_ahead_of_a_clean_stop():
+    assert apply_order(GuardianMemory(), ORDER, ANNOUNCED_AT).first_copy_at == CLEAN_STOP_AT - 20.0
+    assert apply_order(GuardianMemory(), ORDER, ORDER.at(0.0)).first_copy_at is None
+
+
 def test_new_daemon_that_is_still_starting_prevents_the_clean_stop():
     memory = apply_order(GuardianMemory(), ORDER, ANNOUNCED_AT)
     assert next_actions(memory, {}, CLEAN_STOP_AT, has_daemon=True)[1:] == ((), ORDER.at(STOP_SHARE))
