@@ -7,6 +7,7 @@ Without its answer nothing starts. Runs in the agent's processes, with Python 2.
 
 import json
 import os
+import re
 import socket
 import struct
 
@@ -81,9 +82,11 @@ def stepped(resource, method, is_in_volume, error_class):
         rid = "%s/%s" % (WITHIN[0], resource.rid) if is_in_volume else resource.rid
         if rid in PLAN.get("ours", ()) and act_by_worker(resource, method, rid, error_class):
             return None
-        refusal = request_step("prepare", rid) if method == "start" else None
-        if refusal:
-            raise error_class("%s: %s" % (rid, refusal[1]))
+        answer = request_step("prepare", rid) if method == "start" else None
+        if answer and answer[0]:
+            raise error_class("%s: %s" % (rid, answer[1]))
+        if answer:
+            forget_container(resource, answer[1])
         WITHIN.append(rid)
         try:
             return getattr(type(resource), method)(resource, *args, **kwargs)
@@ -92,6 +95,27 @@ def stepped(resource, method, is_in_volume, error_class):
             request_step("started" if method == "start" else "stopped", rid)
 
     return act
+
+
+def forget_container(resource, volumes):
+    """The worker has renamed an outdated container. Have the agent make a new one, with the old one's volumes."""
+    agents_arguments = resource._add_run_args
+
+    def add_run_args(*args, **kwargs):
+        arguments = agents_arguments(*args, **kwargs)
+        mounted = [path.rstrip("/") for path in re.split("[:,=]", ",".join(arguments))]
+        return arguments + ["--volume=%s:%s" % (volumes[path], path) for path in volumes if path not in mounted]
+
+    resource._add_run_args = add_run_args
+    vars(resource).pop("_lazy_container_id", None)
+    if hasattr(resource, "container_label_id"):  # agent 2.1 would find the old one by this label
+        find_by_label = resource.lib.get_container_id_by_label
+
+        def find_others(other, **options):
+            return None if other is resource else find_by_label(other, **options)
+
+        resource.lib.get_container_id_by_label = find_others
+        resource.is_up_clear_cache()
 
 
 def act_by_worker(resource, method, rid, error_class):

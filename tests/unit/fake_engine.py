@@ -115,7 +115,10 @@ class FakeContainer:
             },
             "Mounts": list(self.mounts),
             "NetworkSettings": {"Networks": self.networks},
-            "HostConfig": {"RestartPolicy": {"Name": self.policy, "MaximumRetryCount": 0}},
+            "HostConfig": {
+                "RestartPolicy": {"Name": self.policy, "MaximumRetryCount": 0},
+                "NetworkMode": self.network_mode,
+            },
         }
 
 
@@ -231,8 +234,8 @@ class FakeEngine:
         if path.startswith("/volumes/"):
             return self.volume_reply(path.rpartition("/")[2])
         verbs = "json|start|restart|stop|kill|unpause|wait|rename|update"
-        wanted = re.match(rf"/containers/([0-9a-f]+)(?:/({verbs}))?$", path)
-        found = [c for c in self.containers if wanted and c.id == wanted.group(1)]
+        wanted = re.match(rf"/containers/([^/]+)(?:/({verbs}))?$", path)
+        found = [c for c in self.containers if wanted and wanted.group(1) in (c.id, c.name)]
         if not found:
             return 404, {"message": f"No such container: {path}"}
         verb = wanted.group(2)

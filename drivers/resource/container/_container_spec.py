@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from opensvc_hb.agent.resource import ActionError, shell_words
-from opensvc_hb.linux.containers.docker_engine import Container, Snapshot
+from opensvc_hb.linux.containers.docker_engine import BACKUP_SUFFIX, Container, Snapshot
 
 from ._run_options import RunOptions, split_env_values
 
@@ -31,8 +31,7 @@ class ContainerSpec:
 
     @property
     def backup_name(self) -> str:
-        """The name under which a replaced container is kept, with its data outside of volumes."""
-        return f"{self.name}.before"
+        return self.name + BACKUP_SUFFIX
 
     @property
     def digest(self) -> str:

@@ -23,6 +23,7 @@ from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, known_without_en
 from opensvc_hb.linux.containers.direct_stop import GRACE_S, end_containers
 from opensvc_hb.linux.containers.docker_api import EngineDownError, EngineRefusedError, EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, Snapshot
+from opensvc_hb.linux.containers.guests import has_replaced_host
 from opensvc_hb.linux.process.read_ahead import read_ahead
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.tracking.still_held import describe
@@ -174,6 +175,8 @@ class DockerActions(Resource):
     def _needs_recreating(self, engine_state: Snapshot, container: Container) -> bool:
         """Tell whether a container that does not run is to be replaced, and log why."""
         changes = self._definition.changes(engine_state, container)
+        if not changes and has_replaced_host(container, self.engine.inspect):
+            changes = "the container whose namespace it shares is new"
         if not changes or container.is_alive or not self.options["recreate"]:
             return False
         if engine_state.find_image(self._run_image) is None:

@@ -1,8 +1,8 @@
 """A virtual machine of libvirt's: `[container#N] type = kvm`.
 
 The node that starts the machine keeps a copy of its definition, which is sent to the other nodes with the
-service's file; a node that does not know the machine defines it from that copy. The machine's process also
-shows whether it runs, because libvirtd does not answer while it is restarted.
+service's file. Each start defines the machine again, from that copy if it has a later edit. The machine's
+process also shows whether it runs, because libvirtd does not answer while it is restarted.
 A managed save is never resumed: if another node has run the machine since, the disk has changed.
 Libvirt is given the machine's UUID, because it would take a numeric name for another machine's id.
 A guest that has shut down, or was saved or migrated, counts as stopped by hand.
@@ -214,7 +214,7 @@ class KvmMachine(ExternallyManagedResource):
         return FirmwareCopies(self.managed.name, self.context)
 
     def prepare(self) -> None:
-        """Check that the machine may start, define it if it is unknown, and disable its autostart."""
+        """Check that the machine may start, define it, and disable its autostart."""
         machine = self.managed
         if self._definition_error():
             raise CannotStartError(self._definition_error())
@@ -223,16 +223,22 @@ class KvmMachine(ExternallyManagedResource):
                 f"{machine.name} was started here, and may run on another node by now: if it does, "
                 f"hbmgr switch {self.context.svcname}; if it runs nowhere, hbmgr off, then on"
             )
-        if not machine.definition.exists():
-            self.context.info(f"virsh define {self._xml_copy}")
-            result = machine.virsh("define", str(self._xml_copy), limit_s=COMMAND_LIMIT_S)
+        if not machine.processes():  # libvirt does not notice a file that an agent's sync has replaced
+            source = self._latest_definition()
+            self.context.info(f"virsh define {source}")
+            result = machine.virsh("define", str(source), limit_s=COMMAND_LIMIT_S)
             if result.status != 0:
-                raise CannotStartError(f"virsh define {self._xml_copy}: {result.error_text}")
+                raise CannotStartError(f"virsh define {source}: {result.error_text}")
         if machine.autostart_link.is_symlink():
             self.context.info(f"virsh autostart --disable {machine.name}")
             machine.virsh("autostart", "--disable", machine.virsh_id)
         if machine.saved.exists():
             self.context.warning(f"{machine.name} has a managed save, which is not resumed: {machine.saved}")
+
+    def _latest_definition(self) -> Path:
+        """Return libvirt's own file, or the copy from the node where the machine has run since."""
+        files = filter(Path.exists, (self.managed.definition, self._xml_copy))
+        return max(files, key=lambda file: file.stat().st_mtime_ns, default=self._xml_copy)
 
     def start(self) -> None:
         """Start the machine, and save a copy of its definition."""
@@ -296,6 +302,8 @@ class KvmMachine(ExternallyManagedResource):
             xml_fd = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
             with os.fdopen(xml_fd, "wb") as file:  # the definition may contain passwords
                 file.write(xml_bytes)
+            edited_ns = self.managed.definition.stat().st_mtime_ns
+            os.utime(temp_path, ns=(edited_ns, edited_ns))
             temp_path.replace(self._xml_copy)
 
     def _definition_error(self) -> str:
@@ -312,8 +320,9 @@ class KvmMachine(ExternallyManagedResource):
                 if not path.exists():
                     sync_hint = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
                     yield f"{path} is not here, without which {machine.name} may not boot: {sync_hint}"
-        has_both_xmls = self._xml_copy.exists() and machine.definition.exists() and not machine.processes()
-        if has_both_xmls and self._xml_copy.read_bytes() != machine.definition.read_bytes():
+        ignores_copy = self._xml_copy.exists() and self._latest_definition() != self._xml_copy
+        is_other = ignores_copy and self._xml_copy.read_bytes() != machine.definition.read_bytes()
+        if is_other and not machine.processes():
             yield f"{machine.name} had another definition where it last ran: virsh define {self._xml_copy}"
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
@@ -340,7 +349,7 @@ class KvmMachine(ExternallyManagedResource):
         """A machine's name stands for the disks and bridges of the definition that a start would use."""
         if keyword.name != "name":
             return super().named_by(keyword)
-        definition = text_of(self.managed.definition) or self._definition()
+        definition = text_of(self._latest_definition())
         return [
             *(Named(Names.FILE, path, keyword.name, is_data=True) for path in disk_files(definition)),
             *(Named(Names.DEVICE, path, keyword.name) for path in disk_devices(definition)),

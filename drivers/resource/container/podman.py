@@ -30,6 +30,7 @@ from opensvc_hb.agent.resource import (
     Occasion,
     ResourceContext,
     Severity,
+    Status,
     arguments,
     boolean,
     container_notes,
@@ -39,6 +40,8 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.containers.declared import known_without_engine, signal_first_process
 from opensvc_hb.linux.containers.docker_engine import CLEAN_EXIT_CODES, Container, restart_warning
+from opensvc_hb.linux.containers.guests import lost_namespace_text
+from opensvc_hb.linux.containers.podman_engine import PodmanEngine
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
@@ -366,6 +369,15 @@ class PodmanContainer(ExternallyManagedResource):
             if sibling.rid == value and isinstance(sibling, PodmanContainer):
                 return f"container:{sibling.container_name}"
         return value
+
+    def status(self) -> Status:
+        status = super().status()
+        if status is not Status.UP or "container:" not in " ".join(self._create_options()):
+            return status
+        inspect = PodmanEngine(self.context.run).inspect
+        container = inspect(self.container_name)
+        lost_text = None if container is None else lost_namespace_text(container, inspect)
+        return status if lost_text is None else self.report(Status.DOWN, lost_text)
 
     def prepare(self) -> None:
         """Adopt a container that runs already; refuse one that podman itself would restart."""

@@ -4,9 +4,11 @@ One device has many subvolumes, which others may have mounted. A stop unmounts i
 device is free when nobody has another one mounted.
 """
 
+import contextlib
 import os
 from collections.abc import Callable, Sequence
 
+from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.linux.storage.disks import device_number
 from opensvc_hb.linux.storage.mounts import Mount
 
@@ -21,6 +23,15 @@ class FsBtrfs(DeviceFileSystem):
     is_one_disk = False  # btrfs may span disks, and the mount table shows no disk's number
     types = ("btrfs",)
     keywords = fs_keywords(types, parse_device, default_type="btrfs")
+
+    def mount(self) -> None:
+        """The kernel may not know all disks of the file system yet. A scan reads each disk of the node."""
+        try:
+            super().mount()
+        except ActionError:
+            with contextlib.suppress(ActionError):  # the second mount reports the cause
+                self.context.run(["btrfs", "device", "scan"], self.context.limit_s("start"))
+            super().mount()
 
     def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises our mounts, whichever member disk the table names."""

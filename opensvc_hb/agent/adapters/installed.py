@@ -24,7 +24,7 @@ from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_names import AgentApplication, AgentContainer, AgentUnit, AgentVolume
 from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram
 from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, is_held, moving
-from opensvc_hb.agent.adapters.installed_sections import has_trigger
+from opensvc_hb.agent.adapters.installed_sections import has_agents_step
 from opensvc_hb.agent.adapters.installed_status import Document, Judgement, added_rids, is_known, judge
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
@@ -342,7 +342,7 @@ class InstalledAdapter(Agent):
         resource = member.resource
         grace_s = read_setting(service.config, DEFAULT, "recovery_stop_timeout")
         times = self._calls.stop_times(service.name, grace_s)
-        is_plain = not has_trigger(service.config, [member.rid])
+        is_plain = not has_agents_step(service.config, member.rid)
         if is_plain and isinstance(resource, AgentUnit) and resource.is_only_unit:
             if not resource.can_resume():  # a stop would end the containers that still run
                 times.give_to(resource)
@@ -360,7 +360,7 @@ class InstalledAdapter(Agent):
         is_unit = isinstance(resource, AgentUnit) and resource.is_only_unit
         is_address = member.group == "ip" and is_known(service, member)
         is_ours = is_unit or is_address or _is_dead_container(service, member)
-        if not is_ours or has_trigger(service.config, [member.rid]):
+        if not is_ours or has_agents_step(service.config, member.rid):
             return self._calls.start(service.name, service, [member.rid], may_begin)
         try:
             refusal = resource.may_start()

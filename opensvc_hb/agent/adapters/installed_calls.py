@@ -13,6 +13,7 @@ from pathlib import Path
 from opensvc_hb.agent.adapters import installed_commands, installed_recovery
 from opensvc_hb.agent.adapters.declaration import read_timeout_s
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_order import Lead, lead_of
 from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, moving
 from opensvc_hb.agent.adapters.installed_steps import PLAN_VARIABLE, Steps, serving
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME
@@ -140,11 +141,17 @@ class AgentCalls:
             return None
         members = _selected(service, rids)
         if not self._agent.keeps_status:  # with agents before 1.8, we only check
-            members = [member for member in members if member.group in ("ip", "fs")]
-        return Steps(verb, service, members, before_stop)
+            checked = [member for member in members if member.group in ("ip", "fs")]
+            return Steps(verb, service, checked, before_stop, Lead())
+        return Steps(verb, service, members, before_stop, lead_of(service, verb, members))
 
     def _call(self, svcname: str, verb: str, rids: Sequence[str], steps: Steps | None) -> ScriptExit:
-        """Run the agent, answer its questions, and log why it has failed."""
+        """Run the agent if it has a step, answer its questions, and log why it has failed."""
+        if steps is not None and not steps.needs_agent:
+            with tagged(self._root, svcname, verb):
+                steps.run_ahead()
+        if steps is not None and not steps.needs_agent:
+            return ScriptExit(0)
         argv = installed_commands.action_argv(self._agent, svcname, verb, ",".join(rids))
         variables = installed_commands.action_environment(verb)
         lines = []
@@ -153,11 +160,11 @@ class AgentCalls:
             sys.stdout.write(f"{line}\n")
             lines.append(line)
 
-        with contextlib.ExitStack() as stack:
+        with tagged(self._root, svcname, verb), contextlib.ExitStack() as stack:
             if steps is not None:
                 variables[PLAN_VARIABLE] = steps.plan(self.reason)
                 variables.update(stack.enter_context(serving(steps)))
-            with tagged(self._root, svcname, verb), _in_environment(variables):
+            with _in_environment(variables):
                 status = self._run(argv, self._root.run / f"{svcname}.{verb}.out", on_line).status
         errors = installed_commands.parse_errors(lines)
         if status != 0:

@@ -23,12 +23,33 @@ UNSCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
 _OLD_NAMES = ("vgname", "poolname", "run_image")  # each counts only if the section lacks the newer name
 # The types of agent 2.1 for a section that states none, where our drivers have no such default.
 DEFAULT_TYPES = {"container": "oci", "disk": "vg"}
+# By group: the keywords that change an agent's start, also from [DEFAULT], and that our drivers do not obey.
+INHERITED_KEYWORDS = {
+    "ip": ("dns_update", "wait_dns", "check_carrier", "zone"),
+    "fs": ("promote_rw", "user", "group", "perm", "zone"),
+    "container": (
+        *("promote_rw", "qga", "pg_cpus", "pg_mems", "pg_cpu_shares", "pg_cpu_quota", "pg_blkio_weight"),
+        *("pg_mem_limit", "pg_vmem_limit", "pg_mem_oom_control", "pg_mem_swappiness"),
+    ),
+}
 
 
 def spellings(family: Family, keyword: Keyword) -> list[str]:
     """Return the names under which an agent looks for a keyword, in its order."""
     names = [name for name in (keyword.name, *keyword.aliases) if name not in _IGNORED[family]]
     return sorted(names, key=lambda name: name in _OLD_NAMES)
+
+
+def start_position(family: Family, rid: str, start: str) -> tuple[int | str, ...]:
+    """Return an application's place in a start. Agent 2.1 compares the numbers as text: 10 comes before 9."""
+    if family is Family.V2:
+        return (f"app#{int(start)}" if start.isdecimal() else rid, rid)
+    return (int(start) if start.isdecimal() else 0, rid)
+
+
+def stop_position(family: Family, rid: str, stop: str) -> tuple[int | str, ...] | None:
+    """Return an application's place in a stop; None for agent 2.1, which reverses the start."""
+    return None if family is Family.V2 else start_position(family, rid, stop)
 
 
 def default_engine(agent: InstalledAgent) -> str:

@@ -140,6 +140,11 @@ class OwnEngineContainer(AgentContainer):
     def socket(self) -> str:
         return str(PurePath(self.engine.pid_file).with_name("docker.sock"))
 
+    @property
+    def records_folder(self) -> Path:
+        data_dir = Path(self.engine.data_dir)
+        return data_dir if data_dir.is_absolute() else super().records_folder
+
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.GROUP, "of its docker daemon"),)
 

@@ -3,19 +3,16 @@
 docs/2-setup/agents.md lists the limits. `preflight` reports these findings, each with its section.
 """
 
-import contextlib
 from collections.abc import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
-from opensvc_hb.agent.adapters.installed_names import AgentContainer, UncheckedStorage
-from opensvc_hb.agent.adapters.installed_sections import tags_of
+from opensvc_hb.agent.adapters.installed_names import UncheckedStorage
+from opensvc_hb.agent.adapters.installed_sections import has_trigger, tags_of
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
-from opensvc_hb.agent.resource import ActionError, Severity
+from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding
-from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
-from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.node.installed_agent import InstalledAgent
 
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
@@ -31,9 +28,6 @@ def limit_findings(agent: InstalledAgent, service: Service) -> Iterator[tuple[st
         if "#" in section and not is_disabled(config, section):
             for keyword, cause in _absent_abilities(agent, service, section):
                 yield section, DriverFinding(cause, severity=Severity.ADVICE, keyword=keyword)
-    for member in service.enabled:
-        if isinstance(member.resource, AgentContainer) and not is_set(config, member.rid, "rm"):
-            yield from ((member.rid, finding) for finding in _outdated_container(agent, member.resource))
     if agent.is_1_8:
         yield from _of_agent_1_8(agent, service)
 
@@ -53,6 +47,9 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
         yield "", f"no node checks this section, which only {agent.name} runs: try it by hand"
     if family == "container" and value_of(config, section, "type").lower() == "kvm" and by_agent:
         yield "type", f"{agent.name} starts this guest, so a move does not bring its last UEFI and TPM state"
+    if _is_awaited_guest(service, section) and not by_agent:
+        problem = f"a start does not wait for ssh in this guest, as {agent.name} would"
+        yield "type", f"{problem}: let the next program or trigger wait for it"
     if family == "share" and any(member.by_agent for member in service.of_group("ip")):
         problem = "has the address up without this export, so clients' writes fail in a move"
         yield "", f"{agent.name} {problem}: see docs/3-run/disks.md"
@@ -63,20 +60,15 @@ def _absent_abilities(agent: InstalledAgent, service: Service, section: str) -> 
         yield "scsi_reserve", f"only {agent.name} knows this disk: to reserve it, write  scsireserv = true"
 
 
-def _outdated_container(agent: InstalledAgent, resource: AgentContainer) -> Iterator[DriverFinding]:
-    """An agent starts the container that exists, so a new image alone changes nothing."""
-    image_name = resource.options["image"]
-    if not image_name or not resource.containers or resource.engine_name != "docker":
-        return
-    with contextlib.suppress(ActionError):  # the check of the image reports a silent engine
-        image = Engine(SYSTEM_SOCKET).query(image_name, names=()).find_image(image_name)
-        for container in resource.existing():
-            if image is not None and container.image_id != image.id and not container.is_alive:
-                cause = (
-                    f"{agent.name} would start the container {container.name} with an earlier image than "
-                    f"{image_name}; it makes a new one if that one is removed"
-                )
-                yield DriverFinding(cause, f"docker rm {container.name}", Severity.ADVICE, "image")
+def _is_awaited_guest(service: Service, section: str) -> bool:
+    """Tell whether a section is a virtual machine whose start is followed by a program or a trigger."""
+    config = service.config
+    if not section.startswith("container#") or value_of(config, section, "type").lower() != "kvm":
+        return False
+    has_next_trigger = has_trigger(config, [section], "post_start") or has_trigger(
+        config, [section], "blocking_post_start"
+    )
+    return has_next_trigger or any(member.rid.startswith("app#") for member in service.enabled)
 
 
 def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str, DriverFinding]]:

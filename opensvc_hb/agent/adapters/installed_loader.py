@@ -18,6 +18,7 @@ from opensvc_hb.agent.adapters.installed_config import (
     refuse_orchestrate,
     unknown_service_reason,
 )
+from opensvc_hb.agent.adapters.installed_dialect import INHERITED_KEYWORDS, start_position, stop_position
 from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings, locate_engine
 from opensvc_hb.agent.adapters.installed_names import (
     AgentApplication,
@@ -36,6 +37,7 @@ from opensvc_hb.agent.adapters.installed_sections import (
     application_of,
     command_of,
     container_name,
+    definition_of,
     has_own_engine,
     has_trigger,
     holds_here,
@@ -170,11 +172,12 @@ class _InspectionBuilder(ServiceBuilder):
             return False
         if any("#" in tag or tag in _AGENTS_TAGS for tag in tags_of(self.config, section)):
             return False
-        if member.group == "ip" and is_set(self.config, section, "dns_update"):
+        keywords = {*keywords_of(type(resource)).by_name, *_PASSIVE_KEYWORDS}
+        inherited = set(INHERITED_KEYWORDS.get(member.group, ())) - keywords
+        if any(value_of(self.config, section, keyword) for keyword in inherited):
             return False
         if member.group == "container" and self.config.encapnodes:  # the agent also acts inside the guest
             return False
-        keywords = {*keywords_of(type(resource)).by_name, *_PASSIVE_KEYWORDS}
         return keywords.issuperset(self._written_keys(section))
 
     def _read_with_driver(self, section: str) -> ServiceResource:
@@ -188,8 +191,12 @@ class _InspectionBuilder(ServiceBuilder):
             return self._unchecked(section, first_error.where.partition("@")[0].partition(".")[2])
         if isinstance(member.resource, AgentApplication):
             member.resource.folder = Path(self.file.path).with_suffix(".d")
+            start, stop = (value_of(self.config, section, verb) for verb in ("start", "stop"))
+            member.resource.start_position = start_position(self.family, section, start)
+            member.resource.stop_position = stop_position(self.family, section, stop)
         if isinstance(member.resource, AgentContainer):
             member.resource.container_name = container_name(self.config, section)
+            member.resource.definition = definition_of(self.config, section)
             member.resource.engine_name = value_of(self.config, section, "type").lower()
         if isinstance(member.resource, OwnEngineContainer):
             member.resource.engine = engine_settings(self.config)
@@ -209,6 +216,7 @@ class _InspectionBuilder(ServiceBuilder):
         program.status_command = check if is_readable else ()
         if is_readable and self.family is Family.V1 and not isinstance(program, AgentUnit):
             program.status_command = (os.path.realpath(check[0]), *check[1:])  # as these agents call it
+            program.checks_as_root = True
         # Without a check, agent 2.1 looks for the process of a simple application.
         is_unchecked = not is_set(self.config, section, "check") and not check
         has_no_status = is_unchecked and value_of(self.config, section, "type").lower() != "simple"

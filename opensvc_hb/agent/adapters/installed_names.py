@@ -22,6 +22,8 @@ from opensvc_hb.core.model.states import Cause
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
 from opensvc_hb.linux.containers.docker_engine import Container, Engine, restart_warnings
+from opensvc_hb.linux.containers.guests import lost_namespace_text
+from opensvc_hb.linux.containers.podman_engine import PodmanEngine
 from opensvc_hb.linux.containers.run_ends import End, was_docker_stopped
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
 from opensvc_hb.linux.managers.unit_groups import is_permitted, processes_of
@@ -62,7 +64,17 @@ class AgentApplication(AgentProgram):
         _word("user", Names.USER),
         _word("group", Names.GROUP),
     )
-    folder = Path()  # the service's folder `SVC.d`; the builder sets it
+    folder = Path()  # the service's folder `SVC.d`; the builder sets it, and the positions
+    start_position: tuple[int | str, ...] = ()
+    stop_position: tuple[int | str, ...] | None = None
+
+    @property
+    def sort_key(self) -> tuple[int | str, ...]:
+        return self.start_position
+
+    @property
+    def stop_sort_key(self) -> tuple[int | str, ...] | None:
+        return self.stop_position
 
     def _path_of(self, program: str) -> str:
         path = self.folder / program
@@ -189,8 +201,14 @@ class AgentContainer(AgentProgram):
         scoped("docker_service", "", boolean),
         scoped("rm", "", boolean),
     )
-    engine_name = "docker"  # or podman; the builder sets it, and the next one
+    engine_name = "docker"  # or podman; the builder sets it, and the next two
     container_name = ""
+    definition = ""  # see `definition_of`
+
+    @property
+    def records_folder(self) -> Path:
+        """A place that lasts as long as the engine's containers."""
+        return Path(self.context.var)
 
     @property
     def declared(self) -> tuple[Holding, ...]:
@@ -200,6 +218,10 @@ class AgentContainer(AgentProgram):
     @property
     def socket(self) -> str:
         return SYSTEM_SOCKET
+
+    @property
+    def engine_api(self) -> Engine | PodmanEngine:
+        return Engine(self.socket) if self.engine_name == "docker" else PodmanEngine(self.context.run)
 
     def named_by(self, keyword: Keyword) -> Iterator[Named]:
         if keyword.name == "run_args":
@@ -234,7 +256,8 @@ class AgentContainer(AgentProgram):
         self.is_in_doubt = not existing
         for container in existing:
             if container.is_alive and container.state != "paused":
-                return Status.UP
+                lost_text = lost_namespace_text(container, self.engine_api.inspect)
+                return Status.UP if lost_text is None else self.report(Status.DOWN, lost_text)
             self.say(f"{container.name} is {container.state} ({container.exit_code})")
         found = next(iter(existing), None)
         run_ends = self.run_ends() if self.engine_name == "docker" else None

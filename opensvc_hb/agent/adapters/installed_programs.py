@@ -35,6 +35,7 @@ class AgentProgram(ForeignResource):
     stop_command: tuple[str, ...] = ()
     status_command: tuple[str, ...] = ()
     user = ""  # who runs these commands; by default the owner of the program, as in the agents
+    checks_as_root = False  # agents 1.x change the user only for a start and a stop
     has_status = False  # True if `status` can judge the section
     is_in_doubt = False  # set by `status`: it is not up for us, but the agent may judge otherwise
 
@@ -51,6 +52,8 @@ class AgentProgram(ForeignResource):
         """Run a command of the section; raises ActionError."""
         try:
             user = self.user or Path(find_program(argv[0]) or argv[0]).owner()
+            if self.checks_as_root and tuple(argv) == self.status_command:
+                user = str(os.geteuid())
             account = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
         except (OSError, KeyError) as error:
             raise ActionError(f"{argv[0]} cannot be run: {error}") from error

@@ -60,7 +60,12 @@ def moving(members: Sequence[ServiceResource]) -> list[ServiceResource]:
     """Return the resources that a stop ends, in its order. A volume's parts lie below the service's own."""
     order = _stop_order(members)
     last_first = [member for member in reversed(members) if not member.disable and not member.standby]
-    return sorted(last_first, key=lambda member: (_position(order, member), "/" in member.rid))
+
+    def place(member: ServiceResource) -> tuple[object, ...]:
+        own_place = () if member.subset else member.resource.stop_sort_key or ()
+        return _position(order, member), "/" in member.rid, own_place
+
+    return sorted(last_first, key=place)
 
 
 def _stop_order(members: Sequence[ServiceResource]) -> Sequence[str]:

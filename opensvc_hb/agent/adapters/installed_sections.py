@@ -1,5 +1,7 @@
 """What do the sections of an installed agent's file say, also if no driver of ours can read them?"""
 
+import hashlib
+import json
 import os
 import socket
 from collections.abc import Iterable, Iterator
@@ -22,6 +24,9 @@ DATA_DIR_KEYS = ("container_data_dir", "docker_data_dir")
 PASSIVE_FAMILIES = frozenset(
     (DEFAULT, "env", "hb", "sync", "stonith", "check", "subset", "task")
 )  # start nothing
+_CONTAINER_KEYWORDS = """run_args run_command command entrypoint hostname user read_only privileged
+    interactive tty netns userns pidns ipcns utsns volume_mounts devices environment configs_environment
+    secrets_environment""".split()  # noqa: SIM905
 # For each type of disk: the kind of its holding, and the keywords that may name it.
 _DISK_HOLDINGS = {
     "vg": (HoldingKind.VOLUME_GROUP, ("name", "vgname")),
@@ -62,6 +67,22 @@ def has_trigger(config: ResolvedConfig, sections: Iterable[str], prefix: str = "
     """Tell whether one of these sections has a trigger whose keyword begins with `prefix`."""
     keywords = [trigger.name for trigger in TRIGGER_KEYWORDS if trigger.name.startswith(prefix)]
     return any(value_of(config, section, keyword) for section in sections for keyword in keywords)
+
+
+def has_agents_step(config: ResolvedConfig, section: str) -> bool:
+    """Tell whether the agent runs a trigger or tests a condition around a section's start or stop."""
+    conditions = (value_of(config, section, f"{verb}_requires") for verb in ("start", "stop"))
+    return has_trigger(config, [section]) or any(conditions)
+
+
+def definition_of(config: ResolvedConfig, section: str) -> str:
+    """Return a digest of the lines from which an agent makes a container, apart from its image."""
+    lines = {}
+    for keyword in _CONTAINER_KEYWORDS:
+        entry = config.file.lookup(section, keyword, config.scopes)
+        if entry is not None:  # only the agent may be able to resolve a reference
+            lines[keyword] = (value_of(config, section, keyword, Kind.TEXT) or entry.value).split()
+    return hashlib.sha256(json.dumps(lines).encode()).hexdigest()[:16]
 
 
 def data_dir_of(config: ResolvedConfig) -> str:

@@ -2,7 +2,8 @@
 
 They start and stop each section that they read as the agent does, so it is protected as with the embedded
 agent. For any other one they prepare the agent's start, and take charge of the result. They act on a unit in
-place of the link to `hbmgr`. `drivers/legacy/opensvc_hb_steps.py` asks.
+place of the link to `hbmgr`. The first steps need not wait for the question (`installed_order`).
+`drivers/legacy/opensvc_hb_steps.py` asks.
 Runs in: threads of the runner's worker that waits for the agent.
 """
 
@@ -12,11 +13,13 @@ import os
 import socket
 import struct
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, AgentUnit
+from opensvc_hb.agent.adapters.installed_order import Lead
+from opensvc_hb.agent.adapters.installed_replacement import Replacement
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.resource import ActionError, Resource, Status
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
@@ -49,6 +52,13 @@ class Answer(NamedTuple):
     text: str = ""
 
 
+class NewContainer(NamedTuple):
+    """The answer to `prepare` if the agent is to make a container in place of an old one."""
+
+    exit_code: int
+    volumes: Mapping[str, str]  # those that it takes over, by their paths in the container
+
+
 def take_charge(resource: Resource) -> None:
     """Do for a resource that an agent has started what our own start would have done."""
     with contextlib.suppress(*DRIVER_ERRORS):  # each status tries again, and reports what remains
@@ -56,6 +66,8 @@ def take_charge(resource: Resource) -> None:
             resource.adopt()
         elif isinstance(resource, AgentContainer) or resource.type_name == "container.kvm":
             resource.protect()
+        if isinstance(resource, AgentContainer):
+            Replacement(resource).record_definition()
 
 
 class Steps:
@@ -67,7 +79,12 @@ class Steps:
         service: Service,
         members: Sequence[ServiceResource],
         before_stop: Callable[[Resource], None],
+        lead: Lead,
     ) -> None:
+        self.needs_agent = not lead.is_all
+        self._ahead = list(lead.members)
+        self._early_answers: dict[tuple[str, str], Answer] = {}  # by step and rid
+        self._replaced: dict[str, Replacement] = {}  # by rid
         self._verb = verb
         self._service = service
         self._members = {member.rid: member for member in members}
@@ -126,8 +143,27 @@ class Steps:
             {"ours": ours, "free": self._free_rids, "exports_first": exports_first, "reason": reason}
         )
 
-    def answer(self, step: str, rid: str) -> Answer | None:
-        """Do a step; return None if it is left to the agent."""
+    def run_ahead(self) -> None:
+        """Do the leading steps. After a failure the agent goes on: it rolls back, unless that is optional."""
+        while self._ahead:
+            member = self._ahead.pop(0)
+            is_unit = isinstance(member.resource, AgentUnit)
+            step = self._verb if is_unit else {"start": "up", "stop": "down"}[self._verb]
+            answer = self._do(step, member.rid)
+            assert isinstance(answer, Answer), "`lead_of` names only steps of ours"
+            self._early_answers[step, member.rid] = answer
+            if answer.exit_code not in (0, _UNCHANGED):
+                self._ahead.clear()
+                self.needs_agent = True
+
+    def answer(self, step: str, rid: str) -> Answer | NewContainer | None:
+        """Answer the agent; None if the step is left to it."""
+        answer = self._early_answers.pop((step, rid), None) or self._do(step, rid)
+        if step in ("start", "stop", "started"):
+            self._done_rids.add(rid)
+        return answer
+
+    def _do(self, step: str, rid: str) -> Answer | NewContainer | None:
         member = self._members.get(rid)
         if member is None or member.resource.type_name == SCSIRESERV_TYPE:
             return Answer(_UNCHANGED) if step in ("up", "down") else None
@@ -135,7 +171,7 @@ class Steps:
         try:
             if step in ("prepare", "up"):
                 self._prepare(member)
-                return self._start(resource) if step == "up" else None
+                return self._start(resource) if step == "up" else self._make_room(resource)
             if step == "down":
                 self._before_stop(resource)
                 resource.stop()
@@ -163,6 +199,20 @@ class Steps:
             with self._engine_lock:
                 resource.start_engine()
 
+    def _make_room(self, resource: Resource) -> NewContainer | None:
+        if not isinstance(resource, AgentContainer) or not resource.has_status:
+            return None
+        replacement = Replacement(resource)
+        try:
+            volumes = replacement.make_room()
+        except ActionError as error:  # the agent may still be able to start the engine, and the container
+            resource.context.warning(f"{resource.container_name} is started as it was: {error}")
+            return None
+        if volumes is None:
+            return None
+        self._replaced[resource.rid] = replacement
+        return NewContainer(0, volumes)
+
     def _start(self, resource: Resource) -> Answer:
         resource.before_start = before = resource.ask_before_start()
         resource.start()
@@ -171,7 +221,8 @@ class Steps:
 
     def _follow(self, step: str, resource: Resource) -> None:
         if step == "started":
-            self._done_rids.add(resource.rid)
+            if resource.rid in self._replaced:
+                self._replaced.pop(resource.rid).restore()
             take_charge(resource)
             if resource.rid in self._free_rids:
                 resource.announce()
@@ -185,7 +236,6 @@ class Steps:
                 # The agent skips what it finds done. But a unit that is down may still have its permit.
                 return Answer(_EXIT_CODES[Status.UP if self._verb == "stop" else Status.DOWN])
             return Answer(_EXIT_CODES.get(unit.status(), _EXIT_UNKNOWN))
-        self._done_rids.add(unit.rid)
         if step == "start":
             unit.start()
         elif not (unit.was_stopped and self._verb == "stop"):  # see `AgentUnit.stop`
@@ -211,6 +261,7 @@ def serving(steps: Steps) -> Iterator[dict[str, str]]:
 
 def _accept(listener: socket.socket, steps: Steps) -> None:
     """Give each question a thread, because the agent may act on several resources at once."""
+    steps.run_ahead()  # while the agent starts up
     threads = []
     with contextlib.suppress(OSError):  # the agent has ended
         while True:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
 from opensvc_hb.agent.config.values import has_heartbeat, is_disabled, words_of
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.ini import Configuration
@@ -33,7 +34,7 @@ def useless_sections(config: ResolvedConfig) -> Iterator[UselessSection]:
     if not has_heartbeat(config):
         return
     for section in config.file.sections:
-        if is_disabled(config, section):
+        if is_disabled(config, section) or section in IMPLICIT_SYNCS:  # the agents give those their targets
             continue
         if section.startswith("sync#") and len(config.nodes) > 1:
             yield from _of_copy(config, section)

@@ -21,6 +21,8 @@ ACT_LIMIT_S = 60.0
 _SIGNAL_AGE_MAX_S = 600.0  # a container that outlives its stop signal for so long has ignored that signal
 CLEAN_EXIT_CODES = (0, 128 + signal.SIGTERM)
 SHORT_ID_DIGITS = 12
+BACKUP_SUFFIX = ".before"  # a replaced container is kept under this name, with its data outside of volumes
+_NAMESPACE_MODES = {"net": "NetworkMode", "ipc": "IpcMode", "pid": "PidMode"}
 _DEFAULT_HEALTH_RETRIES = 3
 _DIGEST_PREFIX = "sha256:"
 _ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")  # the name of an anonymous volume
@@ -74,6 +76,7 @@ class Container:
     pid: int = 0  # its first process; 0 unless it runs
     health: str = ""  # starting, healthy or unhealthy; "" without a verdict of a check, or unless it runs
     health_took_s: float = 0.0  # the duration of the last probe
+    hosts: Mapping[str, str] = field(default_factory=dict)  # by kind, the container whose namespace it shares
 
     @property
     def short_id(self) -> str:
@@ -226,6 +229,10 @@ class Engine:
         with parsing_docker_reply():
             return None if inspect_json is None else parse_entry(inspect_json)
 
+    def image_id(self, name: str) -> str | None:
+        image = self.query(name, names=()).find_image(name)
+        return None if image is None else image.id
+
     def full_records(self, container: Container) -> FullRecords:
         session = self._connect(self._query_limit_s)
         return FullRecords(
@@ -365,6 +372,11 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
             volume_paths[destination] = mount.get("Source", "")
             if is_anonymous(volume_name):
                 anonymous_volumes[destination] = volume_name
+    hosts = {}
+    for kind, key in _NAMESPACE_MODES.items():
+        mode, _, reference = str(host_config.get(key)).partition(":")
+        if mode == "container":
+            hosts[kind] = reference
     network_json = container.get("NetworkSettings") or {}
     is_running = state_json.get("Status") == "running"
     health_json = state_json.get("Health") or {}
@@ -394,6 +406,7 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
         ),
         health=_parse_health(health_json, config.get("Healthcheck") or {}) if is_running else "",
         health_took_s=_parse_time(last_probe.get("End", "")) - _parse_time(last_probe.get("Start", "")),
+        hosts=hosts,
     )
 
 

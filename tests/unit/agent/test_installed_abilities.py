@@ -26,6 +26,7 @@ from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.watchers.interfaces import services_on
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers import guests
 from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.hangs.checked_program import CheckedProgram
 from opensvc_hb.linux.managers.slow_start import last_wait_at
@@ -36,13 +37,14 @@ from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
-from tests.unit.fake_engine import FakeContainer, FakeEngine
+from tests.unit.fake_engine import FakeContainer, FakeEngine, volume_mount
 from tests.unit.fake_systemd import FakeSystemd
 
 UNIT = f"till{os.getpid()}.service"  # a probe also sees the processes of other tests' units
 UNIT_SECTION = f"[app#1]\nscript = {UNIT}\nstart = 1\nstop = 1\ncheck = 1\nmonitor = true\nrestart = 2\n"
 MOUNT = "[fs#1]\ntype = xfs\ndev = /dev/sdzz\nmnt = /nowhere/web\nmonitor = true\n"
 ADDRESS = "[ip#1]\nipname = 192.0.2.10\nipdev = absent0\nmonitor = true\nrestart = 1\n"
+TRIGGER = "pre_stop = /bin/true\n"  # only the agent runs it
 CONTAINER = "[container#1]\ntype = docker\nrun_image = web:1\nrun_args = --restart=always\n"
 
 
@@ -128,7 +130,7 @@ def node(request, tmp_path, monkeypatch):
 @pytest.fixture
 def engine(open_folder, monkeypatch):
     made = FakeEngine(open_folder / "docker.sock", [FakeContainer("web.container.1", 1, policy="always")])
-    for module in (installed_names, installed_limits, failing_checks):
+    for module in (installed_names, failing_checks):
         monkeypatch.setattr(module, "SYSTEM_SOCKET", str(made.path))
     yield made
     made.close()
@@ -247,7 +249,7 @@ def test_unit_keeps_its_own_restarts_and_they_are_counted(node):
 @pytest.mark.parametrize("asks_us", [True, False])
 def test_stop_withdraws_the_permit_of_a_unit_that_is_down(node, asks_us):
     """Otherwise systemd could restart it while another node has the service."""
-    node.write(UNIT_SECTION, is_started=False)
+    node.write(UNIT_SECTION + TRIGGER, is_started=False)
     node.act = node.act_on_unit
     assert node.adapter.start("web") == 0
     node.systemd.units[UNIT].update(ActiveState="activating", SubState="auto-restart")
@@ -363,7 +365,7 @@ def mounted(node):
 @pytest.mark.parametrize(
     ("more", "grace_s", "is_finished"),
     [
-        ("", None, True),
+        (TRIGGER, None, True),
         ("blocking_pre_stop = /bin/false", None, False),
         ("blocking_pre_stop = /bin/false", 1, True),
     ],
@@ -385,7 +387,7 @@ def test_planned_stop_that_fails_leaves_the_storage_to_a_guest_that_may_run(node
 
 
 def test_agent_that_hangs_in_a_stop_is_killed_and_our_drivers_go_on(node, monkeypatch):
-    node.write(MOUNT, "stop_timeout = 1")
+    node.write(f"{MOUNT}subset = data\n", "stop_timeout = 1")
     mounts = mounted(node)
     monkeypatch.setattr(installed_recovery, "KILL_AGAIN_S", 0.02)
     with subprocess.Popen(["sleep", "60"]) as agent:
@@ -442,6 +444,7 @@ def test_start_script_is_compared(node, tmp_path):
         ("[app#1]\nscript = /bin/true\nuntracked = su", "app#1.untracked"),
         ("[container#1]\ntype = kvm\nsnap = vg/base", "container#1.type"),
         (f"{ADDRESS}dns_update = true\n[share#1]\ntype = nfs\npath = /nowhere\nopts = pc(ro)", "share#1"),
+        ("[container#1]\ntype = kvm\n[app#1]\nscript = /bin/true\nstart = 1", "container#1.type"),
         ("[stonith#1]\ntype = ilo", "stonith#1"),
         ("[app#1]\nscript = /nowhere\nencap = true", "app#1"),
         ("[disk#1]\ntype = rados\nscsi_reserve = true", "disk#1.scsi_reserve"),
@@ -480,18 +483,75 @@ def test_edited_resource_is_up_while_it_runs_as_it_was_started(node, mounted_on,
     assert node.statuses()["fs#1"] == expected
 
 
-def test_check_names_a_stopped_container_with_an_earlier_image(node, engine):
-    node.write(CONTAINER, is_started=False)
+def start_container(node, engine, can_create=True):
+    """Start the service with an agent that makes a missing container; return the answer to `prepare`."""
+    answers = []
 
-    def fixes():
-        service = node.adapter.loader().service("web")
-        return [it.fix for _rid, it in installed_limits.limit_findings(node.agent, service) if it.fix]
+    def start(_verb):
+        answers.append(ask("prepare", "container#1"))
+        if can_create and all(each.name != "web.container.1" for each in engine.containers):
+            engine.containers.append(FakeContainer("web.container.1", len(engine.requests), state="exited"))
+        ask("started", "container#1")
+        return int(not can_create)
 
-    engine.containers[0].state = "exited"
+    node.act = start
+    started_flag.clear_started(node.root, "web")
+    node.adapter.start("web")
+    return answers[0]
+
+
+@pytest.fixture
+def adopted(node, engine):
+    """A stopped container with an anonymous volume, which a status has seen."""
+    (container,) = engine.containers
+    container.state = "exited"
+    container.mounts = [volume_mount("a" * 64, "/data")]
     engine.images[0] = ("web:1",)
-    assert fixes() == []
-    engine.image_ids[0] = "b" * 64
-    assert fixes() == ["docker rm web.container.1"]
+    node.write(CONTAINER, is_started=False)
+    node.statuses()
+    return container
+
+
+@pytest.mark.parametrize("change", ["image", "options", "host"])
+def test_next_start_replaces_a_changed_container_and_keeps_its_data(node, engine, adopted, change):
+    assert start_container(node, engine) is None
+    if change == "image":
+        adopted.image_digits = "b" * 64
+    elif change == "options":
+        node.write(CONTAINER.replace("--restart=always", "--env A=1"), is_started=False)
+    else:
+        engine.containers.append(FakeContainer("web.container.0.before", 15))
+        adopted.network_mode = f"container:{engine.containers[-1].id}"
+    assert start_container(node, engine) == [0, {"/data": "a" * 64}]
+    assert adopted.name == "web.container.1.before"
+    assert start_container(node, engine) is None
+
+
+@pytest.mark.parametrize("edit", ["run_image = web:absent", "run_image = web:1\nrestart = 9"])
+def test_container_stays_if_its_image_is_missing_or_only_our_lines_change(node, engine, adopted, edit):
+    node.write(CONTAINER.replace("run_image = web:1", edit), is_started=False)
+    assert (start_container(node, engine), adopted.name) == (None, "web.container.1")
+
+
+def test_old_container_gets_its_name_back_if_no_new_one_can_be_made(node, engine, adopted):
+    node.write(CONTAINER.replace("--restart=always", "--typo"), is_started=False)
+    assert start_container(node, engine, can_create=False) is not None
+    node.write(CONTAINER, is_started=False)
+    assert (start_container(node, engine), adopted.name) == (None, "web.container.1")
+
+
+@pytest.mark.parametrize(("namespace", "status"), [("net:[1]", "up"), ("net:[2]", "down")])
+def test_container_in_the_former_network_of_another_one_is_down(node, engine, monkeypatch, namespace, status):
+    (guest,) = engine.containers
+    host = FakeContainer("web.container.0", 2)
+    engine.containers.append(host)
+    guest.network_mode = f"container:{host.id}"
+    for pid, container in enumerate((guest, host), 1):
+        container.pid = pid
+        container.started_at = f"2026-01-0{pid}T00:00:00Z"
+    monkeypatch.setattr(guests, "_namespace", lambda it, _kind: "net:[1]" if it.pid == 1 else namespace)
+    node.write(CONTAINER)
+    assert node.statuses() == {"container#1": status}
 
 
 def test_check_names_what_keeps_agent_1_8_at_warn(tmp_path, monkeypatch):
@@ -516,7 +576,7 @@ def _record(node, calls, *rids):
 
 
 def test_reservation_begins_before_the_agent_and_outlasts_its_stop(node):
-    node.write(f"{MOUNT}{ADDRESS}", "scsi_reserve = true", is_started=False)
+    node.write(f"{MOUNT}{TRIGGER}{ADDRESS}", "scsi_reserve = true", is_started=False)
     calls = []
     _record(node, calls, "fs#1", "fs#1pr", "ip#1")
 
@@ -530,6 +590,66 @@ def test_reservation_begins_before_the_agent_and_outlasts_its_stop(node):
     expected = ["start fs#1pr", "start ip#1", "start fs#1", "stop fs#1", "stop ip#1", "stop fs#1pr"]
     assert list(dict.fromkeys(calls)) == expected
     assert node.adapter.declare().services[0].reserves
+
+
+def test_service_whose_steps_are_all_ours_moves_without_the_agent(node):
+    node.write(MOUNT + ADDRESS + UNIT_SECTION, is_started=False)
+    calls = []
+    _record(node, calls, "fs#1", "ip#1")
+    assert (node.adapter.start("web"), node.systemd.active) == (0, {UNIT})
+    assert (node.adapter.stop("web"), node.systemd.active) == (0, set())
+    assert list(dict.fromkeys(calls)) == ["start ip#1", "start fs#1", "stop fs#1", "stop ip#1"]
+    assert node.calls == []
+
+
+@pytest.mark.parametrize(
+    ("more", "default", "ahead"),
+    [
+        ("[app#1]\nscript = /bin/true\nstart = 1\n", "", ["start ip#1", "start fs#1"]),
+        ("[disk#1]\ntype = vg\nname = data\n", "", ["start ip#1"]),
+        ("pre_start = /bin/true\n", "", ["start ip#1"]),
+        ("start_requires = ip#1(up)\n", "", ["start ip#1"]),
+        ("", "promote_rw = true", ["start ip#1"]),
+        ("", "pre_start = /bin/true", []),
+        ("[sync#1]\ntype = symsrdfs\n", "", []),
+        ("[task#1]\ncommand = /bin/true\n", "", []),
+        ("[fs#2]\ntype = zfs\ndev = tank/a\nmnt = /nowhere\n", "", []),
+        ("[fs#2]\ntype = tmpfs\ndev = none\nmnt = /nowhere\nalways_on = nodes\n", "", []),
+    ],
+)
+def test_only_the_steps_before_the_agents_first_one_run_ahead(node, more, default, ahead):
+    node.write(ADDRESS + MOUNT + more, default, is_started=False)
+    calls = []
+    _record(node, calls, "fs#1", "ip#1")
+    node.act = lambda _verb: ask("up", "absent#1")[0]
+    node.adapter.start("web")
+    assert (calls, node.calls) == (ahead, ["start"])
+
+
+def test_agent_learns_the_results_of_the_early_steps_and_rolls_back_after_a_failure(node):
+    node.write(ADDRESS + MOUNT, is_started=False)
+    calls = []
+    _record(node, calls, "fs#1", "ip#1")
+    node.fake("fs#1", start=lambda _self: calls.append("failure") or 1 / 0)
+    answers = []
+
+    def start(_verb):
+        answers.extend(ask(step, rid)[0] for step, rid in (("up", "ip#1"), ("up", "fs#1"), ("down", "ip#1")))
+        return 1
+
+    node.act = start
+    assert node.adapter.start("web") == 1
+    assert (answers, calls) == ([0, 1, 0], ["start ip#1", "failure", "stop ip#1"])
+
+
+def test_applications_stop_in_the_order_of_their_agent(node):
+    positions = {"app#a": (9, 1), "app#b": (10, 3), "app#c": (11, 2)}
+    section = "[{}]\nscript = /bin/true\nstart = {}\nstop = {}\n"
+    node.write("".join(section.format(rid, *numbers) for rid, numbers in positions.items()))
+    members = installed_recovery.moving(node.adapter.loader().service("web").of_group("app"))
+    assert [member.rid for member in members] == ["app#a", "app#c", "app#b"]
+    started = [member.rid for member in node.adapter.loader().service("web").of_group("app")]
+    assert started == (["app#a", "app#b", "app#c"] if node.agent.is_1_8 else ["app#b", "app#c", "app#a"])
 
 
 def test_start_may_take_the_reservation_of_another_node(node):

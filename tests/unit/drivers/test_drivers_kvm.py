@@ -1,5 +1,7 @@
 """libvirt virtual machines, against a fake `virsh`."""
 
+import os
+
 import pytest
 
 from opensvc_hb.agent.resource import Cause, CommandResult, PersonNeededError, Status
@@ -73,6 +75,23 @@ def test_vm_unknown_to_libvirt_is_defined_from_xml_file_of_service(machine, tmp_
     assert resource.activated
 
 
+@pytest.mark.parametrize("edited", ["etc/libvirt/qemu/svc1.xml", "var/lib/opensvc/svc1.svc1.xml"])
+def test_each_start_defines_the_machine_from_its_latest_edit(machine, tmp_path, edited):
+    """An installed agent sends libvirt's own file, and the embedded agent its copy."""
+    for path in ("etc/libvirt/qemu/svc1.xml", "var/lib/opensvc/svc1.svc1.xml"):
+        (tmp_path / path).write_text("<domain/>")
+        os.utime(tmp_path / path, (1, 1))
+    (tmp_path / edited).write_text("<domain>more</domain>")
+    resource = machine(
+        (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", "")),
+        (f"{VIRSH} define {tmp_path / edited}", (0, "", "")),
+        (f"{VIRSH} start svc1 --force-boot", (0, "", "")),
+        (f"{VIRSH} domstate svc1 --reason", (0, "running\n", "")),
+    )
+    resource.start()
+    assert resource.activated
+
+
 def test_numeric_vm_name_does_not_select_another_vm(machine, tmp_path):
     """Virsh would take it for the number of one that runs; its UUID says which is meant."""
     number = next(named for named in machine().keywords if named.name == "name").convert("1")
@@ -92,6 +111,7 @@ def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path,
     moved = (f"{VIRSH} domstate svc1 --reason", (0, f"shut off{reason}\n", ""))
     ended = (f"{VIRSH} domstate svc1 --reason", (0, "shut off (shutdown)\n", ""))
     start = [
+        (f"{VIRSH} define {tmp_path}/etc/libvirt/qemu/svc1.xml", (0, "", "")),
         (f"{VIRSH} start svc1 --force-boot", (0, "", "")),
         (f"{VIRSH} domstate svc1 --reason", (0, "running (booted)\n", "")),
     ]
@@ -132,10 +152,11 @@ def test_vm_killed_locally_can_start_again_after_libvirt_restart(machine, tmp_pa
         (f"{VIRSH} domstate svc1 --reason", (0, f"{state}\n", ""))
         for state in ("shut off (unknown)", "shut off (crashed)", "running (booted)")
     )
+    define = (f"{VIRSH} define {tmp_path}/etc/libvirt/qemu/svc1.xml", (0, "", ""))
     start = (f"{VIRSH} start svc1 --force-boot", (0, "", ""))
-    machine(unknown, start, running).start()
+    machine(unknown, define, start, running).start()
     machine(crashed).managed.query()
-    again = machine(unknown, start, running)
+    again = machine(unknown, define, start, running)
     again.start()
     assert again.activated
 
@@ -237,6 +258,7 @@ def test_differing_vm_definition_and_libvirt_autostart_raise_alarms(machine, tmp
     copy.write_text("<domain/>")
     assert alarms_of(machine()) == ()
     copy.write_text("<domain>more</domain>")
+    os.utime(copy, (1, 1))
     (own.parent / "autostart/svc1.xml").symlink_to(own)
     autostart, differs = alarms_of(machine())
     assert autostart.endswith("virsh autostart --disable svc1")

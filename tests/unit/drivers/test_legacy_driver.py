@@ -647,7 +647,9 @@ def test_agent_asks_the_worker_at_each_step_and_starts_nothing_without_its_answe
         argv = [python, "-Bc", STEPS]
         return subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True).splitlines()
 
-    with serving(SimpleNamespace(answer=lambda *question: answers.get(question))) as variables:
+    with serving(
+        SimpleNamespace(run_ahead=list, answer=lambda *question: answers.get(question))
+    ) as variables:
         assert lines(variables) == ["start volume#1", "volume#1/fs#1: another disk", "0 script"]
     refusal, exit_codes = lines(variables)
     assert (refusal.endswith("does not answer"), exit_codes) == (True, "1 1")
@@ -697,7 +699,7 @@ def test_agent_follows_the_plan_and_rolls_back_only_what_has_been_started(python
         return [3 if rid == "fs#2" else 0, ""] if step in ("up", "down") else None
 
     plan = json.dumps({"ours": ["fs#1", "fs#2"], "free": ["ip#1"], "exports_first": True})
-    with serving(SimpleNamespace(answer=answer)) as variables:
+    with serving(SimpleNamespace(run_ahead=list, answer=answer)) as variables:
         environment = {**variables, "OPENSVC_HB_SERVICE": "web", "OPENSVC_HB_PLAN": plan}
         output = subprocess.check_output(
             [python, "-Bc", PLANNED], cwd=DRIVER.parent, env=environment, text=True
@@ -709,6 +711,39 @@ def test_agent_follows_the_plan_and_rolls_back_only_what_has_been_started(python
         "start fs share ip app",
         *("stop ip", "stop share", "stop fs"),
     ]
+
+
+REPLACED = """
+import opensvc_hb_steps
+class Container(object):
+    rid, container_label_id, _lazy_container_id = "container#1", "label", None
+    lib = property(lambda self: self)
+    def get_container_id_by_label(self, resource, refresh=False):
+        return "old"
+    def is_up_clear_cache(self):
+        pass
+    def _add_run_args(self):
+        return ["-v", "/srv/web:/data/"]
+    def start(self):
+        print(self._lazy_container_id or self.get_container_id_by_label(self))
+        print(" ".join(self._add_run_args()))
+class Service(object):
+    resources_by_id = {"container#1": Container()}
+container = Service.resources_by_id["container#1"]
+container._lazy_container_id = "old"
+opensvc_hb_steps.patch(Service(), "web", ValueError)
+container.start()
+"""
+
+
+def test_agent_makes_a_new_container_with_the_volumes_that_its_section_does_not_replace(python):
+    answers = {"prepare": [0, {"/data": "aa", "/cache": "bb"}]}
+    with serving(SimpleNamespace(run_ahead=list, answer=lambda step, _rid: answers.get(step))) as variables:
+        environment = {**variables, "OPENSVC_HB_SERVICE": "web"}
+        output = subprocess.check_output(
+            [python, "-Bc", REPLACED], cwd=DRIVER.parent, env=environment, text=True
+        )
+    assert output.splitlines() == ["None", "-v /srv/web:/data/ --volume=bb:/cache"]
 
 
 RESERVED = """
