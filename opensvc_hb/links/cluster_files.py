@@ -41,6 +41,7 @@ TIMEOUT_MIN_S = 0.2
 TIMEOUT_MAX_S = 3600.0
 NODE_NAME_MAX_BYTES = 127
 NODES_MAX = 64  # a heartbeat has a 64-bit field with one bit for each node
+ERRORS_MAX = 1000  # each error may list all nodes, so those of a whole MiB would fill the memory
 
 _MAC_BYTES = 6  # a heartbeat carries one MAC address for each network link
 
@@ -160,6 +161,12 @@ def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_Parse
     except ConfigurationError as error:
         raise ConfigurationErrors([error]) from None
     for line_number, columns in split_columns(file_text):
+        if len(errors) >= ERRORS_MAX:
+            problem_text = (
+                f"is not read beyond line {line_number}, after so many errors: this is another file"
+            )
+            errors.append(ConfigurationError(str(path), 0, "", problem_text))
+            return
         reason = character_error(" ".join(columns))
         if reason:
             errors.append(ConfigurationError(str(path), line_number, "", reason))

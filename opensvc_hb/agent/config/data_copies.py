@@ -22,19 +22,19 @@ _SCHEDULE_KEYWORDS = (SCHEDULE, *(keyword for keyword in KEYWORDS if keyword.nam
 
 def data_sections(config: ResolvedConfig) -> list[str]:
     """Return the enabled [sync#N] that send data to `nodes`; images are no data."""
-    sections = []
-    for section in config.file.sections:
-        if not section.startswith("sync#") or section in IMPLICIT_SYNCS or is_disabled(config, section):
-            continue
-        has_images = words_of(config, section, "type") == ["docker"]
-        if "nodes" in map(str.lower, words_of(config, section, "target")) and not has_images:
-            sections.append(section)
-    return sections
+    return [section for section in config.file.sections if _sends_data(config, section)]
+
+
+def _sends_data(config: ResolvedConfig, section: str) -> bool:
+    if not section.startswith("sync#") or section in IMPLICIT_SYNCS or is_disabled(config, section):
+        return False
+    has_images = words_of(config, section, "type") == ["docker"]
+    return "nodes" in map(str.lower, words_of(config, section, "target")) and not has_images
 
 
 def _is_mirror(config: ResolvedConfig, section: str) -> bool:
     """Tell whether a cluster's spare gets files where the service will look for them."""
-    if not has_heartbeat(config) or section not in data_sections(config):
+    if not _sends_data(config, section) or not has_heartbeat(config):
         return False
     destination = os.path.normpath(" ".join(words_of(config, section, "dst")))
     folders = {os.path.normpath(path.rpartition("/")[0] or "/") for path in words_of(config, section, "src")}

@@ -140,15 +140,20 @@ def is_target_off(turn: Turn, name: str) -> bool:
 
 
 def reply_to_waiters(turn: Turn, name: str) -> None:
-    """Answer the operators who wait for a target's result, as soon as there is one."""
+    """Answer the operators who wait for a target's result, or for a switch that `off` has overruled."""
     instance = turn.instances[name]
-    target_waiters = [waiter for waiter in instance.pending if waiter.verb in TARGET_VERBS]
+    is_off = is_target_off(turn, name)
+    target_waiters = [
+        waiter
+        for waiter in instance.pending
+        if waiter.verb in TARGET_VERBS or (is_off and waiter.verb is Verb.SWITCH)
+    ]
     if not target_waiters:
         return
     assert instance.target is not None, "the one who waits has given one"
     replies: dict[Waiter, _Reply] = {}
     for waiter in target_waiters:
-        if TARGET_BY_VERB[waiter.verb] is not instance.target.state:
+        if TARGET_BY_VERB.get(waiter.verb) is not instance.target.state:
             replies[waiter] = ExitCode.FAILED, f"its target is {instance.target.text} now"
             continue
         reply = _target_reply(turn, instance, instance.target.state)
@@ -164,7 +169,7 @@ def reply_to_waiters(turn: Turn, name: str) -> None:
         if reply is not None:
             replies[waiter] = reply
     for waiter, (exit_code, reply_text) in replies.items():
-        is_cancelled = TARGET_BY_VERB[waiter.verb] is not instance.target.state
+        is_cancelled = TARGET_BY_VERB.get(waiter.verb) is not instance.target.state
         turn.reply(waiter.command_id, exit_code, f"{name}: {reply_text}", is_cancelled)
     if replies:
         instance = turn.instances[name]

@@ -14,7 +14,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import TRANSITIONAL, State, Verb
-from opensvc_hb.core.model.target import allows_running, one_line
+from opensvc_hb.core.model.target import TargetOrder, allows_running, one_line
 from opensvc_hb.core.queries.groups import Group, running_group
 from opensvc_hb.core.queries.ranking import Choice, choose_node, why_pinned
 from opensvc_hb.core.queries.relations import nodes_in
@@ -220,7 +220,10 @@ def _group_outcome(turn: Turn, name: str, request: SwitchRequest) -> tuple[ExitC
         return ExitCode.REFUSED, reason
     outcomes = []
     for member in request.group:
-        outcome = _outcome(request, _node_states(turn, member), turn.now)
+        target = turn.instances[member].target if member in turn.instances else None
+        if member != name and not allows_running(target):
+            continue  # the others move without it
+        outcome = _outcome(request, _node_states(turn, member), target, turn.now)
         if outcome is not None and outcome[0] is not ExitCode.DONE:
             code, text = outcome
             return code, text if member == name else f"{member} must move with it: {text}"
@@ -228,10 +231,14 @@ def _group_outcome(turn: Turn, name: str, request: SwitchRequest) -> tuple[ExitC
     return outcomes[0] if all(outcomes) else None
 
 
-def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> tuple[ExitCode, str] | None:
+def _outcome(
+    request: SwitchRequest, states: dict[str, State], target: TargetOrder | None, now: float
+) -> tuple[ExitCode, str] | None:
     """Return the result of one member's switch; None while it goes on."""
     if states.get(request.to) is State.STARTED:
         return ExitCode.DONE, f"STARTED on {request.to}"
+    if states.get(request.to) is State.FROZEN_STOP:
+        return ExitCode.FAILED, switchover.overruling_text(target) or f"it is frozen on {request.to} now"
     for node, state in states.items():
         has_failed = (node, state) == (request.to, State.START_FAILED) or state is State.STOP_FAILED
         if has_failed or state in (State.STARTED, State.FROZEN_START):

@@ -29,7 +29,7 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import PERMISSIVE, State, Verb
-from opensvc_hb.core.model.target import allows_running
+from opensvc_hb.core.model.target import TargetOrder, allows_running
 from opensvc_hb.core.queries.groups import Group
 from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.relations import nodes_in
@@ -235,7 +235,8 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         _end_move(turn, instance, ExitCode.FAILED, reply_text)
     elif state in PERMISSIVE and not could_take(turn.current(), name, target_peer.node, even_unfit=True):
         refusal_text = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
-        _end_move(turn, instance, ExitCode.FAILED, f"{refusal_text}; it comes back here")
+        reply_text = overruling_text(instance.target) or f"{refusal_text}; it comes back here"
+        _end_move(turn, instance, ExitCode.FAILED, reply_text)
     elif has_timed_out(instance, turn.now) and state not in (State.STARTING, State.STOPPING):
         what_happened = "did not start it in time"
         if has_begun_and_ended:
@@ -243,6 +244,11 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} {what_happened}")
     elif has_begun_and_ended:
         _shorten_wait(turn, instance)
+
+
+def overruling_text(target: TargetOrder | None) -> str | None:
+    """Say that a target which was set during a switch keeps each node from starting the service."""
+    return None if target is None or allows_running(target) else f"its target is {target.text} now"
 
 
 def _shorten_wait(turn: Turn, instance: Instance) -> None:
