@@ -49,7 +49,10 @@ def managed_parts_of(
     options = {} if resource.takes_more else resource.options  # an OCF agent takes these as parameters
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
     application = Application(units, command, containers, node_units, untracked)
-    return ManagedParts(application, resource.context.runtime, resource.context.run, resource.context.var)
+    context = resource.context
+    parts = ManagedParts(application, context.runtime, context.run, context.var)
+    parts.graph = context.unit_graph or parts.graph
+    return parts
 
 
 def container_status(resource: Resource, belongings: ManagedParts, must_run: bool) -> Status:

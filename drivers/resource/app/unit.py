@@ -96,6 +96,7 @@ class UnitApp(ExternallyManagedResource):
     @functools.cached_property
     def managed(self) -> Unit:
         unit = Unit(str(self.options["unit"]), self.context.run)
+        unit.on_answer = lambda properties: self.belongings.graph.learn(unit.name, properties)
         if self.has_stated_start_limit or self._option_timeout_s("start_timeout"):
             unit.starting_limit_s = self._timeout_s("start")
         else:
@@ -212,6 +213,8 @@ class UnitApp(ExternallyManagedResource):
         """Forbid any further start of the unit; do the lookups of `after_stop` before the outage."""
         self.belongings.keeps_permits = self.stays_here
         self.managed.is_alone = self.is_restarted  # no start would follow for the units that need this one
+        if not self.managed.has_answered:
+            self.managed.query()  # the order and the lookups all use this answer
         is_up = self.managed.is_active or bool(self.managed.processes())
         self.belongings.begin_stop(is_up)
         if is_up and self.stop_by is not None:
@@ -251,7 +254,7 @@ class UnitApp(ExternallyManagedResource):
             yield from dangers_of(self, self.belongings)
         if not occasion.is_thorough:
             return
-        properties = self.managed.properties()
+        properties = self.belongings.graph.properties_of(self.managed.name)
         problem = systemd_unit.load_problem(self.managed.name, properties)
         if problem is not None:
             yield Finding(*problem, keyword="unit")

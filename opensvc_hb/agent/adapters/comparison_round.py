@@ -1,6 +1,6 @@
 """One round of a node: it describes the services that run here, compares itself, and checks itself.
 
-Each task has its own time limit, and one that hangs has no result. Runs in: a worker of the daemon's runner.
+A task that hangs has no result; one that is only slow is awaited. Runs in: a worker of the daemon's runner.
 """
 
 import contextlib
@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from typing import Protocol, TypeVar, runtime_checkable
 
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
@@ -24,9 +25,11 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.mount_points import MountPoints, rules_file
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
-from opensvc_hb.agent.support.daemon_link import STACK_ALLOWANCE_S
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.node_engine import ENGINE
+from opensvc_hb.linux.managers.packages import Packages
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.comparison_records import (
     Description,
@@ -44,7 +47,7 @@ from opensvc_hb.node.ownership import HoldingKind, UsedDisk, names_of
 
 Result = TypeVar("Result")
 ApplicationsOf = Callable[[str], Mapping[str, ManagedParts]]
-COMPARE_LIMIT_S = 15.0
+STALL_LIMIT_S = 15.0
 _NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 
 
@@ -95,6 +98,12 @@ class _Round:
         self._root = loader.root
         self._tasks = tasks
         self._applications_of = applications_of
+        units = units_of(chain.from_iterable(tasks.holdings.values()))
+        loader.read_units(units)
+        self._packages = Packages(loader.run)
+        if tasks.to_describe:
+            with contextlib.suppress(HbError):  # a description reports the error
+                self._packages.read_ahead(path for unit in units for path in paths_of_unit(unit)[:1])
         self._observer = Observer(loader.root, tasks.holdings)
         self._mount_points = {
             svcname: names_of(holdings, HoldingKind.MOUNT_POINT)
@@ -107,9 +116,7 @@ class _Round:
     def run_each(self, task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
         results: dict[str, Result] = {}
         for svcname in svcnames:
-            stack_count = len(names_of(self._tasks.holdings.get(svcname, ()), HoldingKind.PROJECT))
-            limit_s = COMPARE_LIMIT_S + STACK_ALLOWANCE_S * stack_count
-            results.update(run_limited({svcname: partial(task, svcname)}, limit_s))
+            results.update(run_limited({svcname: partial(task, svcname)}, STALL_LIMIT_S, waits_for_work=True))
         return results
 
     def observe(self, svcname: str) -> list[str]:
@@ -219,7 +226,7 @@ class _Round:
 
     def _comparison(self, svcname: str) -> NodeComparison:
         holdings = self._tasks.holdings.get(svcname, ())
-        return NodeComparison(self._loader, svcname, holdings, self._tasks.digest_key)
+        return NodeComparison(self._loader, svcname, holdings, self._tasks.digest_key, self._packages)
 
     def _failure_text(self, error: BaseException) -> str:
         cause = str(error).partition("\n")[0] if isinstance(error, HbError) else format_fault(error)

@@ -64,9 +64,10 @@ CAUSE_CHARS_MAX = 1000
 _ACCEPTABLE = (Severity.UNKNOWN, Severity.WARNING)
 
 
-def node_findings(loader: Loader) -> tuple[Finding, ...]:
-    """Return the findings of all services and of the node, except the errors of invalid files."""
+def node_findings(loader: Loader, units: Iterable[str] = ()) -> tuple[Finding, ...]:
+    """Return the findings of all services, which have these `units`, and of the node; no errors of files."""
     checker = _NodeChecker(loader, Occasion.CHECK)
+    checker.read_units(units)
     findings: list[Finding] = []
     for svcname in (*checker.svcnames(), NODE_ITSELF):
         with contextlib.suppress(HbError):
@@ -132,6 +133,9 @@ class _NodeChecker:
         self._settings_section = self._loader.settings_section
         all_lines = read_checked(services_path(loader.root))[0]
         self._lines = [line for line in all_lines if loader.node in line.nodes]
+
+    def read_units(self, units: Iterable[str]) -> None:
+        self._loader.read_units(units)
 
     def svcnames(self) -> list[str]:
         with_file = self._loader.svcnames()
@@ -374,7 +378,7 @@ class _ServiceChecker:
         facts = []
         with contextlib.suppress(HbError):  # the driver reports that systemd does not answer
             for unit in units_of(member.resource.holds()):
-                facts += list(unit_prerequisites(unit, self._loader.run))
+                facts += list(unit_prerequisites(unit, self._loader.unit_graph.settings_of(unit)))
         for fact in facts:
             if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
                 continue

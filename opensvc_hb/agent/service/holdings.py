@@ -4,7 +4,9 @@ The daemon passes the result on to the guardian. Only `protect` and `complete_ki
 """
 
 import contextlib
+import queue
 import threading
+import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TypeVar
 
@@ -21,6 +23,7 @@ T = TypeVar("T")
 # because it must renew its lease soon; it repeats the lookup if a status shows that something is missing.
 LOOKUP_LIMIT_S = 30.0
 QUICK_LOOKUP_S = 1.5
+_FIRST_WAIT_S = 1.0  # most tasks have ended or hang by then
 
 
 def _movable_resources(service: Service | None) -> list[ServiceResource]:
@@ -114,18 +117,33 @@ def all_holdings(from_file: Sequence[Holding], applications: Iterable[ManagedPar
     return tuple(holds)
 
 
-def run_limited(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T]:
-    """Run tasks one after another, and return the results that are there in time; a file system may hang."""
+def run_limited(
+    tasks: Mapping[str, Callable[[], T]], limit_s: float, waits_for_work: bool = False
+) -> dict[str, T]:
+    """Run tasks one after another, and return the results that are there in time; a file system may hang.
+
+    With `waits_for_work`, the limit begins again as long as the tasks use the processor.
+    """
     task_results: dict[str, T] = {}
 
+    clock_ids: queue.SimpleQueue[int] = queue.SimpleQueue()
+
     def run_tasks() -> None:
+        clock_ids.put(time.pthread_getcpuclockid(threading.get_ident()))
         for name, task in tasks.items():
             with contextlib.suppress(*DRIVER_ERRORS):  # a task that raises has no result
                 task_results[name] = task()
 
     thread = threading.Thread(target=run_tasks, daemon=True)
     thread.start()
-    thread.join(limit_s)
+    clock_id = clock_ids.get()
+    thread.join(_FIRST_WAIT_S if waits_for_work else limit_s)
+    with contextlib.suppress(OSError):  # the thread's clock ends with it
+        while waits_for_work and thread.is_alive():
+            used_ns = time.clock_gettime_ns(clock_id)
+            thread.join(limit_s)
+            if time.clock_gettime_ns(clock_id) == used_ns:
+                break
     return dict(task_results)
 
 

@@ -6,9 +6,10 @@ to resources goes through `ResourceContext`. Called by the commands and by the d
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.config.late_writes import passed_sections
@@ -30,6 +31,9 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.tried_disks import read_outcome
 from opensvc_hb.parsing.ini import Configuration, parse, read
+
+if TYPE_CHECKING:
+    from opensvc_hb.linux.managers.unit_graph import UnitGraph
 
 T = TypeVar("T")
 
@@ -95,9 +99,24 @@ class Loader:
         return self._get_cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
 
     def renewed(self) -> Loader:
-        """Return a loader that shares the drivers, but rereads node.conf and `nodes`."""
-        cache = {name: value for name, value in self._cache.items() if name not in ("node", "cluster")}
+        """Return a loader that shares the drivers, but rereads node.conf, `nodes` and the units."""
+        cache = {
+            name: value for name, value in self._cache.items() if name not in ("node", "cluster", "units")
+        }
         return self._copy_with(self.send, self.write_log, cache)
+
+    def read_units(self, units: Iterable[str]) -> None:
+        """Ask systemd once for these units, and let all services of this loader use that answer."""
+        self._cache["units"] = self.unit_graph
+        with contextlib.suppress(HbError):  # each service then asks for its own units, and reports the error
+            self.unit_graph.fetch(units)
+
+    @property
+    def unit_graph(self) -> UnitGraph:
+        """The answer of `read_units`; without one, a graph that has asked nothing yet."""
+        from opensvc_hb.linux.managers.unit_graph import UnitGraph  # imported late for speed
+
+        return self._cache.get("units") or UnitGraph(self.run)
 
     @property
     def node_configuration(self) -> NodeConfiguration:
@@ -313,6 +332,7 @@ class Loader:
                 has_disk_on_each_node=lambda rid: has_disk_on_each_node(builder.config, rid),
                 own_disks_line=lambda rid: own_disks_line(builder.config, self.settings_section, rid),
                 lost_copy_problem=lambda rid: lost_copy_problem(builder.config, rid),
+                unit_graph=self._cache.get("units"),
             )
 
         env = self.node_configuration.environment

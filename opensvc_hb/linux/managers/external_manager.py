@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import ClassVar, NamedTuple
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, TimedOutError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import Process, signal_process
 from opensvc_hb.linux.process.terminate import KILLED_WITHIN_S, command_of, end_after, wait_for_exit
@@ -27,6 +27,10 @@ GRACE_S = 5.0  # seconds that an urgent stop waits before it sends SIGKILL
 _POLL_PAUSE_S = 0.02
 _POLL_PAUSE_MAX_S = 0.5
 _LAST_EXIT_PAUSE_S = 0.002  # the first pause after all processes have exited: the daemon reports that soon
+# The bounds of one `await_stop`. A client that is killed sooner may not have given its order. After the
+# longest wait, the order is chosen again: a halt of the node may have begun.
+_AWAIT_MIN_S = 1.0
+_AWAIT_MAX_S = 5.0
 _RETRY_PAUSES_S = (0.2, 0.8, 1.5)
 SHOWN_MAX = 4
 
@@ -67,6 +71,7 @@ class ExternallyManaged:
     # True if the object has several parts and counts as down once one part is down. A start then starts only
     # the missing parts, and does not kill the running ones.
     has_parts: ClassVar[bool] = False
+    awaits_stop: ClassVar[bool] = False  # True if it has `await_stop`, so that no stop polls the daemon
 
     def query(self) -> ManagerReply:
         """Ask the managing daemon for the state; never raises."""
@@ -89,6 +94,10 @@ class ExternallyManaged:
 
     def order_stop(self) -> None:
         """Order the stop without waiting for it; raises HbError."""
+        raise NotImplementedError
+
+    def await_stop(self, limit_s: float) -> None:
+        """Order the stop, or join one, and wait until the daemon reports its end; raises HbError."""
         raise NotImplementedError
 
 
@@ -122,6 +131,8 @@ def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
 def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
     """Stop `item`, and kill it at `deadline`; raises ManagerError if it still runs."""
     item.begin_stop(deadline)
+    if item.awaits_stop and _await_stop(item, deadline) and not item.processes():
+        return
     problem_text = ""
     next_stop_at = 0.0
     pause_s = _POLL_PAUSE_S
@@ -177,6 +188,23 @@ def pid_list(processes: Sequence[Process]) -> str:
 def reason_suffix(reply: ManagerReply) -> str:
     """Return ": REASON" to append to a message, or "" if the reply has no reason."""
     return f": {reply.reason}" if reply.reason else ""
+
+
+def _await_stop(item: ExternallyManaged, deadline: float) -> bool:
+    """Wait for the daemon's stop while that goes on; tell whether the daemon has reported its end."""
+    if not item.processes() and item.query().state is ReportedState.DOWN:
+        return False  # an order would still reach the objects that depend on this one
+    while deadline - boottime() >= _AWAIT_MIN_S:
+        try:
+            item.await_stop(min(deadline - boottime(), _AWAIT_MAX_S))
+        except TimedOutError:
+            if item.query().state is ReportedState.UNKNOWN:
+                break
+        except HbError:  # the next order reports a lasting error
+            break
+        else:
+            return True
+    return False
 
 
 def _try_stop(managed_object: ExternallyManaged) -> str:

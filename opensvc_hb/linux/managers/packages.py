@@ -42,7 +42,12 @@ class Packages:
     def __init__(self, run: Run) -> None:
         self._run = run
         self._has_dpkg = Path(DPKG_STATUS).exists()
-        self._files: dict[str, list[str]] = {}
+        self._answers: dict[tuple[str, ...], list[str]] = {}  # by command line
+        self._unowned: set[str] = set()  # real paths that no package has installed
+
+    def read_ahead(self, paths: Iterable[str]) -> None:
+        """Ask at once for the files in /etc among these. Most have no package, and each query is slow."""
+        self.owners(path for path in paths if path.startswith("/etc/"))
 
     def servers(self, paths: Iterable[str]) -> list[Package]:
         """Return the packages of these files that bring a service; an interpreter or an engine is none."""
@@ -67,13 +72,15 @@ class Packages:
 
     def owners(self, paths: Iterable[str]) -> list[str]:
         """Return the names of the packages that have installed these files or directories."""
-        real_paths = sorted({os.path.realpath(path) for path in paths})
+        real_paths = sorted({os.path.realpath(path) for path in paths} - self._unowned)
         unmerged = [path.removeprefix("/usr") for path in real_paths if re.match("/usr/(lib|s?bin)/", path)]
         names: list[str] = []
         for line in self._query(("-S",), ("-qf", "--qf", "%{NAME}: /\n"), [*real_paths, *unmerged]):
             listed, separator, _ = line.partition(": /")
             if separator and "diversion " not in listed:
                 names += listed.split(", ")
+        if not names:
+            self._unowned.update(real_paths)
         return sorted(set(names))
 
     def is_as_shipped(self, path: str, content: bytes) -> bool:
@@ -96,9 +103,7 @@ class Packages:
         return dict(re.findall(r"(?m)^(/.+?) \d+ \d+ ([0-9a-f]{32,}) ", listing))
 
     def files(self, package: Package) -> list[str]:
-        if package.name not in self._files:
-            self._files[package.name] = self._query(("-L",), ("-ql",), [package.name])
-        return self._files[package.name]
+        return self._query(("-L",), ("-ql",), [package.name])
 
     def _described(self, names: Sequence[str]) -> list[Package]:
         packages = []
@@ -113,7 +118,10 @@ class Packages:
         argv = ["dpkg-query", *for_dpkg] if self._has_dpkg else ["rpm", *for_rpm]
         if not names or not shutil.which(argv[0]):
             return []
-        return self._run([*argv, "--", *names], QUERY_LIMIT_S).stdout.splitlines()
+        command = (*argv, "--", *names)
+        if command not in self._answers:
+            self._answers[command] = self._run(list(command), QUERY_LIMIT_S).stdout.splitlines()
+        return self._answers[command]
 
 
 def settings_named_like(names: Iterable[str], etc: str = "/etc") -> list[str]:

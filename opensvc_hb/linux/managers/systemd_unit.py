@@ -2,6 +2,7 @@
 
 As root, `systemctl` needs no D-Bus daemon. A query is repeated if systemd has just re-executed itself (seen
 with 252 and 257).
+systemd runs its jobs only while no request waits. So an order waits for its job's end, and polls nothing.
 Normally a stop job makes systemd refuse any start that is ordered during it. But at shutdown the units of
 services are stopped after our daemon: an ordinary stop would wait for the daemon, and the daemon for the
 stop. So dependencies are ignored then, and the dependent units are named explicitly. Runs in: the process of
@@ -47,17 +48,22 @@ _MEANING_OF_RESULT = {
 _UNSUPPORTED_SUFFIXES = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
 # When a start was last tried, and when one last began.
 _START_TIMESTAMPS = ("ConditionTimestampMonotonic", "InactiveExitTimestampMonotonic")
+# systemd sends all properties of a unit whichever are asked for. So one query serves all readers.
 _UNIT_PROPERTIES = (
     *("Id", "Type", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus"),
-    "StateChangeTimestampMonotonic",
-    *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload"),
-    *("TriggeredBy", "PartOf", "RequiredBy"),
-    *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
-    *("NRestarts", "RestartUSec"),
+    *("StateChangeTimestampMonotonic", "ExecMainStartTimestampMonotonic", *_START_TIMESTAMPS),
+    *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload", "DefaultDependencies"),
+    *("TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
+    *("NRestarts", "RestartUSec", "StartLimitIntervalUSec", "CanReload", "ReloadResult"),
     *unit_ends.PROPERTIES,
-    "ExecMainStartTimestampMonotonic",
-    *_START_TIMESTAMPS,
-    "StartLimitIntervalUSec",
+    # for `unit_graph`
+    *("Names", "Documentation", "RequiresMountsFor", "Requires", "Wants", "Upholds", "Triggers", "PartOf"),
+    *("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy"),
+    *("RequisiteOf", "ConsistsOf", "PropagatesStopTo"),
+    # for `unit_settings`
+    *("ExecStartPre", "ExecStart", "ExecStartPost", "Environment", "EnvironmentFiles"),
+    *("StateDirectory", "CacheDirectory", "LogsDirectory", "WorkingDirectory", "RootDirectory", "RootImage"),
+    *("User", "Group", "DynamicUser", "PAMName", "InvocationID"),
 )
 # The directories of unit files, in order of precedence.
 _UNIT_FOLDERS = (
@@ -152,11 +158,14 @@ def _unit_files(name: str, folders: Sequence[str]) -> list[str]:
 class Unit(external_manager.ExternallyManaged):
     """A unit of the system's."""
 
+    awaits_stop = True
+
     def __init__(self, name: str, run: Run) -> None:
         self.name = name
         self.starting_limit_s = math.inf  # a unit that has been starting for longer counts as down
         # If set, only the unit's own time limit ends a start; this is called now and then during the wait.
         self.on_slow_start: Callable[[], None] | None = None
+        self.on_answer: Callable[[Mapping[str, str]], None] = lambda _properties: None
         self._run_tool = run
         self._last_properties: Mapping[str, str] = {}  # empty if the last query has failed
         self.is_active = False  # True if the last query found the unit active, starting or stopping
@@ -249,11 +258,12 @@ class Unit(external_manager.ExternallyManaged):
     def _query_properties(self, limit_s: float = QUERY_LIMIT_S) -> Mapping[str, str]:
         self._last_properties = {}
         reply = self._run_tool(show_argv(self.name), limit_s)
-        properties = parse_properties(reply.stdout)
+        properties = parse_properties(unit_blocks(reply.stdout)[0])
         if reply.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(reply) or f'exit status {reply.status}'}")
         self._last_properties = properties
         self.is_active = properties["ActiveState"] not in ("inactive", "failed")
+        self.on_answer(properties)
         return properties
 
     def require_loadable(self) -> Mapping[str, str]:
@@ -289,21 +299,32 @@ class Unit(external_manager.ExternallyManaged):
                 self.on_slow_start()
 
     def order_stop(self) -> None:
+        self._run_stop(("--no-block",), ORDER_LIMIT_S)
+
+    def await_stop(self, limit_s: float) -> None:
+        self._run_stop((), limit_s)
+
+    def _run_stop(self, options: Sequence[str], limit_s: float) -> None:
         """Stop the unit, and the units that would start it again."""
-        properties = self.properties()
+        properties = self._last_properties or self.properties()
         names = [name.replace("@.", "@*.") for name in self.names]  # the glob matches all template instances
         names += properties.get("TriggeredBy", "").split()
         job_mode = "ignore-requirements" if self.is_alone else "replace-irreversibly"
-        if self._is_halting():
+        if self._is_halting(properties):
             job_mode = "ignore-dependencies"
             dependents = " ".join(properties.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
             names += [name for name in dependents.split() if name.endswith(UNIT_SUFFIXES)]
-        argv = ["systemctl", "stop", "--no-block", f"--job-mode={job_mode}", "--", *dict.fromkeys(names)]
-        result = self._run_tool(argv, ORDER_LIMIT_S)
+        argv = ["systemctl", "stop", *options, f"--job-mode={job_mode}", "--", *dict.fromkeys(names)]
+        self._last_properties = {}
+        result = self._run_tool(argv, limit_s)
         if result.status != 0:
             raise ManagerError(f"{' '.join(argv)}: {_output(result)}")
 
-    def _is_halting(self) -> bool:
+    def _is_halting(self, properties: Mapping[str, str]) -> bool:
+        """A halt gives a job to each active unit that has the default dependencies."""
+        is_ordinary = properties["ActiveState"] == "active" and properties.get("DefaultDependencies") == "yes"
+        if is_ordinary and not properties.get("Job"):
+            return False
         return self._run_tool(["systemctl", "is-system-running"], QUERY_LIMIT_S).stdout.strip() == "stopping"
 
     def failure_reason(self, start_result: CommandResult) -> str:
@@ -329,8 +350,8 @@ class Unit(external_manager.ExternallyManaged):
         return f"see journalctl -u {self.name}" if has_failed or self.was_restarted_within(within_s) else None
 
 
-def show_argv(name: str) -> Sequence[str]:
-    return ["systemctl", "show", f"--property={','.join(_UNIT_PROPERTIES)}", "--", name]
+def show_argv(*names: str) -> Sequence[str]:
+    return ["systemctl", "show", f"--property={','.join(_UNIT_PROPERTIES)}", "--", *names]
 
 
 def _state_age_s(properties: Mapping[str, str], now_s: float) -> float:

@@ -13,7 +13,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.managers import unit_settings
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties, unit_blocks
+from opensvc_hb.linux.managers.systemd_unit import (
+    ORDER_LIMIT_S,
+    Run,
+    parse_properties,
+    show_argv,
+    unit_blocks,
+)
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, HoldingKind
 
@@ -28,12 +34,6 @@ STOP_SETTINGS = {
     "ConsistsOf": "PartOf",
     "PropagatesStopTo": "StopPropagatedFrom",
 }
-_PROPS = (
-    *STOP_SETTINGS,
-    *("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths"),
-    "RequiresMountsFor",
-    *unit_settings.PROPERTIES,
-)
 # Units that always belong to the node, never to a service. Listing the targets here only saves a query.
 _NODE_UNITS = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
@@ -56,29 +56,34 @@ class UnitGraph:
         """Query these units in one call."""
         unseen_units = [unit for unit in dict.fromkeys(units) if unit not in self._unit_props]
         if unseen_units:
-            show_result = self._run_command(graph_argv(unseen_units), self.limit_s)
+            show_result = self._run_command(show_argv(*map(_instance, unseen_units)), self.limit_s)
             blocks = unit_blocks(show_result.stdout)
             if show_result.status != 0 or len(blocks) != len(unseen_units):
                 raise ActionError(f"systemd does not answer: {' '.join(show_result.stderr.split())}")
             self._unit_props.update(zip(unseen_units, map(parse_properties, blocks)))
 
+    def learn(self, unit: str, properties: Mapping[str, str]) -> None:
+        """Keep the answer to another query, unless the unit is known already."""
+        self._unit_props.setdefault(unit, properties)
+
+    def properties_of(self, unit: str) -> Mapping[str, str]:
+        self.fetch([unit])
+        return self._unit_props[unit]
+
     def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
-        self.fetch([unit])
         property_words: list[str] = []
         for key in property_names:
-            property_words += self._unit_props[unit].get(key, "").split()
+            property_words += self.properties_of(unit).get(key, "").split()
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in property_words]
 
     def programs_of(self, unit: str, *keys: str) -> list[str]:
         """Return the programs of these settings. Unlike their arguments, they need no further query."""
-        self.fetch([unit])
-        return [command.argv[0] for command in unit_settings.shown_commands(self._unit_props[unit], *keys)]
+        return [command.argv[0] for command in unit_settings.shown_commands(self.properties_of(unit), *keys)]
 
     def settings_of(self, unit: str) -> unit_settings.UnitSettings:
         if unit not in self._settings:
-            self.fetch([unit])
-            shown = unit_settings.shown_settings(self._unit_props[unit])
+            shown = unit_settings.shown_settings(self.properties_of(unit))
             self._settings[unit] = unit_settings.with_exact_words(_instance(unit), shown, self._run_command)
         return self._settings[unit]
 
@@ -172,11 +177,6 @@ class UnitGraph:
 
 def _instance(unit: str) -> str:
     return unit.replace("@.", f"@{SAMPLE_INSTANCE}.")
-
-
-def graph_argv(units: Iterable[str]) -> list[str]:
-    names = map(_instance, units)
-    return ["systemctl", "show", f"--property={','.join((*_PROPS, *_DEP_KEYS, *_RDEP_KEYS))}", "--", *names]
 
 
 def has_node_unit_name(unit: str) -> bool:

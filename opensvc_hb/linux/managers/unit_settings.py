@@ -1,7 +1,7 @@
 """Asks systemd what a unit runs, and how, because only systemd knows what the unit's files mean.
 
-`systemctl show` has all settings, but it joins the words of a command with blanks. `busctl` gives the words,
-and needs the D-Bus daemon. Without that daemon the words are a guess, which may only warn.
+`systemctl show` has all settings, but it joins the words of a command with blanks. If a word may have a
+blank, `busctl` gives the words. Without the D-Bus daemon they are then a guess, which may only warn.
 Changes nothing. Runs in: the process of an action or a query. Source: org.freedesktop.systemd1(5).
 """
 
@@ -11,18 +11,14 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.systemd_unit import QUERY_LIMIT_S, Run
 
 START_KEYS = ("ExecStartPre", "ExecStart", "ExecStartPost")
 STOP_KEYS = ("ExecStop", "ExecStopPost")
 _MADE_FOLDER_KEYS = ("StateDirectory", "CacheDirectory", "LogsDirectory")
-PROPERTIES = (
-    *START_KEYS,
-    *_MADE_FOLDER_KEYS,
-    *("WorkingDirectory", "RootDirectory", "RootImage", "EnvironmentFiles"),
-    *("User", "Group", "DynamicUser", "PAMName", "InvocationID"),
-    *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic"),
-)
+# Only a quote, an escape or a specifier can put a blank into a word.
+_QUOTING_LINE = re.compile(r"""^\s*(ExecStart\w*|Environment)\s*=.*["'\\%]""", re.MULTILINE)
 _SHOWN_COMMAND = re.compile(
     r"\{ path=(?P<path>.*?) ; argv\[\]=(?P<words>.*?) ; ignore_errors=(?P<optional>yes|no) ; "
     r"start_time=.*? ; status=(?P<status>\d+)\S* \}",
@@ -79,8 +75,9 @@ def shown_commands(properties: Mapping[str, str], *keys: str) -> tuple[Command, 
 
 
 def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
-    """Decode the `PROPERTIES` of a unit."""
+    """Decode the properties of a unit."""
     commands = shown_commands(properties, *START_KEYS)
+    is_plain = _has_plain_words(properties)
     files = _SHOWN_FILE.findall(properties.get("EnvironmentFiles", ""))
     folder = properties.get("WorkingDirectory", "")  # begins with "!" if it is optional
     is_inactive = properties.get("ActiveState") == "inactive"
@@ -88,8 +85,8 @@ def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
     active_us = int(properties.get("ActiveEnterTimestampMonotonic") or 0)
     return UnitSettings(
         commands=commands,
-        are_words_exact=not commands,
-        environment=(),
+        are_words_exact=is_plain or not commands,
+        environment=tuple(properties.get("Environment", "").split()) if is_plain else (),
         environment_files=tuple(EnvironmentFile(path, optional == "yes") for path, optional in files),
         folder=folder.removeprefix("!"),
         needs_folder=folder.startswith("/") and not any(map(properties.get, _MADE_FOLDER_KEYS)),
@@ -103,6 +100,14 @@ def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
         start_began_us=began_us,
         start_ended_us=active_us if 0 < began_us <= active_us else 0,
     )
+
+
+def _has_plain_words(properties: Mapping[str, str]) -> bool:
+    """Tell whether the files that systemd has loaded show that no word has a blank."""
+    if properties.get("NeedDaemonReload") != "no" or '"' in properties.get("Environment", ""):
+        return False
+    paths = [properties.get("FragmentPath", ""), *properties.get("DropInPaths", "").split()]
+    return all(text and not _QUOTING_LINE.search(text) for text in map(text_of, paths))
 
 
 def with_exact_words(unit: str, settings: UnitSettings, run: Run) -> UnitSettings:

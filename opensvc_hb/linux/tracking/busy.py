@@ -3,12 +3,14 @@
 A stop itself releases processes, NFS exports and nested mounts, so they are no obstacles.
 """
 
+import functools
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, SYSTEMD_ITSELF, Run, Unit
@@ -60,10 +62,16 @@ def systemd_obstacles(holdings: Sequence[Holding], run: Run) -> list[str]:
     if running_unit is None:
         return []
     try:
-        Unit(SYSTEMD_ITSELF, run).properties(ORDER_LIMIT_S)  # the running unit may be a template
+        _ask_systemd(run, int(boottime()))
     except HbError:
         return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
     return []
+
+
+@functools.lru_cache(maxsize=1)
+def _ask_systemd(run: Run, _second: int) -> None:
+    """Raise HbError without an answer. One answer serves all services that are examined in this second."""
+    Unit(SYSTEMD_ITSELF, run).properties(ORDER_LIMIT_S)  # the running unit may be a template
 
 
 def _swap_obstacles(top: Path, is_of_service: Callable[[str], bool]) -> Iterator[str]:

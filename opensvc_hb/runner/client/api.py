@@ -36,6 +36,7 @@ PREFETCH_WORKERS = 4  # enough to keep a small machine busy; a large machine nee
 # Each resource has 30 s to report its status, and scripts are checked last. This limit is long enough for a
 # hung script to be named in the result.
 STATUS_LIMIT_S = 75.0
+COMPARISON_LIMIT_S = 600.0  # for all services together; the round itself gives up a task that hangs
 _CLOSE_WITHIN_S = 1.0  # how long a stopping daemon waits for its last requests to reach the runner
 _SYSTEMD_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID")
 
@@ -183,7 +184,7 @@ class Runner:
 
     def compare(self, callback: Callable[[object], None]) -> None:
         """Request a round of the comparison; `callback` gets its document, or None."""
-        request = Request("", "", 0, ActionVerb.COMPARE, STATUS_LIMIT_S)
+        request = Request("", "", 0, ActionVerb.COMPARE, COMPARISON_LIMIT_S)
         self._commands.put(Submit(request, lambda run_result: callback(run_result.document)))
 
     def notify(self, notify_request: Request, on_finished: Callable[[Finished], None]) -> None:

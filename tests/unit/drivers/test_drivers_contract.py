@@ -7,7 +7,6 @@ import pytest
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
 from opensvc_hb.linux.managers.systemd_unit import show_argv
-from opensvc_hb.linux.managers.unit_graph import graph_argv
 from tests.unit import driver_loader
 from tests.unit.disk_of_two_nodes import recording, without_settings
 from tests.unit.driver_loader import DRIVERS, Recorder, context, converted
@@ -60,7 +59,6 @@ NO_UNIT = "Id=nowhere.service\nLoadState=not-found\nActiveState=inactive\nSubSta
 ANSWERS = {
     "app.unit": {
         " ".join(show_argv("nowhere.service")): (0, NO_UNIT, ""),
-        " ".join(graph_argv(["nowhere.service"])): (0, NO_UNIT, ""),
     },
     "container.kvm": {
         "virsh --connect qemu:///system domstate nowhere --reason": (

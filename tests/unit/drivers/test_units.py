@@ -442,6 +442,70 @@ def test_probe_before_start_reads_no_arguments_of_a_unit_without_containers(tmp_
     assert {line.split()[0] for line in systemd.ran} == {"systemctl"}
 
 
+def ordinary_unit(tmp_path, text="ExecStart=/usr/bin/db --port 1", **more):
+    """A running unit as systemd shows it, and its resource."""
+    unit = driver("app.unit")
+    name = f"db{os.getpid()}.service"
+    shown = {"ActiveState": "active", "DefaultDependencies": "yes", "NeedDaemonReload": "no", **more}
+    systemd = FakeSystemd(tmp_path, {name: {"text": text, **shown}})
+    return systemd, unit("app#1", converted(unit, unit=name), context(tmp_path, systemd))
+
+
+def test_stop_gives_one_order_and_asks_nothing_while_systemd_works(tmp_path):
+    """systemd runs no job while a request waits, so the polling of many stops would starve all of them."""
+    systemd, resource = ordinary_unit(tmp_path)
+    resource.stop()
+    assert [line for line in systemd.ran if " show " not in line] == [systemd.ran[-1]]
+    assert systemd.ran[-1].startswith("systemctl stop --job-mode=replace-irreversibly")
+    assert systemd.active == set()
+
+
+@pytest.mark.parametrize("shown", [{"Job": "7"}, {"DefaultDependencies": "no"}])
+def test_stop_asks_for_a_halt_if_the_unit_does_not_rule_one_out(tmp_path, shown):
+    systemd, resource = ordinary_unit(tmp_path, **shown)
+    resource.stop()
+    assert "systemctl is-system-running" in systemd.ran
+
+
+@pytest.mark.parametrize(("reply", "orders"), [(UP, 3), (UNKNOWN, 1)])
+def test_slow_stop_is_awaited_again_only_while_systemd_answers(ours, reply, orders):
+    class Slow(Ours):
+        awaits_stop = True
+        awaited = 0
+
+        def await_stop(self, limit_s):
+            self.awaited += 1
+            if self.awaited < 3:
+                raise TimedOutError("systemctl did not end")
+            self.child.kill()
+            self.child.wait()
+
+    thing = ours(reply)
+    thing.__class__ = Slow
+    external_manager.stop(thing, boottime() + LIMIT_S, print)
+    assert (thing.awaited, thing.processes()) == (orders, ())
+
+
+@pytest.mark.parametrize(
+    ("text", "shown", "argv", "asks_bus"),
+    [
+        ("ExecStart=/bin/db -c a b\nEnvironment=A=1", {}, ("/bin/db", "-c", "a", "b"), False),
+        ("ExecStart=/bin/db -c 'a b'\nEnvironment=A=1", {}, ("/bin/db", "-c", "a b"), True),
+        ("ExecStart=/bin/db \\\n 'a b'\nEnvironment=A=1", {}, ("/bin/db", "a b"), True),
+        ("ExecStart=/bin/db a\nEnvironment=A=1", {"NeedDaemonReload": "yes"}, ("/bin/db", "a"), True),
+    ],
+)
+def test_bus_is_asked_only_if_a_word_may_have_a_blank(tmp_path, text, shown, argv, asks_bus):
+    systemd, resource = ordinary_unit(tmp_path, text, **shown)
+    settings = UnitGraph(systemd.run).settings_of(resource.label)
+    assert (settings.commands[0].argv, settings.environment, settings.are_words_exact) == (
+        argv,
+        ("A=1",),
+        True,
+    )
+    assert any(line.startswith("busctl") for line in systemd.ran) is asks_bus
+
+
 RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
 
 
@@ -460,7 +524,7 @@ def test_start_waits_for_a_systemd_that_reloads_for_half_a_minute():
 def test_only_a_start_waits_half_a_minute_for_the_units_dependencies(tmp_path):
     class Reloading(FakeSystemd):
         def run(self, argv, timeout_s, environment=None):
-            if "WantedBy" in " ".join(argv):
+            if argv[-1] in ("cache.service", "other.service"):
                 limits_s.append(timeout_s)
             return super().run(argv, timeout_s, environment)
 

@@ -219,7 +219,7 @@ def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
 
 
 def test_stop_fails_when_systemd_does_not_answer(node):
-    node.has({"app.service": {}})
+    node.has({"app.service": {"Wants": "cache.service"}, "cache.service": {}})
     resource = node.app()
     resource.belongings.graph._run_command = lambda *_: (
         FakeSystemd(node.top, {}).run(["systemctl", "x"], 1)._replace(status=1)

@@ -25,7 +25,6 @@ from opensvc_hb.agent.adapters.repairs import advice_for, in_order_of_repair, is
 from opensvc_hb.agent.config.late_writes import has_shared_disk
 from opensvc_hb.agent.config.own_disks import has_disk_on_each_node, is_always_on, proven_own
 from opensvc_hb.agent.resource import ActionError, Fact
-from opensvc_hb.agent.run_tool import run
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.kernel_files import names_in
@@ -174,7 +173,7 @@ class NodeComparison(ServiceFacts):
         readers = []
         for unit in units:
             places = find_settings(self._graph, self._packages, [unit], ()).by_root if units[1:] else ()
-            readers.append(unit_reader(run, unit, places))
+            readers.append(unit_reader(self._graph.properties_of(unit), unit, places))
         script_rids = names_of(self._held, HoldingKind.LAUNCHER)
         readers += script_readers(str(self._loader.root.run), self.config.svcname, script_rids)
         readers += [Reader(container.started_at) for container in self._ports.containers]

@@ -35,7 +35,6 @@ from opensvc_hb.linux.containers.stack import Stack
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
-from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.network.hosts_file import HOSTS, further_names
 from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
@@ -83,12 +82,14 @@ def _listeners() -> dict[str, Listener]:
 class ServiceFacts:
     """One service on this node; `key` keeps others from guessing a file's content by its digest."""
 
-    def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], key: bytes) -> None:
+    def __init__(
+        self, loader: Loader, name: str, uses: Sequence[Holding], key: bytes, packages: Packages | None = None
+    ) -> None:
         self._loader = loader
         self._held = uses
         self._digest_key = key
-        self._graph = UnitGraph(run)
-        self._packages = Packages(run)
+        self._graph = loader.unit_graph
+        self._packages = packages or Packages(run)
         self.config = loader.read_config(name)
         self.section = loader.settings_section
         self.service = loader.service(name)

@@ -14,8 +14,8 @@ from pathlib import Path
 from opensvc_hb.agent.adapters.comparison.probes import package_of
 from opensvc_hb.agent.resource import Fact
 from opensvc_hb.linux.kernel_files import command_line, open_files
-from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
-from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE
 from opensvc_hb.linux.managers.unit_settings import UnitSettings
 from opensvc_hb.linux.tracking.file_trees import FILES_MAX
 from opensvc_hb.linux.tracking.used_files import is_system_file
@@ -25,12 +25,8 @@ _DYNAMIC_UIDS = range(61184, 65536)  # systemd's DynamicUser=, and nobody
 _SHELL = re.compile("(bash|dash|(gnu-|rust-)?coreutils)[ -]")  # packages whose versions are not compared
 
 
-def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
-    """Return the programs, files and accounts without which systemd cannot start a unit; asks systemd."""
-    return _prerequisites(unit, UnitGraph(run_tool).settings_of(unit))
-
-
-def _prerequisites(unit: str, settings: UnitSettings) -> Iterator[Fact]:
+def unit_prerequisites(unit: str, settings: UnitSettings) -> Iterator[Fact]:
+    """Yield the programs, files and accounts without which systemd cannot start a unit."""
     paths = []
     for command in settings.commands:
         if command.key == "ExecStart" or not command.is_optional:
@@ -53,7 +49,7 @@ def unit_facts(unit: str, settings: UnitSettings, running_programs: Iterable[str
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     unit_files = paths_of_unit(unit)[:1]
     is_lasting = any(not path.startswith("/run/") for path in unit_files)  # units in /run are temporary
-    facts = [Fact("unit", unit, must_exist=is_lasting), *_prerequisites(unit, settings)]
+    facts = [Fact("unit", unit, must_exist=is_lasting), *unit_prerequisites(unit, settings)]
     paths = (*unit_files, *running_programs, *(fact.name for fact in facts if fact.kind == "program"))
     for path in paths:
         version = package_of(path).version

@@ -5,13 +5,12 @@ A file has only the wall clock's time, so the answer never causes an action: it 
 
 import contextlib
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.activity import started_at
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.process_tags import tags_of_starts
@@ -29,10 +28,8 @@ class Reader(NamedTuple):
     reload: str = ""  # the command that reloads it
 
 
-def unit_reader(run: Run, unit: str, places: Sequence[str]) -> Reader:
-    """A stop, or a start or a reload that has failed, has tried nothing."""
-    properties = f"--property={_STARTED},{_CHANGED},ActiveState,ReloadResult,CanReload"
-    shown = parse_properties(run(("systemctl", "show", properties, "--", unit), ORDER_LIMIT_S).stdout)
+def unit_reader(shown: Mapping[str, str], unit: str, places: Sequence[str]) -> Reader:
+    """Judge by systemd's properties. A stop, or a start or a reload that has failed, has tried nothing."""
     is_active = shown.get("ActiveState") == "active"
     has_succeeded = is_active and shown.get("ReloadResult") == "success"
     since_boot_us = int(shown.get(_CHANGED if has_succeeded else _STARTED) or 0)

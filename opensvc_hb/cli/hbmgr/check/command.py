@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain
 
 from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
@@ -33,6 +34,7 @@ from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time
+from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.node.finding.causes import degraded_node
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.file_errors import first_of_each_file, located_errors, raised_errors
@@ -209,7 +211,8 @@ class _ConfigChecker:
         from opensvc_hb.agent.service.loader import Loader
 
         hb_names = {service.svcname: service.name for service in declarations.services}
-        for finding in node_findings(Loader(self._root, self._node)):
+        units = units_of(chain.from_iterable(service.holds for service in declarations.services))
+        for finding in node_findings(Loader(self._root, self._node), units):
             self._add([finding._replace(service=hb_names.get(finding.service, finding.service))])
         self._add(sources.disabled_services(declarations.disabled))
         self._add(openha_warnings(self._root, running_daemons(), is_locked(str(self._root.lock))))

@@ -60,7 +60,7 @@ class Nodes:
     def _round(self, node, tasks, key):
         probes.package_of.cache_clear(), facts._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
-        result = run_comparisons(Loader(self.root, node), lambda _svcname: {}, lambda _name: [])
+        result = run_comparisons(Loader(self.root, node, facts.run), lambda _svcname: {}, lambda _name: [])
         return json.loads(json.dumps(result))
 
     def describe(self, key="01"):

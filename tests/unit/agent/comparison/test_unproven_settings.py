@@ -7,7 +7,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.comparison import node_addresses
 from opensvc_hb.agent.adapters.comparison.untried import Reader, unit_reader, untried_note
-from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.linux.managers.systemd_unit import parse_properties
 from opensvc_hb.linux.network.addresses import Interface, InterfaceAddress, NetState
 from opensvc_hb.node.paths import Root
 
@@ -50,7 +50,7 @@ def test_only_a_reload_that_has_succeeded_tries_the_settings(tmp_path, result, i
         f"ActiveEnterTimestampMonotonic=1\nStateChangeTimestampMonotonic={time.monotonic_ns() // 1000}\n"
         f"ActiveState=active\nReloadResult={result}\nCanReload=yes\n"
     )
-    reader = unit_reader(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""), "web.service", ())
+    reader = unit_reader(parse_properties(shown), "web.service", ())
     note = untried_note("web", "n1", [f"{tmp_path}/conf"], [reader])
     assert note == "" if is_tried else note.endswith("on n1: systemctl reload web.service")
 
@@ -62,7 +62,7 @@ def test_stop_or_failed_start_after_the_change_tries_nothing(tmp_path, state):
         f"ActiveEnterTimestampMonotonic=1\nStateChangeTimestampMonotonic={time.monotonic_ns() // 1000}\n"
         f"ActiveState={state}\nReloadResult=success\nCanReload=yes\n"
     )
-    reader = unit_reader(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""), "web.service", ())
+    reader = unit_reader(parse_properties(shown), "web.service", ())
     assert untried_note("web", "n1", [f"{tmp_path}/conf"], [reader]).endswith("on n1: hbmgr restart web")
 
 
