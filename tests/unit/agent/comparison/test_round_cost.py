@@ -23,7 +23,9 @@ def test_round_asks_systemd_once_for_all_services(tmp_path):
     unit = {"text": "ExecStart=/bin/sleep 1d", "NeedDaemonReload": "no"}
     systemd = FakeSystemd(tmp_path, {f"{name}.service": unit for name in names})
     for name in names:
-        text = f"[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n[app#1]\nunit = {name}\n"
+        text = (
+            f"[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n[app#1]\nunit = {name}\n"
+        )
         (root.etc / f"{name}.env").write_text(text)
 
     def run(argv, *_):
