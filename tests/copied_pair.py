@@ -6,12 +6,12 @@ import os
 import shutil
 from pathlib import Path
 
-from opensvc_hb.agent.monitoring.copy_status import copy_fields
+from opensvc_hb.agent.monitoring.background_status import with_copies
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.daemon.alarms.copies import copy_alarms
 from tests.unit.agent.rsync_pair import FS, SSH
 from tests.unit.agent_site import Site
@@ -30,9 +30,9 @@ def contents(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text(errors="replace") for path in files}
 
 
-def findings(pair: CopiedPair, node: str, **fields) -> list[tuple[str, str]]:
-    document = {"resources": {}, **copy_fields(pair.loader(node).service("svc")), **fields}
-    found = list(copy_alarms("svc", "svc", read_status(document)))
+def findings(pair: CopiedPair, node: str, *resources: ResourceStatus) -> list[tuple[str, str]]:
+    status = with_copies(ServiceStatus(resources), pair.loader(node).service("svc"))
+    found = list(copy_alarms("svc", "svc", status))
     assert all(finding.cause for finding in found)
     return [(finding.id, finding.variant) for finding in found]
 

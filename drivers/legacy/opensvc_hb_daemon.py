@@ -152,26 +152,16 @@ def report_change(name, **extra_fields):
 
 
 def seen(name, ask=DAEMON.instance):
-    """Return the status of a service in the heartbeat: up, down or warn, and its messages as (level, text).
-
-    The most important message comes first.
-    """
+    """Return [hb#N] as the daemon words it: up, down or warn, and its messages as (level, text)."""
     try:
         instance = ask(name) or {}
     except DaemonError as error:
         is_read_by_scripts = str(error) == NOT_RUNNING and any(map(os.path.exists, OPENHA_FOLDERS))
         return "warn", [("warn", OPENHA_NOT_RUNNING if is_read_by_scripts else str(error))]
-    messages = [("warn", str(warning)) for warning in instance.get("warnings") or []]
-    if instance.get("is_edited"):
-        messages.append(("warn", "a change of its file is pending: hbmgr restart %s --all" % name))
-    messages += [("info", str(note)) for note in instance.get("notes") or []]
-    state = str(instance.get("state") or "unknown").lower()
-    if state == "started" and instance.get("failed"):
-        return "warn", [("warn", "not up: %s" % ", ".join(map(str, instance["failed"])))] + messages
-    if state in ("started", "stopped"):
-        return ("up" if state == "started" else "down"), messages
-    state_text = UNDETERMINED if state == "unknown" else "cluster service status is %s" % state
-    return "warn", [("warn", state_text)] + messages
+    if "status" not in instance:
+        return "warn", [("warn", UNDETERMINED)]
+    warnings = [("warn", str(warning)) for warning in instance["warnings"]]
+    return str(instance["status"]), warnings + [("info", str(note)) for note in instance["notes"]]
 
 
 def forget_old_status(cache_path, rid, current):

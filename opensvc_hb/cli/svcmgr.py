@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from opensvc_hb.agent.actions.sequences import Options
     from opensvc_hb.agent.service.model import Service
     from opensvc_hb.agent.service.relations import ServiceIndex
-    from opensvc_hb.agent.status.aggregate import ServiceStatus
     from opensvc_hb.cli.handover import Handover
+    from opensvc_hb.core.model.status import ServiceStatus
 
 EXIT_CODE_MAX = 255
 STDERR_FD = 2
@@ -299,9 +299,10 @@ class _SvcmgrCommand:
     def _print_status(self, svcname: str) -> int:
         status = self._evaluate_status(svcname)
         if self.line.has("format"):
-            from opensvc_hb.agent.status.document import status_document
+            from opensvc_hb.core.reporting.agent_json import status_document
+            from opensvc_hb.parsing.times import status_times
 
-            self.documents[svcname] = status_document(status, time.time())
+            self.documents[svcname] = {**status_document(status), **status_times(time.time())}
         elif self.loader.node_configuration.status_look == STYLE_1_8:
             from opensvc_hb.agent.status import render_1_8
 
@@ -316,7 +317,7 @@ class _SvcmgrCommand:
     def _json_status(self, svcname: str) -> int:
         import json
 
-        from opensvc_hb.agent.status.document import json_status_document
+        from opensvc_hb.core.reporting.agent_json import json_status_document
 
         sys.stdout.write(json.dumps(json_status_document(self._evaluate_status(svcname))) + "\n")
         return int(ExitCode.DONE)

@@ -137,24 +137,18 @@ class _StatusDisplay:
         sys.stderr.write(f"{text}\n")
 
     def _cached_statuses(self, names: Sequence[str]) -> StatusByService:
-        """Return the daemon's recent cached results, updated with the current hb status."""
+        """Return the daemon's recent cached results, each with the present freeze."""
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
             return {}
-        from opensvc_hb.agent.monitoring.cached_status import is_usable, refresh_hb_status
+        from opensvc_hb.agent.monitoring.cached_status import is_usable
+        from opensvc_hb.agent.support.frozen import is_frozen
 
         max_age_s = _status_max_age_s(self.root)
-        fresh_statuses = {
-            name: entry["status"]
+        return {
+            name: {**entry["status"], "frozen": is_frozen(self.root, name)}
             for name, entry in answer.get("services", {}).items()
             if name in names and is_usable(self.root, name, entry["status"], float(entry["age_s"]), max_age_s)
-        }
-        if not fresh_statuses:
-            return {}
-        instance_cache = InstanceCache(functools.partial(ask_daemon, self.root))
-        return {
-            name: refresh_hb_status(self.root, name, document, instance_cache.instance(name))
-            for name, document in fresh_statuses.items()
         }
 
     def _evaluate_services(self, names: Sequence[str]) -> StatusByService:
@@ -187,18 +181,14 @@ class _StatusDisplay:
         return statuses
 
     def _print_table(self, statuses: StatusByService, status_style: str, verbose: bool) -> None:
-        from opensvc_hb.agent.status.document import row_of_document
-
-        rows = [row_of_document(name, document) for name, document in statuses.items()]
         if status_style == STYLE_1_8:
             from opensvc_hb.agent.status import render_1_8
 
-            app_codes = [str(document.get("service", {}).get("app", "")) for document in statuses.values()]
-            table_text = render_1_8.render_table(rows, app_codes, verbose)
+            table_text = render_1_8.render_table(statuses, verbose)
         else:
             from opensvc_hb.agent.status import render
 
-            table_text = render.render_table(rows)
+            table_text = render.render_table(statuses)
         sys.stdout.write(_fit_to_terminal(table_text) if sys.stdout.isatty() else table_text)
 
     def _print_status_trees(self, names: Sequence[str]) -> None:
@@ -222,9 +212,10 @@ def _fit_to_terminal(table_text: str) -> str:
 
 def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     """Return a task for a child process that evaluates a service and returns its status or an error."""
-    from opensvc_hb.agent.status.document import status_document
     from opensvc_hb.agent.status.evaluate import evaluate
     from opensvc_hb.agent.support.probe_threads import run_in_threads
+    from opensvc_hb.core.reporting.agent_json import status_document
+    from opensvc_hb.parsing.times import status_times
 
     def evaluate_status() -> Any:
         evaluated_at = time.time()  # taken first, so that a file changed meanwhile invalidates this status
@@ -234,7 +225,8 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
             return {"file_error": str(error)}
         except HbError as error:
             return {"error": str(error)}
-        return {"status": status_document(evaluate(loader, service, run_probes=run_in_threads), evaluated_at)}
+        status = evaluate(loader, service, run_probes=run_in_threads)
+        return {"status": {**status_document(status), **status_times(evaluated_at)}}
 
     return evaluate_status
 

@@ -16,7 +16,7 @@ from opensvc_hb.core.model.instance import Instance, NextStart, Switchover, obst
 from opensvc_hb.core.model.node_state import OVERDUE, Claim, Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.relations import NEEDS, RelationKind
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FROZEN_BY_AGENT, TRANSITIONAL, UP, ProbeStatus, State
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, TRANSITIONAL, UP, State, Status
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.core.queries.owners import listed_peers, rivals
 from opensvc_hb.core.queries.relations import nodes_in, unmet
@@ -341,8 +341,6 @@ def _unfitness(state: NodeState, instance: Instance) -> Answer | None:
     for rid in state.config.services[instance.service].required_checks:
         if rid not in results:
             return unknown(f"on {node} {rid} has not run yet")
-        if results[rid].status is not ProbeStatus.UP:
-            return unknown(
-                f"on {node} {rid} {CHECK_RESULTS[results[rid].status.value]} ({results[rid].detail})"
-            )
+        if results[rid].status is not Status.UP:
+            return unknown(f"on {node} {rid} {CHECK_RESULTS[results[rid].status]} ({results[rid].detail})")
     return None

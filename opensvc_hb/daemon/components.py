@@ -352,7 +352,7 @@ class Components:
             state=lambda: self.board.state,
             counters=lambda: {counter.link_id: counter for counter in self.executor.links.counters()},
             problems=self._collect_problems,
-            statuses=self._status_cache.fresh,
+            statuses=self._status_cache.latest,
             clock=boottime,
             reload=self.configuration.reload,
             config_outdated=self.configuration.is_outdated,

@@ -126,9 +126,9 @@ def identity_of(holding: Holding) -> Holding:
     return holding._replace(kind=HoldingKind.UNIT) if holding.kind is HoldingKind.PULLED_UNIT else holding
 
 
-def comparable_names(holdings: Iterable[Holding]) -> list[str]:
+def comparable_names(holdings: Iterable[Holding]) -> tuple[str, ...]:
     """Return the holdings by which the daemon notices that the guardian's list is outdated."""
-    return sorted({str(holding) for holding in holdings if holding.kind is not HoldingKind.ADDRESS})
+    return tuple(sorted({str(holding) for holding in holdings if holding.kind is not HoldingKind.ADDRESS}))
 
 
 def action_tags(root_dir: Path, svcname: str, verb: str) -> dict[str, str]:

@@ -75,3 +75,9 @@ def _parse_since(text: str, now: datetime) -> datetime:
 def _in_zone_of(naive_time: datetime, now: datetime) -> datetime:
     """Attach a zone to a naive local time, with the UTC offset that applied on that day."""
     return naive_time.replace(tzinfo=UTC) if now.tzinfo is UTC else naive_time.astimezone()
+
+
+def status_times(wall_clock_s: float) -> dict[str, float | str]:
+    """Return the keys by which the later agents date a status, one like `2026-11-22T12:07:17.776262Z`."""
+    moment = datetime.fromtimestamp(wall_clock_s, UTC)
+    return {"mtime": wall_clock_s, "updated": moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")}

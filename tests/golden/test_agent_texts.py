@@ -7,13 +7,9 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.agent.status import render_1_8
-from opensvc_hb.agent.status.document import (
-    ServiceRow,
-    json_status_document,
-    row_of_document,
-    status_document,
-)
 from opensvc_hb.agent.status.render import TABLE_WIDTHS, render_table, render_tree
+from opensvc_hb.core.reporting.agent_json import json_status_document, status_document
+from opensvc_hb.parsing.times import status_times
 from tests.golden import tree_reader
 
 GOLDEN = Path(__file__).parent / "agent"
@@ -46,11 +42,16 @@ def test_status_tree_matches_captured_opensvc_output_byte_for_byte(number):
         assert rendered == expected
 
 
+def row_document(kind, mode, groups, avail, overall, frozen, app=""):
+    service = {"type": kind, "mode": mode, "app": app}
+    return {**groups, "service": service, "avail": avail, "overall": overall, "frozen": frozen}
+
+
 @pytest.mark.parametrize("number", range(len(TABLES)))
 def test_svcmon_table_matches_captured_opensvc_output_byte_for_byte(number):
     head, _, _, *lines = TABLES[number].split("\n")
     width = head.index("service", 7)
-    rows = []
+    rows = {}
     for line in lines:
         cells, at = [], width
         for cell_width in TABLE_WIDTHS:
@@ -58,11 +59,7 @@ def test_svcmon_table_matches_captured_opensvc_output_byte_for_byte(number):
             at += cell_width + 1
         groups = ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
         statuses = dict(zip(groups, cells[2:10]))
-        rows.append(
-            ServiceRow(
-                line[:width].strip(), cells[0], cells[1], statuses, cells[10], cells[11], cells[12] == "True"
-            )
-        )
+        rows[line[:width].strip()] = row_document(*cells[:2], statuses, *cells[10:12], cells[12] == "True")
     assert render_table(rows) == TABLES[number] + "\n"
 
 
@@ -88,13 +85,8 @@ def test_status_tree_matches_the_one_in_the_opensvc_tutorial(flat):
 def test_svcmon_row_matches_the_one_in_the_opensvc_tutorial(row):
     name, kind, mode, *statuses, frozen = row.split()
     groups = ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
-    text = render_table(
-        [
-            ServiceRow(
-                name, kind, mode, dict(zip(groups, statuses)), statuses[8], statuses[9], frozen == "True"
-            )
-        ]
-    )
+    document = row_document(kind, mode, dict(zip(groups, statuses)), *statuses[8:10], frozen == "True")
+    text = render_table({name: document})
     assert text.splitlines()[3].split() == row.split()
 
 
@@ -115,12 +107,11 @@ def test_json_status_agrees_with_captured_opensvc_status_tree(name):
 @pytest.mark.parametrize("number", range(len(TREES)))
 def test_json_status_contains_every_svcmon_column(number):
     status = tree_reader.read_tree(TREES[number])
-    document = json.loads(json.dumps(status_document(status, 1795349237.776262), sort_keys=True))
-    row = row_of_document(status.svcname, document)
-    assert row.avail == status.totals.avail.text
-    assert row.overall == status.totals.overall.text
-    assert row.statuses == {group: total.text for group, total in status.totals.groups.items()}
-    assert document["updated"] == "2026-11-22T12:07:17.776262Z"
+    document = json.loads(json.dumps(status_document(status), sort_keys=True))
+    totals = status.totals
+    assert (document["avail"], document["overall"]) == (totals.avail.text, totals.overall.text)
+    assert all(document[group] == total.text for group, total in totals.groups.items())
+    assert status_times(1795349237.776262)["updated"] == "2026-11-22T12:07:17.776262Z"
 
 
 LATER_TREES = captures("trees-1.8.txt")
@@ -137,13 +128,12 @@ def test_status_tree_in_style_of_opensvc_1_8_matches_captured_output(number):
 def test_svcmon_table_in_style_of_opensvc_1_8_matches_captured_output(number):
     head, _, *lines = LATER_TABLES[number].split("\n")
     verbose = "sync" in head
-    rows, codes = [], []
+    rows = {}
     for line in lines:
         name, *words = line.replace("|", " ").split()
         code = words.pop(0) if len(words) > (15 if verbose else 7) else ""
         kind, _, _, frozen, _, avail, overall, *groups = words
         names = ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
         statuses = dict(zip(names, groups or ["n/a"] * 8))
-        rows.append(ServiceRow(name, kind, "hosted", statuses, avail, overall, frozen == "yes"))
-        codes.append(code)
-    assert render_1_8.render_table(rows, codes, verbose) == LATER_TABLES[number] + "\n"
+        rows[name] = row_document(kind, "hosted", statuses, avail, overall, frozen == "yes", code)
+    assert render_1_8.render_table(rows, verbose) == LATER_TABLES[number] + "\n"

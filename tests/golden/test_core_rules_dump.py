@@ -3,7 +3,7 @@
 from dataclasses import fields
 from pathlib import Path
 
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import State, Status
 from opensvc_hb.core.rules.monitor_table import MONITOR_RULES
 from opensvc_hb.core.rules.table import RULES
 
@@ -18,7 +18,7 @@ def words(wanted):
         if all(isinstance(each, State) for each in wanted):
             return " ".join(state.name for state in sorted(wanted))
         return " ".join(sorted(each.value for each in wanted))
-    return str(getattr(wanted, "value", wanted))
+    return wanted.text if isinstance(wanted, Status) else str(getattr(wanted, "value", wanted))
 
 
 def headline(rule):

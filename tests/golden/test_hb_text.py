@@ -22,6 +22,7 @@ from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, Start
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
@@ -164,9 +165,8 @@ def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world,
     world.command(NODES[1], "registry", Verb.OFF, reason="its disk is moved")
     world.run(2)
     check("status-off.txt", status_text(page(world, NODES[0])))
-    document_of_peer = instance_document(
-        world.hosts[NODES[1]].core, world.hosts[NODES[1]].core.instances["registry"]
-    )
+    peer = world.hosts[NODES[1]].core
+    document_of_peer = instance_document(peer, peer.instances["registry"], heartbeat_status(peer, "registry"))
     assert (document_of_peer["wish"]["word"], document_of_peer["wish"]["why"]) == ("off", "its disk is moved")
 
 
@@ -189,13 +189,13 @@ def test_status_page_shows_remaining_lease_time_or_why_there_is_no_lease(world, 
 def test_service_status_warns_of_split_brain_risk_only_where_it_applies(world):
     core = world.hosts[NODES[0]].core
     instance = core.instances["registry"]
-    assert instance_document(core, instance)["notes"] == []
+    assert heartbeat_status(core, instance.service).notes == []
     bare = replace(core, config=replace(core.config, links=core.config.links[::2]))
-    assert instance_document(bare, instance)["notes"] == [
+    assert heartbeat_status(bare, instance.service).notes == [
         "no guard: a split brain is possible, see hbmgr status"
     ]
     silent = replace(core.peers[NODES[1]], liveness=Liveness.UNKNOWN)
-    (note,) = instance_document(replace(core, peers={NODES[1]: silent}), instance)["notes"]
+    (note,) = heartbeat_status(replace(core, peers={NODES[1]: silent}), instance.service).notes
     assert note == f"without {NODES[1]}, this node ends its services if /dev/mapper/disk.hb.0 fails"
 
 

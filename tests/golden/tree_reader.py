@@ -4,7 +4,7 @@ aggregated and rendered again and compared with itself, byte for byte."""
 import re
 
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, StatusTotals, aggregate
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus, StatusTotals
 
 SET_NAMES = {
     "container": ("container", "container.docker"),
@@ -43,7 +43,6 @@ def read_tree(text: str) -> ServiceStatus:
         app_code="",
         frozen=False,
         resources=resources,
-        totals=aggregate(resources),
     )
 
 
@@ -59,7 +58,6 @@ def _resource(found: re.Match[str], parts: list[str]) -> ResourceStatus:
         rid=found["rid"],
         group=group,
         type=set_name,
-        set_name=set_name,
         status=STATUS_OF_TEXT[found["status"]],
         label=found["label"],
         messages=messages,
@@ -80,7 +78,7 @@ def read_later_tree(text: str) -> ServiceStatus:
     """Return the service that a tree in 1.8's look shows, its totals as printed."""
     lines = text.split("\n")
     resources: list[ResourceStatus] = []
-    totals = {}
+    printed = {}
     for line in lines[1:]:
         found = LATER_RESOURCE.match(line)
         if line.startswith("\x1b"):
@@ -98,17 +96,18 @@ def read_later_tree(text: str) -> ServiceStatus:
             marks = dict(zip(("monitor", "disable", "optional", "encap"), (c != "." for c in found["flags"])))
             status = STATUS_OF_TEXT[found["status"]]
             resources.append(
-                ResourceStatus(found["rid"], group, set_name, set_name, status, found["label"], **marks)
+                ResourceStatus(
+                    found["rid"], status, group=group, type=set_name, label=found["label"], **marks
+                )
             )
         else:
-            totals[line[:26].strip("|'- ")] = line[26:36].strip()
-    return ServiceStatus(
+            printed[line[:26].strip("|'- ")] = line[26:36].strip()
+
+    class AsPrinted(ServiceStatus):
+        totals = StatusTotals(STATUS_OF_TEXT[printed["avail"]], STATUS_OF_TEXT[printed["overall"]], {})
+
+    return AsPrinted(
         svcname=lines[0],
-        node="deb1.opensvc.com",
-        service_type="DEV",
-        mode="hosted",
-        app_code="",
         frozen=lines[1].endswith("frozen"),
         resources=tuple(resources),
-        totals=StatusTotals(STATUS_OF_TEXT[totals["avail"]], STATUS_OF_TEXT[totals["overall"]], {}),
     )

@@ -8,16 +8,10 @@ from hypothesis import strategies as st
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.events import (
-    ActionFinished,
-    ActionResult,
-    BeatReceived,
-    ResourceReport,
-    ResourcesReported,
-    Ticked,
-)
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatReceived, ResourcesReported, Ticked
 from opensvc_hb.core.model.instance import Purpose
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.step import step
 from tests.core_builders import (
     make_beat,
@@ -73,12 +67,12 @@ class Watched:
             self.move()
 
     def restart(self):
-        assert self.reports[-1] is ProbeStatus.DOWN
+        assert self.reports[-1] is Status.DOWN
         self.restarts = [at for at in self.restarts if self.now - at < 60.0] + [self.now]
         assert len(self.restarts) <= self.monitoring.resources[0].restart_count_max
 
     def move(self):
-        assert self.reports[-2:] == [ProbeStatus.DOWN, ProbeStatus.DOWN]
+        assert self.reports[-2:] == [Status.DOWN, Status.DOWN]
         assert self.there is State.STOPPED
         assert self.monitoring.action is not MonitorAction.NONE
         self.moves = [at for at in self.moves if self.now - at < 60.0] + [self.now]
@@ -89,7 +83,7 @@ class Watched:
         action = self.state.instances["svc1"].action
         if action is None:
             self.reports.append(answer)
-            self.give(ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", answer),)))
+            self.give(ResourcesReported("svc1", Avail.MIXED, (ResourceStatus("app#1", answer),)))
 
     def end(self, number):
         """The action that runs ends, well or not; after a stop the service is started again by hand."""
@@ -132,7 +126,7 @@ def test_resource_monitor_restarts_or_moves_only_on_confirmed_failures_and_withi
         watched.now += 0.3 if word != "wait" else 1.0 + number
         watched.hear(watched.there)  # never silent for long: else there are other reasons to stop
         if word in ("up", "down", "unknown"):
-            watched.report(ProbeStatus(word))
+            watched.report(Status[word.upper()])
         elif word == "end":
             watched.end(number)
         elif word == "peer":

@@ -103,7 +103,7 @@ def test_freeze_without_its_cause_is_refuted(author, monkeypatch):
 @pytest.mark.parametrize("row", allowed_holds.REPAIRS)
 def test_false_reason_of_the_resource_monitor_is_no_excuse(row):
     """The service has really died, but the other node could take it."""
-    lie = f"rule.id == ('M1' if situation.answer is ProbeStatus.UP else {row!r})"
+    lie = f"rule.id == ('M1' if situation.answer is Status.UP else {row!r})"
     edit = Edit(monitor_table.decide_monitored, "rule.matches(situation)", lie)
     found = violation("5 resources svc1 down on deb1", edit, scene="monitor=switch")
     assert found is not None

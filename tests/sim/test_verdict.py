@@ -19,7 +19,8 @@ from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers, not_ready
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
 from opensvc_hb.daemon.verdict.cluster import judge_cluster, make_report
@@ -201,7 +202,7 @@ def test_heartbeat_overrules_an_older_report():
     cluster.do("freeze-stop app on deb2")
     inputs = cluster.inputs("deb1")
     verdict = judge_cluster(inputs, evidence).services["app"]
-    [line] = instance_document(inputs.state, inputs.state.instances["app"], verdict)["warnings"]
+    [line] = heartbeat_status(inputs.state, "app", verdict).warnings
     assert line.startswith("unprotected: no node could take it over: it is frozen on deb2")
 
 

@@ -1,13 +1,10 @@
 """The heartbeat's view of the service: `[hb#N] type = OpenHA`.
 
-Up where the heartbeat has started the service, down where it has stopped it; every other state is a warning
-that names it. Asks this node's daemon and nothing else, and drives nothing: the daemon runs the service's
-start and stop, not the reverse.
+The daemon words its status and its lines (`daemon/control/heartbeat_status`). This driver asks that daemon,
+and drives nothing: the daemon runs the service's start and stop, not the reverse.
 """
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from opensvc_hb.agent.resource import (
     Cause,
@@ -27,7 +24,7 @@ OPENHA_FOLDERS = ("etc/openha", "usr/local/cluster")
 
 # States in which no instance runs on this node. A daemon that is down is not such a state: its services keep
 # running.
-PASSIVE_STATES = ("stopped", "frozen_stop", "unknown")
+PASSIVE_STATES = ("STOPPED", "FROZEN_STOP", "UNKNOWN")
 
 
 def parse_hb_name(text: str) -> str:
@@ -71,31 +68,20 @@ class HbOpenHa(Resource):
         return str(self.options.get("name") or self.context.svcname)
 
     def status(self) -> Status:
-        self.passive = False
         reply = self.context.ask_daemon({"request": "instance", "service": self.hb_name})
         if not reply.get("ok"):
             self.passive = bool(reply.get("running", True))
             return self.report(Status.WARN, UNDETERMINED_TEXT if self.passive else self._not_running_text())
-        status = self._status_of_state(reply)
+        self.passive = reply.get("state", "UNKNOWN") in PASSIVE_STATES
+        if "status" not in reply:
+            return self.report(Status.WARN, UNDETERMINED_TEXT)
         for line in (*reply.get("warnings", ()), *reply.get("notes", ())):
             self.say(str(line))
         if reply.get("links_down"):
             self.cause = Cause.NO_LINK
-        return status
+        return Status[reply["status"].upper()]
 
     def _not_running_text(self) -> str:
         top = Path(self.context.etc).parent.parent
         has_openha = any((top / folder).exists() for folder in OPENHA_FOLDERS)
         return OPENHA_NOT_RUNNING_TEXT if has_openha else NOT_RUNNING_TEXT
-
-    def _status_of_state(self, reply: Mapping[str, Any]) -> Status:
-        state = str(reply.get("state") or "UNKNOWN").lower()
-        if reply.get("marked") == "FROZEN_START":
-            state = "frozen_start"
-        self.passive = state in PASSIVE_STATES
-        if state == "started":
-            return Status.UP
-        if state == "stopped":
-            return Status.DOWN
-        self.say(UNDETERMINED_TEXT if state == "unknown" else f"cluster service status is {state}")
-        return Status.WARN

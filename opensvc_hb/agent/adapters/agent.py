@@ -11,10 +11,8 @@ Runs in: the runner process and the workers it forks, each of which takes one ca
 
 import abc
 import contextlib
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
@@ -38,17 +36,15 @@ from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail, Cause, State
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.core.queries.health import (
-    AgentStatus,
     Health,
     ProbeResult,
-    ResourceProbe,
     health_of,
     still_up,
     summary,
     without_answer,
 )
-from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.ownership import Holding
@@ -95,15 +91,14 @@ class Agent(abc.ABC):
     def announce(self, svcname: str) -> int: ...
 
     @abc.abstractmethod
-    def status(self, svcname: str) -> dict[str, Any]:
-        """Return the status document for the daemon's monitor; raises HbError."""
+    def status(self, svcname: str) -> ServiceStatus:
+        """Return the status for the daemon's monitor; raises HbError."""
 
     @abc.abstractmethod
-    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
-        """Return a fresh status document of a service whose state is unknown; raises HbError."""
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> ServiceStatus:
+        """Return a fresh status of a service whose state is unknown; raises HbError."""
 
-    def _status_after_start(self, service: Service, began_at: float) -> dict[str, Any]:
-        """Return a fresh status document that the daemon may keep; raises HbError."""
+    def _status_after_start(self, service: Service) -> ServiceStatus:
         return self._status_to_verify(service)
 
     def stop_with_copy(
@@ -175,10 +170,10 @@ class Agent(abc.ABC):
 
     def _unhealthy_rids(self, service: Service) -> list[str]:
         try:
-            probes = read_status(self._status_to_verify(service)).probes
+            probes = self._status_to_verify(service).parts
         except HbError:  # no program is known to have failed
             return []
-        return [probe.rid for probe in probes if probe.status is AgentStatus.DOWN]
+        return [probe.rid for probe in probes if probe.is_down]
 
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`."""
@@ -196,13 +191,12 @@ class Agent(abc.ABC):
         loader = self.loader()
         try:
             service = loader.running(svcname, was_stopped=after_stop)
-            document = self._status_to_verify(service, after_stop)
+            probes = self._status_to_verify(service, after_stop).parts
         except HbError as error:
             return self._unknown(svcname, error)
         is_started = started_flag.is_started(self._root, svcname)
-        probes = read_status(document).probes
         health = health_of(probes, is_started)
-        result = _with_status(self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S), document)
+        result = self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S)
         if result.avail is Avail.DOWN:
             keeps_place = is_started and not after_stop and self._is_stopped_by_hand(service, probes)
             return ProbeResult(Avail.MIXED, "all of it was stopped by hand") if keeps_place else result
@@ -223,7 +217,7 @@ class Agent(abc.ABC):
             protect(service)  # no start has done that for an adopted service
         return result
 
-    def _is_stopped_by_hand(self, service: Service, probes: Sequence[ResourceProbe]) -> bool:
+    def _is_stopped_by_hand(self, service: Service, probes: Sequence[ResourceStatus]) -> bool:
         """Tell whether a service that is down keeps its place. A new daemon would otherwise start it."""
         has_stops = any(probe.cause is Cause.STOPPED for probe in probes)
         if not has_stops and not noted_stops(self._root, service):
@@ -240,19 +234,16 @@ class Agent(abc.ABC):
 
         If `was_started`, a service without a usable status counts as started even if its flag is missing.
         """
-        began_at = time.time()
         try:
             service = self.loader().service(svcname)
             for member in service.members:
                 member.resource.was_just_started = was_started
-            document = self._status_after_start(service, began_at)
+            probes = self._status_after_start(service).parts
         except HbError as error:
             return self._unknown(svcname, error)
-        if service.checks:
-            document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         is_started = was_started or started_flag.is_started(self._root, svcname)
-        health = health_of(_after_start(service, read_status(document).probes), is_started)
-        result = _with_status(self._judge(service, health, is_started, STATUS_LIMIT_S), document)
+        health = health_of(_after_start(service, probes), is_started)
+        result = self._judge(service, health, is_started, STATUS_LIMIT_S)
         return _with_awaited(result, service, health) if was_started and health.down else result
 
     def _judge(self, service: Service, health: Health, was_started: bool, limit_s: float) -> ProbeResult:
@@ -280,18 +271,12 @@ class Agent(abc.ABC):
             log.error(line)
 
 
-def _with_status(result: ProbeResult, document: dict[str, Any]) -> ProbeResult:
-    """Offer a probe's document as the next status, unless it counts an address without a link as up."""
-    lacks_link = any(probe.cause is Cause.NO_LINK for probe in read_status(document).probes)
-    return result if lacks_link else replace(result, document=document)
-
-
-def _after_start(service: Service, probes: Sequence[ResourceProbe]) -> Sequence[ResourceProbe]:
+def _after_start(service: Service, probes: Sequence[ResourceStatus]) -> Sequence[ResourceStatus]:
     """If an independent resource is up, a start needs no other one: the monitor restarts those."""
     rids = {member.rid for member in service.enabled if member.is_independent}
-    if not any(probe.rid in rids and probe.status is AgentStatus.UP for probe in probes):
+    if not any(probe.rid in rids and probe.is_up for probe in probes):
         return probes
-    return [replace(probe, needed=False) if probe.rid in rids else probe for probe in probes]
+    return [probe._replace(optional=True) if probe.rid in rids else probe for probe in probes]
 
 
 def _with_awaited(result: ProbeResult, service: Service, health: Health) -> ProbeResult:

@@ -46,9 +46,9 @@ class _FrequentCopy(AgentsMoveCopy):
                 return False
             is_sent = self._send(lock_fd, is_last=False)
             outcome = CopyOutcome(root, self._svcname)
-            earlier_entries = outcome.status_entries()
+            earlier_statuses = list(outcome.statuses())
             outcome.record(rids, is_sent)
-        if outcome.status_entries() != earlier_entries:
+        if list(outcome.statuses()) != earlier_statuses:
             self.renew_status()
         return is_sent
 

@@ -8,20 +8,18 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
 from opensvc_hb.agent.drivers import is_builtin
-from opensvc_hb.agent.monitoring.background_status import background_status, holdings_fields
+from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import restart_resource
 from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, can_prefetch
 from opensvc_hb.agent.service.prefetch import PrefetchCache
-from opensvc_hb.agent.status.document import status_document
-from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.agent.support.lock import LockSnapshot, lock_if_unused, lock_snapshot
@@ -29,6 +27,7 @@ from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.agent.sync.apply_changes import version_to_restart
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
@@ -163,19 +162,19 @@ class EmbeddedAgent(Agent):
         probe_result = super().verify(svcname, after_stop)
         if probe_result.avail is Avail.DOWN and started_flag.is_started(self._root, svcname):
             self._clear_started_flag(svcname, last_lock_use)
-        return replace(probe_result, document=None)  # it lacks the heartbeat and the alarms
+        return probe_result
 
-    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> ServiceStatus:
+        return self._sought_status(service, VERIFY_PROBE_LIMIT_S)
+
+    def _status_after_start(self, service: Service) -> ServiceStatus:
+        return self._sought_status(service, STATUS_LIMIT_S)
+
+    def _sought_status(self, service: Service, limit_s: float) -> ServiceStatus:
         """Launchers are probed regardless of the hb status, because the daemon may wait for this result."""
         members = (member for member in service.members if member.group not in ("hb", "sync"))
         probed = service._replace(members=tuple(member._replace(with_alarms=False) for member in members))
-        return status_document(
-            evaluate(self._loader, probed, True, VERIFY_PROBE_LIMIT_S, run_in_threads), 0.0
-        )
-
-    def _status_after_start(self, service: Service, began_at: float) -> dict[str, Any]:
-        status = evaluate(self._loader, service, True, run_probes=run_in_threads, probe_hb=False)
-        return {**status_document(status, began_at), **holdings_fields(service)}
+        return evaluate(self._loader, probed, True, limit_s, run_in_threads)
 
     def _clear_started_flag(self, svcname: str, last_lock_use: LockSnapshot) -> None:
         """Remove the started flag, unless an action has taken the lock since `last_lock_use`."""
@@ -202,7 +201,7 @@ class EmbeddedAgent(Agent):
         super().gather(svcnames)
         self._hb_caches = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
 
-    def status(self, svcname: str) -> dict[str, Any]:
+    def status(self, svcname: str) -> ServiceStatus:
         self._renew_loader()
         hb_cache = self._hb_caches.pop(svcname, None) or InstanceCache(self._loader.ask_daemon, (svcname,))
         loader = self._loader.with_sender(hb_cache.request)

@@ -25,15 +25,14 @@ from opensvc_hb.agent.adapters.installed_names import AgentApplication, AgentCon
 from opensvc_hb.agent.adapters.installed_programs import AGENTS_WORK, AgentProgram
 from opensvc_hb.agent.adapters.installed_recovery import StopTimes, finish, is_held, moving
 from opensvc_hb.agent.adapters.installed_sections import has_agents_step
-from opensvc_hb.agent.adapters.installed_status import Document, Judgement, added_rids, is_known, judge
+from opensvc_hb.agent.adapters.installed_status import Judgement, added_rids, is_known, judge
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.monitoring.background_status import complete_status
-from opensvc_hb.agent.monitoring.failing_checks import excuse_failed_checks
-from opensvc_hb.agent.monitoring.hung_resources import mark_stopped_programs, shorten_hung_checks
+from opensvc_hb.agent.monitoring.background_status import judged
+from opensvc_hb.agent.monitoring.hung_resources import shorten_hung_checks
 from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
-from opensvc_hb.agent.monitoring.stops_by_hand import mark_stops
+from opensvc_hb.agent.monitoring.stops_by_hand import with_stops
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
@@ -46,9 +45,9 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_program
 from opensvc_hb.core.model.effects import DataCopy
-from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.states import Avail, Status
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
-from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.tracking import former_holdings, started_flag, stop_notes
@@ -308,8 +307,8 @@ class InstalledAdapter(Agent):
             def is_up() -> bool:
                 judgement = judge(self.loader(), service, self._agent)
                 must_ask = rid in judgement.foreign_rids | judgement.doubted_rids
-                entry = self._joined(svcname, judgement, must_ask)["resources"].get(rid, {})
-                return bool(entry.get("status") == "up")
+                found = self._joined(svcname, judgement, must_ask).resource(rid)
+                return found is not None and found.status is Status.UP
 
             member.resource.stays_here = True
             member.resource.is_restarted = True
@@ -400,18 +399,15 @@ class InstalledAdapter(Agent):
             self._forget_start(svcname)
         return result
 
-    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> ServiceStatus:
         self._take_charge(service)
         judgement = judge(self.loader(), service, self._agent, is_sought=True, limit_s=VERIFY_PROBE_LIMIT_S)
         if after_stop:  # the kernel's proof follows
             judgement = judgement.without_doubts()
         must_ask = bool(judgement.foreign_rids or judgement.doubted_rids)
-        document = self._augment(service, self._joined(service.name, judgement, must_ask))
-        document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
-        return document
+        return self._augment(service, self._joined(service.name, judgement, must_ask))
 
-    def status(self, svcname: str) -> dict[str, Any]:
-        """Return the status in the shape of our own document; raises HbError."""
+    def status(self, svcname: str) -> ServiceStatus:
         is_busy = self._calls.is_busy(svcname)
         loader = self.loader()
         service = loader.running(svcname)
@@ -425,31 +421,25 @@ class InstalledAdapter(Agent):
         shorten_hung_checks(self._root, service)
         finished_stops = stop_notes.finished(str(self._root.run), svcname)
         judgement = judge(loader, service, self._agent)
-        if is_started and not is_busy and restore_reservations(loader, service, judgement.down_rids):
+        if is_started and not is_busy and restore_reservations(loader, service, judgement.status):
             judgement = judge(loader, service, self._agent)
         if not is_started:
             judgement = judgement.without_doubts()
-        status_doc = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
-        is_busy = is_busy or self._calls.is_busy(svcname)
-        status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
-        mark_stops(status_doc, self._root, service, finished_stops)
+        status = self._joined(svcname, judgement, self._needs_agent(service, judgement, is_started))
+        is_busy = is_busy or self._calls.is_busy(svcname)  # a resource in transition has not failed
+        status = with_stops(status._replace(is_in_action=is_busy), self._root, service, finished_stops)
         if is_started and not is_busy:
             for member in service.enabled:
+                found = status.resource(member.rid) if member.rid in judgement.foreign_rids else None
                 with contextlib.suppress(*DRIVER_ERRORS):  # the next status tries again
                     if is_known(service, member):
                         member.resource.remind()
-                    elif (
-                        isinstance(member.resource, AgentApplication) and member.rid in judgement.foreign_rids
-                    ):
-                        entry = status_doc["resources"].get(member.rid, {})
-                        member.resource.note_agents_status(entry.get("status"))
-            status_doc["resources"].update(CopyOutcome(self._root, svcname).status_entries())
-            mark_stopped_programs(status_doc, service)
-            excuse_failed_checks(status_doc, service)
-        status_doc = self._augment(service, status_doc)
+                    elif isinstance(member.resource, AgentApplication) and found is not None:
+                        member.resource.note_agents_status(found.status)
+            status = status.with_resources(CopyOutcome(self._root, svcname).statuses())
         is_idle = not is_busy and not is_started
-        complete_status(status_doc, loader, service, is_idle, self._shared_results.pop(svcname, None))
-        return status_doc
+        shared = self._shared_results.pop(svcname, None)
+        return judged(self._augment(service, status), loader, service, is_started, is_idle, shared)
 
     def _needs_agent(self, service: Service, judgement: Judgement, is_started: bool) -> bool:
         """Tell whether a status must wait for the agent; the daemon has its kept status renewed anyway."""
@@ -470,12 +460,12 @@ class InstalledAdapter(Agent):
             if (is_started and not member.removed) or isinstance(member.resource, AgentContainer):
                 installed_steps.take_charge(member.resource)
 
-    def _joined(self, svcname: str, judgement: Judgement, must_ask: bool) -> Document:
+    def _joined(self, svcname: str, judgement: Judgement, must_ask: bool) -> ServiceStatus:
         self._calls.require_agent()
-        document = judgement.joined(self._status(svcname) if must_ask else self._kept_status(svcname))
-        return {**document, "frozen": self._agent.is_frozen(svcname)}
+        status = judgement.joined(self._status(svcname) if must_ask else self._kept_status(svcname))
+        return status._replace(frozen=self._agent.is_frozen(svcname))
 
-    def _kept_status(self, svcname: str) -> Document | None:
+    def _kept_status(self, svcname: str) -> ServiceStatus | None:
         return installed_commands.kept_status(self._agent, svcname)
 
     def _save_changed_file(self, service: Service) -> bool:
@@ -486,10 +476,10 @@ class InstalledAdapter(Agent):
         old_sections = (*service.of_group("earlier"), *installed_recovery.removed_resources(service))
         if probe_leftovers(service._replace(members=old_sections), stop_failed=True).avail is not Avail.DOWN:
             return False
-        statuses = (self._kept_status(service.name) or {"resources": {}})["resources"]
-        for rid in added_rids(self.loader(), service):
-            if statuses.get(rid, {}).get("status") not in ("up", "n/a"):
-                return False
+        kept = self._kept_status(service.name) or ServiceStatus(())
+        well_rids = {resource.rid for resource in kept.resources if resource.status in (Status.UP, Status.NA)}
+        if not added_rids(self.loader(), service) <= well_rids:
+            return False
         try:
             if file_digest(self.loader().read_config(service.name)) != file_digest(service.config):
                 return False
@@ -499,19 +489,20 @@ class InstalledAdapter(Agent):
         former_holdings.forget(str(self._root.run), [service.name])
         return True
 
-    def _augment(self, service: Service, status_doc: dict[str, Any]) -> dict[str, Any]:
+    def _augment(self, service: Service, status: ServiceStatus) -> ServiceStatus:
         """Add what the daemon watches, and note the holdings: a volume's file or a host name may change."""
         in_file = service._replace(members=tuple(member for member in service.members if not member.removed))
         watched = valid_monitoring(in_file).resources
         with contextlib.suppress(HbError):  # the status reports a silent manager
             watched = valid_monitoring(in_file, query_managers=True).resources
-        status_doc.update(DaemonKeys(restarted=[resource.rid for resource in watched]))
+        rids = {resource.rid for resource in watched}
+        status = status.with_resources(it._replace(is_restarted=it.rid in rids) for it in status.resources)
         use = ExternalUse.of_service(service)
         if started_flag.is_started(self._root, service.name):
             former_holdings.record(str(self._root.run), service.name, _exclusive(use.holdings))
-        return use.extend_status(status_doc, self._root, service.name)
+        return use.extend_status(status, self._root, service.name)
 
-    def _status(self, svcname: str) -> Document:
+    def _status(self, svcname: str) -> ServiceStatus:
         """Return the agent's refreshed status; raises NoStatus."""
         result = installed_commands.run_query(
             self._agent, self._run_query, svcname, self._agent.status_argv(svcname)

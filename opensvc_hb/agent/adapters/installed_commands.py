@@ -12,6 +12,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from opensvc_hb.agent.drivers import group_of
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.errors import ActionError, HbError, TimedOutError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -27,6 +30,8 @@ from opensvc_hb.node.installed_agent import (
 
 # By action: the seconds that the agent waits for the service's lock. We wait for the lock before a start.
 WAITLOCK_S = {"start": "5", "stop": "300"}
+_LOG_LEVEL = re.compile(r"^(#|info:|warn:|error:) ")  # OpenSVC 1.5 has only the first
+_AGENTS_STATUSES = {status.text: status for status in Status if status < Status.UNKNOWN}
 _ERROR_LINE = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
 
 
@@ -105,7 +110,7 @@ def run_query(
         raise NoStatus(f"{svcname}: {error}") from error
 
 
-def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
+def parse_status(svcname: str, stdout: str, stderr: str = "") -> ServiceStatus:
     """Parse the status document in the agent's output, skipping earlier lines; raises NoStatus."""
     json_start = stdout.find("{")
     try:
@@ -116,16 +121,11 @@ def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
         doc = doc.get(object_path(svcname))
     if not isinstance(doc, dict) or not isinstance(doc.get("resources"), dict):
         raise NoStatus(f"{svcname}: the agent did not tell its status: {_last_line(stderr + stdout)}")
-    resources = {
-        str(rid): _parse_resource(resource)
-        for rid, resource in doc["resources"].items()
-        if isinstance(resource, dict)
-    }
-    group_statuses = {name: value for name, value in doc.items() if isinstance(value, str)}
-    return {**group_statuses, "frozen": bool(doc.get("frozen")), "resources": resources}
+    entries = [(str(rid), entry) for rid, entry in doc["resources"].items() if isinstance(entry, dict)]
+    return ServiceStatus(tuple(_parse_resource(*entry) for entry in entries), svcname)
 
 
-def kept_status(agent: InstalledAgent, svcname: str) -> dict[str, Any] | None:
+def kept_status(agent: InstalledAgent, svcname: str) -> ServiceStatus | None:
     """Return the status that the agent's screens show; None if it keeps none, or is writing it."""
     try:
         return parse_status(svcname, text_of(agent.status_file(svcname))) if agent.keeps_status else None
@@ -133,19 +133,23 @@ def kept_status(agent: InstalledAgent, svcname: str) -> dict[str, Any] | None:
         return None
 
 
-def _parse_resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:
-    log = resource_json.get("log") or ""
-    raw_lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
-    # OpenSVC 1.5 and similar releases begin a message with "# " and give no level, so "info" is assumed.
-    log_lines = [f"info: {line[2:]}" if line.startswith("# ") else str(line) for line in raw_lines]
-    return {
-        "status": str(resource_json.get("status", "undef")),
-        "label": str(resource_json.get("label", "")),
-        "log": "".join(f"{without_secrets(text)}\n" for text in log_lines),
-        "optional": bool(resource_json.get("optional")),
-        "disable": bool(resource_json.get("disable")),
-        "monitor": False,  # our key "restarted" lists the monitored resources instead
-    }
+def _parse_resource(rid: str, entry: Mapping[str, Any]) -> ResourceStatus:
+    """The agent's `monitor` is left out: we decide what the daemon watches."""
+    log = entry.get("log") or ""
+    lines = [str(line) for line in log] if isinstance(log, list) else str(log).splitlines()
+    warnings = (line.partition(": ")[2] for line in lines if line.startswith(("warn", "error")))
+    status = _AGENTS_STATUSES.get(str(entry.get("status", "undef")), Status.UNKNOWN)
+    return ResourceStatus(
+        rid,
+        status,
+        tuple(without_secrets(_LOG_LEVEL.sub("", line)) for line in lines),
+        group=group_of(rid.partition("#")[0]),
+        label=str(entry.get("label", "")),
+        disable=bool(entry.get("disable")),
+        optional=bool(entry.get("optional")),
+        standby=status in (Status.STDBY_UP, Status.STDBY_DOWN),
+        agents_warning=without_secrets(next(warnings, "")),
+    )
 
 
 def _last_line(output: str) -> str:

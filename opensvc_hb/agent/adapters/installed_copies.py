@@ -6,7 +6,7 @@ Runs in: a worker of the runner; `copy_sender`.
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from opensvc_hb.agent.actions.sequences import Options
@@ -21,6 +21,8 @@ from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.sync.action import SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
@@ -47,20 +49,17 @@ class CopyOutcome:
         run_file.remove(self._failed_path)
         self._sent_path.unlink(missing_ok=True)
 
-    def status_entries(self) -> dict[str, dict[str, object]]:
-        """Return the status of each section that was tried; the agent judges the others."""
+    def statuses(self) -> Iterator[ResourceStatus]:
+        """Yield the status of each section that was tried; the agent judges the others."""
         problems = {}
         for rid, sent_at in json.loads(text_of(self._sent_path) or "{}").items():
             is_late = boottime() - sent_at > 60 * EACH_MINUTE_DELAY_MIN
             problems[rid] = f"no copy for {EACH_MINUTE_DELAY_MIN:g} minutes" if is_late else None
         for rid in text_of(self._failed_path).split():
             problems[rid] = f"the last copy has failed: see hbmgr logs {self._svcname}"
-        entries: dict[str, dict[str, object]] = {}
         for rid, problem in problems.items():
-            entries[rid] = {"status": "up", "log": "", "optional": True}
-            if problem is not None:
-                entries[rid].update(status="warn", log=f"warn: {problem}\n")
-        return entries
+            copy = ResourceStatus(rid, Status.UP, group="sync", optional=True)
+            yield copy if problem is None else copy.because(Status.WARN, problem)
 
 
 class CopyLoader(InstalledLoader):

@@ -13,6 +13,8 @@ from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
 from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import health_of
 from opensvc_hb.node.installed_agent import InstalledAgent
 
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
@@ -73,13 +75,10 @@ def _is_awaited_guest(service: Service, section: str) -> bool:
 
 def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str, DriverFinding]]:
     kept = kept_status(agent, service.name)
-    if kept is None or kept.get("avail") != "up":
+    if kept is None or health_of(kept.parts).avail is not Avail.UP:
         return
-    for rid, entry in kept["resources"].items():
-        warnings = [
-            line.partition(": ")[2] for line in entry["log"].splitlines() if not line.startswith("info")
-        ]
-        if warnings and not rid.startswith("hb#"):  # that one repeats our own
-            fix = f"svcmgr -s {service.name} syncnodes --force" if rid == "sync#i0" else ""
-            cause = f"it keeps `overall` of {agent.name} at warn: {warnings[0]}"
-            yield rid, DriverFinding(cause, fix, Severity.ADVICE)
+    for resource in kept.resources:
+        if resource.agents_warning and resource.group != "hb":  # that one repeats our own
+            fix = f"svcmgr -s {service.name} syncnodes --force" if resource.rid == "sync#i0" else ""
+            cause = f"it keeps `overall` of {agent.name} at warn: {resource.agents_warning}"
+            yield resource.rid, DriverFinding(cause, fix, Severity.ADVICE)

@@ -120,11 +120,11 @@ class AgentApplication(AgentProgram):
             return Status.DOWN
         return self.report(Status.WARN, f"check reports errors ({exit_code})")
 
-    def note_agents_status(self, status_text: str | None) -> None:
+    def note_agents_status(self, status: Status) -> None:
         """Take the result of a check that only the agent can run; its duration is unknown."""
-        if status_text == Status.UP.text:
+        if status is Status.UP:
             self._note_pass()
-        elif status_text == Status.DOWN.text and (self.processes() or self.launch_record.successors()):
+        elif status is Status.DOWN and (self.processes() or self.launch_record.successors()):
             self.check_failure = CheckFailure(0.0)
 
     def _note_pass(self) -> None:

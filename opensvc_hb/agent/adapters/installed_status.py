@@ -6,8 +6,7 @@ Runs in: a worker of the runner.
 
 from __future__ import annotations
 
-import time
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from opensvc_hb.agent.adapters.installed_names import AgentApplication, AgentFlag, AgentUnit, AgentVolume
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram
@@ -16,16 +15,13 @@ from opensvc_hb.agent.config.values import is_disabled, value_of
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
-from opensvc_hb.agent.status.aggregate import ResourceStatus, aggregate
-from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING
 from opensvc_hb.parsing.ini import DEFAULT
-
-Document = dict[str, Any]
 
 _WITHOUT_SECTION = ""  # stands for the resources that an agent has although we see no section
 # With these keywords an agent puts a resource in another place, or judges it in another way, than our driver.
@@ -39,7 +35,7 @@ _AGENTS_TAGS = frozenset(("nostatus", "docker", "zone"))
 _WORST_FIRST = (
     Status.DOWN,
     Status.STDBY_DOWN,
-    Status.UNDEF,
+    Status.UNKNOWN,
     Status.WARN,
     Status.UP,
     Status.STDBY_UP,
@@ -50,46 +46,32 @@ _WORST_FIRST = (
 class Judgement(NamedTuple):
     """What our drivers say of a service."""
 
-    document: Document  # it has only the resources that they know
+    status: ServiceStatus  # it has only the resources that they know
     foreign_rids: frozenset[str]  # the sections that only the agent can judge
     doubted_rids: frozenset[str]  # the resources that are not up for us, but may be for the agent
 
     @property
     def failed_rids(self) -> frozenset[str]:
         """The resources that are certainly not up."""
-        entries = self.document["resources"].items()
-        failed = (rid for rid, entry in entries if entry["status"] in (Status.DOWN.text, Status.WARN.text))
+        failed = (it.rid for it in self.status.resources if it.shown_status in (Status.DOWN, Status.WARN))
         return frozenset(failed) - self.doubted_rids
-
-    @property
-    def down_rids(self) -> set[str]:
-        return {
-            rid for rid, entry in self.document["resources"].items() if entry["status"] == Status.DOWN.text
-        }
 
     def without_doubts(self) -> Judgement:
         return self._replace(doubted_rids=frozenset())
 
-    def joined(self, agents_document: Document | None) -> Document:
-        """Return our document, with the agent's answers for all that we do not know for certain."""
-        agents_entries = {} if agents_document is None else agents_document["resources"]
+    def joined(self, agents_status: ServiceStatus | None) -> ServiceStatus:
+        """Return our status, with the agent's answers for all that we do not know for certain."""
+        open_rids = (self.foreign_rids | self.doubted_rids) - {_WITHOUT_SECTION}
+        if agents_status is None:
+            found = (self.status.resource(rid) or ResourceStatus(rid, Status.NA) for rid in sorted(open_rids))
+            return self.status.with_resources(it._replace(status=Status.UNKNOWN) for it in found)
+        answers = agents_status.resources
         if not self.foreign_rids:  # a kept status may still have a resource that the file has lost
-            agents_entries = {
-                rid: entry
-                for rid, entry in agents_entries.items()
-                if rid.partition("#")[0] in PASSIVE_FAMILIES or rid in self.doubted_rids
-            }
-        entries = {**agents_entries, **self.document["resources"]}
-        unknown = set(self.document["unknown"])
-        for rid in sorted((self.foreign_rids | self.doubted_rids) - {_WITHOUT_SECTION}):
-            if rid in agents_entries:
-                entries[rid] = agents_entries[rid]
-                unknown.discard(rid)
-            elif agents_document is None:
-                entries.setdefault(rid, {"status": Status.UNDEF.text, "log": ""})
-                unknown.add(rid)
-        totals = agents_document if agents_document is not None and self.foreign_rids else {}
-        return {**self.document, **totals, "resources": entries, "unknown": sorted(unknown)}
+            answers = tuple(
+                it for it in answers if it.rid.partition("#")[0] in PASSIVE_FAMILIES or it.rid in open_rids
+            )
+        joined = self.status._replace(resources=answers).with_resources(self.status.resources)
+        return joined.with_resources(answer for answer in answers if answer.rid in open_rids)
 
 
 def judge(
@@ -100,7 +82,6 @@ def judge(
     limit_s: float = STATUS_LIMIT_S,
 ) -> Judgement:
     """Probe the resources that our drivers know; for `is_sought` see `Resource.is_sought`."""
-    began_at = time.time()
     members = [member for member in service.members if not member.removed and member.group != "earlier"]
     as_started = _still_as_started(loader, service, is_sought, limit_s)
     members = [as_started.get(member.rid, member) for member in members]
@@ -122,11 +103,11 @@ def judge(
     for member, probed in sorted(zip(known, status.resources), key=lambda pair: _rank(pair[1])):
         rid = _section_of(member)
         if rid not in by_rid and (rid not in foreign_rids or probed.cause is not None):
-            by_rid[rid] = probed._replace(rid=rid, known=probed.known and probed.status is not Status.UNDEF)
+            by_rid[rid] = probed._replace(rid=rid, status=_certain_status(probed))
             doubted_rids.update([rid] if _is_doubted(member, probed) else [])
     resources = tuple(by_rid[member.rid] for member in members if member.rid in by_rid)
-    document = status_document(status._replace(resources=resources, totals=aggregate(resources)), began_at)
-    return Judgement(document, frozenset(foreign_rids - by_rid.keys()), frozenset(doubted_rids))
+    status = status._replace(resources=resources)
+    return Judgement(status, frozenset(foreign_rids - by_rid.keys()), frozenset(doubted_rids))
 
 
 def added_rids(loader: Loader, service: Service) -> set[str]:
@@ -162,10 +143,12 @@ def _section_of(member: ServiceResource) -> str:
     return member.rid.partition("/")[0]
 
 
+def _certain_status(probed: ResourceStatus) -> Status:
+    return probed.status if probed.status in _WORST_FIRST else Status.UNKNOWN
+
+
 def _rank(probed: ResourceStatus) -> int:
-    """A part whose status is unknown is worse than one that only warns."""
-    is_certain = probed.known and probed.status in _WORST_FIRST
-    return _WORST_FIRST.index(probed.status if is_certain else Status.UNDEF)
+    return _WORST_FIRST.index(_certain_status(probed))
 
 
 def _is_script(member: ServiceResource) -> bool:

@@ -1,7 +1,6 @@
 """No agent drives this node's services, so only script-driven services exist."""
 
 from collections.abc import Callable
-from typing import Any
 
 from opensvc_hb.agent.adapters.agent import Agent
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
@@ -9,6 +8,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
 
@@ -61,8 +61,8 @@ class NoAgent(Agent):
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._reason)
 
-    def _status_to_verify(self, service: Service, after_stop: bool = False) -> dict[str, Any]:
+    def _status_to_verify(self, service: Service, after_stop: bool = False) -> ServiceStatus:
         return self.status(service.name)
 
-    def status(self, svcname: str) -> dict[str, Any]:
+    def status(self, svcname: str) -> ServiceStatus:
         raise HbError(f"{svcname}: {self._reason}")

@@ -6,12 +6,10 @@ That file also decides the order of services, which is the order on the wire of 
 process and the workers it forks; commands.
 """
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from opensvc_hb.agent.adapters import script_services
 from opensvc_hb.agent.adapters.agent import Agent
@@ -37,13 +35,12 @@ from opensvc_hb.agent.service.holdings import (
 )
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.mount_points import forget_removed_services
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
-from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.sync.move_copy import forget_last_copy
 from opensvc_hb.core.model.config import NO_MONITORING
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DiskBlock, DropIns
@@ -335,22 +332,22 @@ class NodeAdapter:
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         if find_script_service(self._root, svcname) is None:
             return self._agent.examine(svcname, was_started)
-        probe_result = ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
-        return replace(probe_result, document=self.status(svcname))
+        return ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         self._agent.gather(svcnames)
 
-    def status(self, svcname: str) -> dict[str, Any]:
+    def status(self, svcname: str) -> ServiceStatus:
         self._queues(svcname).restore()
         line = find_script_service(self._root, svcname)
         if line is None:
             return self._agent.status(svcname)
         status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
-        resources = (ResourceStatus(script_services.SCRIPT_RID, "app", "app", "app", status, line.script),)
-        svc_status = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
-        external_use = self._script_use(svcname)
-        return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
+        script = ResourceStatus(
+            script_services.SCRIPT_RID, status, group="app", type="app", label=line.script
+        )
+        found = ServiceStatus((script,), svcname, self._node)
+        return self._script_use(svcname).extend_status(found, self._root, svcname)
 
     def compare(self) -> dict[str, object]:
         loader = self._agent.loader(is_thorough=True)

@@ -43,6 +43,7 @@ from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import password_notices, permission_notices
 from opensvc_hb.agent.support.findings import DriverFinding, FindingKind
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
+from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
@@ -409,14 +410,14 @@ class _ServiceChecker:
             yield _located(self._config, check.rid, finding)
 
     def _check_results(self) -> Iterator[Finding]:
-        for rid, status, detail in run_checks(
-            self._service.checks, self._loader.root.log, self._service.name
-        ):
-            severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
-            cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
-            kind = FindingKind.PASSED if status == "up" else None
-            located = _located(self._config, rid, DriverFinding(cause, "", severity, "check", kind=kind))
-            yield as_advice(located, is_hint=True) if status == "down" else located
+        for check in run_checks(self._service.checks, self._loader.root.log, self._service.name):
+            severity = Severity.ERROR if check.status is Status.UNKNOWN else Severity.ADVICE
+            cause = printable(f"{CHECK_RESULTS[check.status]} here ({check.detail})", CAUSE_CHARS_MAX)
+            kind = FindingKind.PASSED if check.is_up else None
+            located = _located(
+                self._config, check.rid, DriverFinding(cause, "", severity, "check", kind=kind)
+            )
+            yield as_advice(located, is_hint=True) if check.is_down else located
 
 
 def _needed_rids(service: Service, group: str) -> list[str]:

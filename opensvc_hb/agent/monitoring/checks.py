@@ -14,19 +14,21 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.log import keep_output
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.terminate import kill_offspring
 
-# The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
-_STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}
+# The results by exit status; any other is down. A shell reports with 126 and 127 that a program cannot run.
+_STATUS_BY_EXIT = {0: Status.UP, 126: Status.UNKNOWN, 127: Status.UNKNOWN}
 CALL_VARIABLE = "OPENSVC_HB_CHECK_CALL"  # marks the processes of one call, so that a timeout finds them all
 POSTPONE_S = 30.0  # while a monitored resource is down, the last results hold for so long
 
 # The results within one group of statuses, by command and time limit. Many services ask the same gateway,
 # and each call takes seconds while that is away.
-SharedResults = dict[tuple[tuple[str, ...], float], tuple[str, str]]
+SharedResults = dict[tuple[tuple[str, ...], float], ResourceStatus]
 
 _PGREP_CALL = re.compile(r"""\bp(?:grep|kill)\s((?:"[^"]*"|'[^']*'|[^|;&<>)`])*)""")
 _REDIRECTED_DESCRIPTOR = re.compile(r"\s\d(?=[<>])")
@@ -37,8 +39,8 @@ _USER_OPTIONS = ("-u", "-U", "--euid", "--uid")
 
 def status_checks(
     loader: Loader, svcname: str, checks: Sequence[Check], shared: SharedResults, is_recovery_due: bool
-) -> list[tuple[str, str, str]] | None:
-    """Return the key `checks` of a status document. The checks of a service that is off are not run.
+) -> tuple[ResourceStatus, ...] | None:
+    """Return the `checks` of a status. The checks of a service that is off are not run.
 
     A recovery does not wait for them: the result is then None, and the last one holds.
     """
@@ -47,39 +49,39 @@ def status_checks(
         return None
     target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
     if target_state.get("word") == "off":
-        return []
+        return ()
     unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared]
-    for check, (_rid, status, detail) in zip(unknown, run_checks(unknown, loader.root.log, svcname)):
-        shared[check.argv, check.timeout_s] = (status, detail)
+    for check, result in zip(unknown, run_checks(unknown, loader.root.log, svcname)):
+        shared[check.argv, check.timeout_s] = result
     with contextlib.suppress(OSError):  # without the stamp, the checks are never postponed
         run_file.put(stamp_path, str(boottime()).encode())
-    return [(check.rid, *shared[check.argv, check.timeout_s]) for check in checks]
+    return tuple(shared[check.argv, check.timeout_s]._replace(rid=check.rid) for check in checks)
 
 
-def run_checks(checks: Sequence[Check], log_folder: Path, svcname: str) -> list[tuple[str, str, str]]:
-    """Run all checks at once; return for each its ID, the value of a `ProbeStatus`, and how it ended."""
+def run_checks(checks: Sequence[Check], log_folder: Path, svcname: str) -> list[ResourceStatus]:
+    """Run all checks at once; the message of each result says how it ended."""
     timeout_s = 2 * max((check.timeout_s for check in checks), default=0.0) + 5.0
     keep = partial(keep_output, log_folder, svcname)
     task_results = run_in_threads([partial(_run_check, check, keep) for check in checks], timeout_s)
-    verdicts = (("unknown", task.problem) if task.problem else task.value for task in task_results)
-    return [(check.rid, status, detail) for check, (status, detail) in zip(checks, verdicts)]
+    verdicts = ((Status.UNKNOWN, task.problem) if task.problem else task.value for task in task_results)
+    return [ResourceStatus(check.rid, status, (end,)) for check, (status, end) in zip(checks, verdicts)]
 
 
-def _run_check(check: Check, keep: Callable[[str, str], None], is_retry: bool = False) -> tuple[str, str]:
+def _run_check(check: Check, keep: Callable[[str, str], None], is_retry: bool = False) -> tuple[Status, str]:
     """Call a check; a failure counts only if a second call fails too. Raises if the program is missing."""
     call_id = os.urandom(8).hex()
     kill_all = partial(kill_offspring, mark=f"{CALL_VARIABLE}={call_id}")
     try:
         check_result = start_tool(check.argv, check.timeout_s, {CALL_VARIABLE: call_id}, kill_all)()
     except TimedOutError:
-        check_status = "down"
+        check_status = Status.DOWN
         detail = f"no answer within {check.timeout_s:g} s"
     else:
-        check_status = _STATUS_BY_EXIT.get(check_result.status, "down")
+        check_status = _STATUS_BY_EXIT.get(check_result.status, Status.DOWN)
         detail = f"exit {check_result.status}"
         if check_result.status != 0:
             keep(check.rid, check_result.stdout + check_result.stderr)
-    if check_status == "down" and not is_retry:
+    if check_status is Status.DOWN and not is_retry:
         return _run_check(check, keep, is_retry=True)
     return check_status, detail
 

@@ -6,12 +6,11 @@ show what the program does, the check alone decides. Runs in: a worker of the da
 
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
-from opensvc_hb.agent.monitoring.hung_resources import container_holdings, mark_down, resource_processes
+from opensvc_hb.agent.monitoring.hung_resources import container_holdings, resource_processes
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.service.model import Service, ServiceResource
-from opensvc_hb.core.model.edge import ALARM_PREFIX
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers import declared
@@ -36,21 +35,21 @@ def start_limit_s(member: ServiceResource) -> float:
     return _longest_start_s(member) if is_starting else member.ready_limit_s
 
 
-def excuse_failed_checks(document: dict[str, Any], service: Service) -> None:
+def with_excuses(status: ServiceStatus, service: Service) -> ServiceStatus:
     """In the status of a running service, make each program unknown whose failing check has an excuse."""
     for member in service.of_group("app", "container"):
-        entry = document["resources"].get(member.rid, {})
-        if entry.get("status") != Status.DOWN.text:
+        found = status.resource(member.rid)
+        if found is None or found.status is not Status.DOWN:
             continue
         try:
             excuse = _excuse_of(member)
         except (HbError, OSError):
             continue
         if excuse is not None:
-            failure, *others = member.resource.messages or ["its check fails"]
-            lines = (f"{failure}; but {excuse}", *others)
-            entry.update(status=Status.WARN.text, log="".join(f"warn: {line}\n" for line in lines))
-            document["unknown"] = [*document.get("unknown", ()), member.rid]
+            failure, *others = found.messages or ["its check fails"]
+            messages = (f"{failure}; but {excuse}", *others)
+            status = status.with_resources([found._replace(status=Status.UNKNOWN, messages=messages)])
+    return status
 
 
 def _excuse_of(member: ServiceResource) -> str | None:
@@ -72,20 +71,23 @@ def _is_restarted_by_hand(resource: Resource, script: str) -> bool:
     return not processes and resource.check_failure is None and record.is_replaced()
 
 
-def mark_unhealthy_containers(document: Mapping[str, Any], service: Service) -> None:
+def with_unhealthy_containers(status: ServiceStatus, service: Service) -> ServiceStatus:
     """Make a resource down if a container has failed by its HEALTHCHECK; an excused one is an alarm."""
-    for member in service.enabled:
-        if member.rid not in document["resources"]:
+    for member in service.of_group("app", "container"):
+        found = status.resource(member.rid)
+        if found is None or member.disable:
             continue
         with contextlib.suppress(HbError):  # the status reports a silent manager
             for container, excuse in _unhealthy_containers(member.resource):
                 problem = f"the container {container.name} is unhealthy"
-                if excuse is None and member.ends_hangs and mark_down(document, member.rid, problem):
-                    continue
-                problem += "" if excuse is None else f", but {excuse}"
-                look = f"docker inspect --format '{{{{json .State.Health}}}}' {container.name}"
-                entry = document["resources"][member.rid]
-                entry["log"] = f"warn: {ALARM_PREFIX}{problem}: {look}\n{entry.get('log', '')}"
+                if excuse is None and member.ends_hangs and found.is_watched:
+                    found = found.because(Status.DOWN, problem)
+                else:
+                    problem += "" if excuse is None else f", but {excuse}"
+                    look = f"docker inspect --format '{{{{json .State.Health}}}}' {container.name}"
+                    found = found.with_danger(f"{problem}: {look}")
+                status = status.with_resources([found])
+    return status
 
 
 def failed_containers(member: ServiceResource) -> list[Container]:

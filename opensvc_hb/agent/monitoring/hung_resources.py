@@ -5,12 +5,12 @@ Runs in: a worker of the daemon's runner.
 """
 
 import contextlib
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.hangs.activity import is_stopped
@@ -31,20 +31,20 @@ def shorten_hung_checks(root: Root, service: Service) -> None:
             member.resource.probe_limit_s = HUNG_CHECK_LIMIT_S
 
 
-def mark_hung_resources(document: Mapping[str, Any], root: Root, service: Service) -> None:
-    """Change the status document of a service."""
+def with_hangs(status: ServiceStatus, root: Root, service: Service) -> ServiceStatus:
     for member, hang in _hung_members(root, service):
         problem = (
             f"it hangs: process {hang.server.pid} is stopped or deadlocked, with clients on port {hang.port}"
         )
-        mark_down(document, member.rid, problem)
+        status = with_failure(status, member.rid, problem)
+    return status
 
 
-def mark_stopped_programs(document: Mapping[str, Any], service: Service) -> None:
+def with_stopped_programs(status: ServiceStatus, service: Service) -> ServiceStatus:
     """If a check fails, blame the programs that a signal has stopped; one may have no port of its own."""
     failing = [member.rid for member in service.enabled if member.resource.check_failure is not None]
     if not failing:
-        return
+        return status
     for member in service.enabled:
         if not member.ends_hangs or member.rid in failing:
             continue
@@ -53,18 +53,15 @@ def mark_stopped_programs(document: Mapping[str, Any], service: Service) -> None
         except HbError:
             continue  # the status reports a silent manager
         if processes and all(map(is_stopped, processes)):
-            mark_down(document, member.rid, f"a signal has stopped it, and the check of {failing[0]} fails")
+            problem = f"a signal has stopped it, and the check of {failing[0]} fails"
+            status = with_failure(status, member.rid, problem)
+    return status
 
 
-def mark_down(document: Mapping[str, Any], rid: str, problem: str) -> bool:
-    """Make a resource down if the monitor watches it, and tell whether it does."""
-    resource = document["resources"].get(rid, {})
-    if not resource.get("monitor") and rid not in document.get("restarted", ()):
-        return False
-    resource.update(status=Status.DOWN.text, log=f"warn: {problem}\n{resource.get('log', '')}")
-    with contextlib.suppress(ValueError):  # a check that asks the server hangs with it
-        document.get("unknown", []).remove(rid)
-    return True
+def with_failure(status: ServiceStatus, rid: str, problem: str) -> ServiceStatus:
+    """Make a resource down if the monitor watches it, even an unknown one: its check may hang with it."""
+    watched = (resource for resource in status.resources if resource.rid == rid and resource.is_watched)
+    return status.with_resources(resource.because(Status.DOWN, problem) for resource in watched)
 
 
 def _holdings(resource: Resource) -> tuple[Holding, ...]:

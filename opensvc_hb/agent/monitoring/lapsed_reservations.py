@@ -9,7 +9,6 @@ service that the guardian has ended.
 Runs in: a worker of the daemon's runner, around a status.
 """
 
-from collections.abc import Container
 from typing import Any
 
 from opensvc_hb.agent.service.loader import Loader
@@ -17,6 +16,7 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.errors import HbError
 
 
@@ -41,9 +41,10 @@ def end_lockouts(loader: Loader, service: Service) -> None:
         loader.log(service.name).warning(str(error))
 
 
-def restore_reservations(loader: Loader, service: Service, down_rids: Container[str]) -> bool:
+def restore_reservations(loader: Loader, service: Service, status: ServiceStatus) -> bool:
     """Restore what the last status has found lapsed; tell whether the status is outdated now."""
     reservations: list[Any] = [member.resource for member in service.reservations]
+    down_rids = {resource.rid for resource in status.resources if resource.is_down}
     # A person may have stopped a disk together with its reservation.
     lapsed = [each for each in reservations if each.has_lapsed and each.guarded_resource.rid not in down_rids]
     if not lapsed:

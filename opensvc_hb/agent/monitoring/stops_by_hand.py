@@ -3,18 +3,14 @@
 Runs in: a worker of the daemon's runner.
 """
 
-from __future__ import annotations
-
-from typing import Any
-
 from opensvc_hb.agent.resource import Cause, Status
 from opensvc_hb.agent.service.model import Service
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.linux.tracking import stop_notes
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
 from opensvc_hb.node.paths import Root
 
-_UP_TEXTS = (Status.UP.text, Status.STDBY_UP.text)
-_STOP_CAUSES = (Cause.STOPPED.value, Cause.PARTLY_STOPPED.value)
+_STOP_CAUSES = (Cause.STOPPED, Cause.PARTLY_STOPPED)
 
 
 def noted_stops(root: Root, service: Service) -> dict[str, set[str]]:
@@ -24,20 +20,29 @@ def noted_stops(root: Root, service: Service) -> dict[str, set[str]]:
     return {rid: own_names for rid, own_names in stops.items() if own_names}
 
 
-def mark_stops(document: dict[str, Any], root: Root, service: Service, finished_stops: set[str]) -> None:
-    """Change the status document of a service; `finished_stops` is from before its probes."""
-    entries = document["resources"]
+def with_stops(
+    status: ServiceStatus, root: Root, service: Service, finished_stops: set[str]
+) -> ServiceStatus:
+    """Forget the noted stops of what runs again, and add the others; `finished_stops` precedes the probes."""
     for rid, names in noted_stops(root, service).items():
-        status = entries.get(rid, {}).get("status")
+        resource = status.resource(rid)
+        if resource is None:
+            continue
         record = LaunchRecord(str(root.run), service.name, rid)  # without a check, only its ports tell
-        if status in _UP_TEXTS or (status == Status.NA.text and record.successors()):
+        if resource.is_up or (resource.status is Status.NA and record.successors()):
             stop_notes.forget(str(root.run), service.name, names & finished_stops)
-        elif rid in names and rid in entries:
-            entries[rid].update(cause=Cause.STOPPED.value, log="info: the agent's stop\n")
-        elif status == Status.DOWN.text:
-            entries[rid].update(cause=Cause.STOPPED.value, log="info: its script's stop\n")
-    stopped_rids = [rid for rid, entry in entries.items() if entry.get("cause") in _STOP_CAUSES]
-    for member in service.enabled if stopped_rids else ():
-        if member.resource.check_failure is not None and member.rid in entries.keys() - stopped_rids:
-            problem = f"its check fails while {stopped_rids[0]} is stopped"
-            entries[member.rid].update(status=Status.WARN.text, log=f"warn: {problem}\n")
+        elif rid in names or resource.status is Status.DOWN:
+            message = "the agent's stop" if rid in names else "its script's stop"
+            status = status.with_resources([resource._replace(cause=Cause.STOPPED, messages=(message,))])
+    failing_rids = {member.rid for member in service.enabled if member.resource.check_failure is not None}
+    return _with_excused_siblings(status, failing_rids)
+
+
+def _with_excused_siblings(status: ServiceStatus, failing_rids: set[str]) -> ServiceStatus:
+    """While a person has a resource stopped, the failing check of another one only warns."""
+    stopped_rids = [resource.rid for resource in status.resources if resource.cause in _STOP_CAUSES]
+    if not stopped_rids:
+        return status
+    messages = (f"its check fails while {stopped_rids[0]} is stopped",)
+    failing = (it for it in status.resources if it.rid in failing_rids and it.rid not in stopped_rids)
+    return status.with_resources(it._replace(status=Status.WARN, messages=messages) for it in failing)

@@ -6,15 +6,14 @@ Its file cannot have our keywords, so comments in its scripts and units have the
 
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from opensvc_hb.agent.service.foreign_resource import still_active
 from opensvc_hb.agent.service.holdings import all_holdings, file_holdings, managed_parts_of
 from opensvc_hb.agent.service.model import Service
-from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
-from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.started_flag import is_started
@@ -41,8 +40,8 @@ class ExternalUse(NamedTuple):
         for rid, app in self.applications.items():
             yield from ((rid, warning) for warning in app.dangers(lambda: self.holdings))
 
-    def extend_status(self, document: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
-        """Protect a service that runs here, and add its holdings and alarms to its status document."""
+    def extend_status(self, status: ServiceStatus, root: Root, svcname: str) -> ServiceStatus:
+        """Protect a service that runs here, and add its holdings and alarms to its status."""
         crash_reports = []
         if is_started(root, svcname):
             for rid, app in self.applications.items():
@@ -51,9 +50,10 @@ class ExternalUse(NamedTuple):
                     crash = "" if app.units else app.crash_report(svcname, must_run=False).reason
                     crash_reports.append((rid, crash))
         for rid, warning in (*self.dangers(), *crash_reports):
-            if warning and rid in document["resources"]:
-                document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
-        return {**document, **DaemonKeys(holds=comparable_names(self.holdings))}
+            resource = status.resource(rid)
+            if warning and resource is not None:
+                status = status.with_resources([resource.with_danger(warning)])
+        return status._replace(holds=comparable_names(self.holdings))
 
     def probe_leftovers(self, root: Root, svcname: str) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""

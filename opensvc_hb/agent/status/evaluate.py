@@ -1,7 +1,7 @@
 """Evaluates the state of a service on this node.
 
-Asks every resource, in parallel, each with a time limit that holds: one that hangs or breaks down is a
-warning, and `known` is False. The rules that say which one is not asked at all stand here. It changes no
+Asks every resource, in parallel, each with a time limit that holds: one that hangs or breaks down is
+unknown. The rules that say which one is not asked at all stand here. It changes no
 resource. Called by `print status`, `svcmon` and the daemon's adapter.
 """
 
@@ -14,17 +14,19 @@ from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.early_processes import has_storage, is_probe_due
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
-from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate, infra_status
 from opensvc_hb.agent.support.frozen import is_frozen
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.agent.support.parallel import TaskResult, run_forked
-from opensvc_hb.errors import plain_text
+from opensvc_hb.agent.support.parallel import TaskResult, run_forked, run_task
+from opensvc_hb.core.model.status import HB_TYPE, ResourceStatus, ServiceStatus, avail_of
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.json_records import from_json, to_json
 
 STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
 CHECK_MARGIN_S = 3.0  # a probe with a check command gets more, so that it can report the command's silence
 
 _NO_STANDBY_GROUPS = ("app", "container", "hb", "sync")  # these, and disk.loop, never show "stdby"
+_STANDBY_STATUSES = {Status.UP: Status.STDBY_UP, Status.DOWN: Status.STDBY_DOWN}
+_BASE_GROUPS = ("container", "ip", "disk", "fs", "share")  # the apps and the copies depend on these
 
 
 # A function that runs many probes at once, normally in child processes; tests replace it.
@@ -40,7 +42,7 @@ def evaluate(
     evaluate_apps: bool = False,
     limit_s: float = STATUS_LIMIT_S,
     run_probes: ProbeRunner = run_forked,
-    probe_hb: bool = True,  # False skips the hb resource: the daemon may be blocked waiting for this result
+    probe_hb: bool = True,  # False skips our hb resource, whose status the daemon knows itself
 ) -> ServiceStatus:
     """Evaluate a service; each resource has `limit_s` seconds."""
     log = loader.log(service.name)
@@ -52,23 +54,21 @@ def evaluate(
     by_rid = {resource.rid: resource for resource in infrastructure}
     by_rid.update(_evaluate_apps(loader, service, probe, _required_status(infrastructure), evaluate_apps))
 
-    status_here = infra_status(infrastructure)
+    status_here = avail_of(infrastructure, _BASE_GROUPS)
     if status_here is Status.NA:
         status_here = _status_from_apps(loader, service, by_rid)
     for member in service.of_group("sync"):
         member.resource.rest = status_here
         by_rid[member.rid] = _probe_in_process(member, log)
 
-    resources = tuple(by_rid[member.rid] for member in service.members)
     return ServiceStatus(
+        resources=tuple(by_rid[member.rid] for member in service.members),
         svcname=service.name,
         node=service.node,
         service_type=service.service_type,
         mode=str(service.defaults["mode"]),
         app_code=str(service.defaults["app"]),
         frozen=is_frozen(loader.root, service.name),
-        resources=resources,
-        totals=aggregate(resources),
     )
 
 
@@ -77,8 +77,8 @@ def _evaluate_infrastructure(service: Service, probe: _Probe, probe_hb: bool) ->
     members = [member for member in service.members if member.group not in ("app", "sync")]
     by_rid = {}
     for member in members:
-        if not probe_hb and member.group == "hb" and not member.disable:
-            by_rid[member.rid] = _status(member, Status.UNDEF, ())
+        if not probe_hb and member.resource.type_name == HB_TYPE and not member.disable:
+            by_rid[member.rid] = _record(member, Status.UNDEF)
     by_rid.update(probe([member for member in members if member.rid not in by_rid]))
     return [by_rid[member.rid] for member in members]
 
@@ -97,11 +97,11 @@ def _evaluate_apps(
     for app in other_apps:
         found = probed.get(app.rid)
         if found is None:
-            by_rid[app.rid] = _status(app, Status.NA, ())
+            by_rid[app.rid] = _record(app, Status.NA)
         elif found.status is Status.UP or (may_run and found.cause is Cause.STOPPED):
             by_rid[app.rid] = found
         else:
-            by_rid[app.rid] = _status(app, Status.NA, _alarms(found))
+            by_rid[app.rid] = _record(app, Status.NA)._replace(dangers=found.dangers)
     return by_rid
 
 
@@ -134,9 +134,8 @@ def _required_status(resources: Iterable[ResourceStatus]) -> Status:
             continue
         needed.append(resource._replace(status=Status.UP) if resource.cause is Cause.NO_LINK else resource)
     if any(resource.status is Status.UP for resource in needed):
-        # Beside a resource that is up, a warning counts only if it stands for an unknown status.
-        needed = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
-    return infra_status(needed)
+        needed = [resource for resource in needed if resource.status is not Status.WARN]
+    return avail_of(needed, _BASE_GROUPS)
 
 
 def _status_from_apps(loader: Loader, service: Service, statuses: Mapping[str, ResourceStatus]) -> Status:
@@ -144,7 +143,7 @@ def _status_from_apps(loader: Loader, service: Service, statuses: Mapping[str, R
 
     The agents' rule ignores launchers, so by that rule such a service is never up and never synced.
     """
-    app_status = aggregate(statuses[resource.rid] for resource in service.of_group("app")).avail
+    app_status = avail_of(statuses[resource.rid] for resource in service.of_group("app"))
     if app_status is Status.NA and is_started(loader.root, service.name):
         return Status.UP
     return app_status
@@ -193,11 +192,7 @@ def _probe_resources(
             if task_result.problem:
                 status_by_rid[resource.rid] = _unknown_status(resource, task_result.problem)
             else:
-                status, messages, label, cause, restarts = task_result.value[index]
-                probed = _status(resource, Status(status), tuple(messages))
-                status_by_rid[resource.rid] = probed._replace(
-                    label=label, cause=Cause(cause) if cause else None, manager_restarts=restarts
-                )
+                status_by_rid[resource.rid] = from_json(ResourceStatus, task_result.value[index])
     return status_by_rid
 
 
@@ -210,56 +205,40 @@ def _probe_batches(resources: Sequence[ServiceResource]) -> list[list[ServiceRes
     return list(batches.values())
 
 
-def _probe_batch(
-    resources: Sequence[ServiceResource],
-) -> list[tuple[int, list[str], str, str | None, int | None]]:
-    """Return the status, messages, label, cause and restarts of each resource, in a form that suits JSON."""
-    answers = []
-    for member in resources:
-        status = _probe_status(member)
-        resource = member.resource
-        cause = resource.cause.value if resource.cause else None
-        answers.append((int(status), resource.messages, resource.label, cause, resource.manager_restarts))
-    return answers
+def _probe_batch(members: Sequence[ServiceResource]) -> list[str]:
+    """Return JSON, because this may run in another process."""
+    return [to_json(_ask(member)) for member in members]
 
 
 def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
     """Probe a resource in this process; only for resources whose check has a bounded time."""
     if member.disable:
-        return _status(member, Status.NA, ("disabled",))._replace(disable=True)
-    try:
-        status = _probe_status(member)
-    except DRIVER_ERRORS as error:  # a driver may raise anything
-        import traceback
-
-        log.trace(traceback.format_exc())
-        return _unknown_status(member, plain_text(error))
-    probed = _status(member, status, tuple(member.resource.messages))
-    return probed._replace(cause=member.resource.cause, manager_restarts=member.resource.manager_restarts)
+        return _record(member, Status.NA)._replace(messages=("disabled",))
+    result = run_task(partial(_ask, member))
+    if result.problem:
+        log.trace(result.trace)
+        return _unknown_status(member, result.problem)
+    found: ResourceStatus = result.value
+    return found
 
 
-def _probe_status(member: ServiceResource) -> Status:
+def _ask(member: ServiceResource) -> ResourceStatus:
     resource = member.resource
     resource.messages.clear()  # drop the messages of an earlier action
     resource.cause = None
     resource.check_failure = None
-    status = resource.status()
-    if not member.with_alarms or member.standby:
-        return status
-    for danger in _danger_texts(member):
-        from opensvc_hb.core.model.edge import ALARM_PREFIX
-
-        resource.say(f"{ALARM_PREFIX}{danger}")
-    return status
-
-
-def _alarms(probed: ResourceStatus) -> tuple[str, ...]:
-    """Return the alarms of an application that is shown as n/a, as its service does not run here."""
-    if not probed.messages:
-        return ()
-    from opensvc_hb.core.model.edge import is_danger  # imported late for speed
-
-    return tuple(message for message in probed.messages if is_danger(message))
+    status = Status(resource.status())
+    dangers = _danger_texts(member) if member.with_alarms and not member.standby else ()
+    if member.group == "app" and status is Status.WARN:  # its check has reported neither up nor down
+        status = Status.UNKNOWN
+    if member.standby and member.group not in _NO_STANDBY_GROUPS and member.resource.type_name != "disk.loop":
+        status = _STANDBY_STATUSES.get(status, status)
+    return _record(member, status)._replace(
+        messages=tuple(map(str, resource.messages)),
+        dangers=tuple(dict.fromkeys(dangers)),
+        cause=resource.cause,
+        manager_restarts=resource.manager_restarts,
+    )
 
 
 def _danger_texts(member: ServiceResource) -> tuple[str, ...]:
@@ -271,33 +250,27 @@ def _danger_texts(member: ServiceResource) -> tuple[str, ...]:
     return tuple(dangers)
 
 
-def _unknown_status(resource: ServiceResource, problem_text: str) -> ResourceStatus:
-    message = f"unable to determine status: {problem_text}"
-    return _status(resource, Status.WARN, (message,))._replace(known=False)
+def _unknown_status(member: ServiceResource, problem_text: str) -> ResourceStatus:
+    return _record(member, Status.UNKNOWN)._replace(messages=(f"unable to determine status: {problem_text}",))
 
 
 def _safe_label(member: ServiceResource) -> str:
     try:
-        return member.resource.label
+        return str(member.resource.label)
     except DRIVER_ERRORS as error:  # a driver may raise anything
         return format_fault(error)
 
 
-def _status(member: ServiceResource, status: Status, messages: tuple[str, ...]) -> ResourceStatus:
-    if member.standby and member.group not in _NO_STANDBY_GROUPS and member.resource.type_name != "disk.loop":
-        status = {Status.UP: Status.STDBY_UP, Status.DOWN: Status.STDBY_DOWN}.get(status, status)
+def _record(member: ServiceResource, status: Status) -> ResourceStatus:
     return ResourceStatus(
-        rid=member.rid,
+        member.rid,
+        status,
         group=member.group,
         type=member.resource.type_name,
-        set_name=member.set_name,
-        status=status,
         label=_safe_label(member),
-        messages=messages,
-        monitor=member.monitor,
-        optional=member.optional,
         tags=member.tags,
-        # a start script's check that reports neither up nor down leaves the status unknown
-        known=not (member.group == "app" and status is Status.WARN),
-        standby=member.standby,
+        monitor=member.monitor,
+        disable=member.disable,
+        optional=member.optional,
+        standby=member.standby or status in _STANDBY_STATUSES.values(),
     )

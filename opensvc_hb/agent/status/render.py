@@ -3,17 +3,12 @@
 Only the messages of a resource differ: each one begins a new line.
 """
 
-from __future__ import annotations
+from collections.abc import Mapping, Sequence
+from typing import Any
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
-
-from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import AVAIL_GROUPS, STATUS_GROUPS, ResourceStatus, ServiceStatus
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import AVAIL_GROUPS, STATUS_GROUPS, ResourceStatus, ServiceStatus
 from opensvc_hb.parsing.printable import sanitize
-
-if TYPE_CHECKING:
-    from opensvc_hb.agent.status.document import ServiceRow
 
 FLAGS_COL = 21
 STATUS_COL = 26
@@ -68,11 +63,12 @@ def flags(resource: ResourceStatus) -> str:
 
 def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> list[str]:
     head = f"{indent}{chr(39) if is_last else '|'}- {resource.rid}"
-    line = f"{head:<{FLAGS_COL}}{flags(resource)} {resource.status.text:<{STATUS_WIDTH}} {resource.label}"
+    status_text = resource.shown_status.text
+    line = f"{head:<{FLAGS_COL}}{flags(resource)} {status_text:<{STATUS_WIDTH}} {resource.label}"
     prefix = f"{indent}{'   ' if is_last else '|  '}"
     if resource.group == "container" and not is_last:
         prefix += "|  "
-    return [line, *message_lines(resource.messages, prefix)]
+    return [line, *message_lines(resource.shown_messages, prefix)]
 
 
 def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
@@ -87,18 +83,16 @@ def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
     return [f"{prefix:<{LABEL_COL}}{line}" for line in wrapped_lines]
 
 
-def render_table(rows: Sequence[ServiceRow]) -> str:
-    """Return svcmon's table, including its trailing blanks."""
-    name_width = max([7, *(len(row.svcname) for row in rows)])
+def render_table(documents: Mapping[str, Mapping[str, Any]]) -> str:
+    """Return svcmon's table of the documents that its `--format json` prints, with its trailing blanks."""
+    name_width = max([7, *map(len, documents)])
     first_column = ("service", "name", "-------")
-    heads = [_table_line(name_width, name, cells) for name, cells in zip(first_column, zip(*TABLE_HEADERS))]
-    return sanitize("".join(f"{line}\n" for line in [*heads, *(_table_row(name_width, row) for row in rows)]))
-
-
-def _table_row(name_width: int, row: ServiceRow) -> str:
-    statuses = [row.statuses[group] for group in STATUS_GROUPS]
-    cells = [row.service_type, row.mode, *statuses, row.avail, row.overall, str(row.frozen)]
-    return _table_line(name_width, row.svcname, cells)
+    lines = [_table_line(name_width, name, cells) for name, cells in zip(first_column, zip(*TABLE_HEADERS))]
+    for svcname, document in documents.items():
+        statuses = [document[column] for column in (*STATUS_GROUPS, "avail", "overall")]
+        cells = [document["service"]["type"], document["service"]["mode"], *statuses, str(document["frozen"])]
+        lines.append(_table_line(name_width, svcname, cells))
+    return sanitize("".join(f"{line}\n" for line in lines))
 
 
 def _table_line(name_width: int, name: str, cells: Sequence[str]) -> str:

@@ -1,11 +1,11 @@
 """The texts of `print status` and `svcmon` in the later agents' style, `status_look = 1.8`. Pure."""
 
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
-from opensvc_hb.agent.status.aggregate import STATUS_GROUPS, ResourceStatus, ServiceStatus
-from opensvc_hb.agent.status.document import ServiceRow, message_level
 from opensvc_hb.agent.status.render import flags
+from opensvc_hb.core.model.status import STATUS_GROUPS, ResourceStatus, ServiceStatus
 from opensvc_hb.parsing.printable import sanitize
 
 FLAGS_COL = 21
@@ -46,7 +46,7 @@ def _resource_lines(resources: Sequence[ResourceStatus], indent: str) -> list[st
     for position, resource in enumerate(resources, start=1):
         is_last = position == len(resources)
         line_start = f"{indent}{chr(39) if is_last else '|'}- {resource.rid}"
-        status_text = f"{resource.status.text:<{STATUS_WIDTH}}"
+        status_text = f"{resource.shown_status.text:<{STATUS_WIDTH}}"
         lines.append(f"{line_start:<{FLAGS_COL}}{flags(resource)} {status_text} {sanitize(resource.label)}")
         prefix = f"{indent}{'   ' if is_last else '|  '}"
         lines.extend(_message_lines(resource, prefix))
@@ -54,20 +54,21 @@ def _resource_lines(resources: Sequence[ResourceStatus], indent: str) -> list[st
 
 
 def _message_lines(resource: ResourceStatus, prefix: str) -> list[str]:
-    level = message_level(resource)
     lines = []
-    for message in resource.messages:
+    for message in resource.shown_messages:
         if message != "disabled":
-            text = sanitize(f"{level}: {message}")
+            text = sanitize(f"{resource.message_level}: {message}")
             lines += textwrap.wrap(text, COLUMNS - LABEL_AT, break_on_hyphens=False)
     return [f"{COLOR_RESET}{prefix:<{LABEL_AT}}{line}" for line in lines]
 
 
-def render_table(rows: Sequence[ServiceRow], app_codes: Sequence[str], verbose: bool = False) -> str:
-    name_width = max([NAME_WIDTH, *(len(row.svcname) for row in rows)])
+def render_table(documents: Mapping[str, Mapping[str, Any]], verbose: bool = False) -> str:
+    name_width = max([NAME_WIDTH, *map(len, documents)])
     header, rule_line = _header_lines(verbose)
     lines = [f"{'':<{name_width}} {header}", f"{'':<{name_width}} {rule_line}"]
-    lines.extend(_format_row(row, app_code, name_width, verbose) for row, app_code in zip(rows, app_codes))
+    lines.extend(
+        f"{name:<{name_width}} {_format_row(document, verbose)}" for name, document in documents.items()
+    )
     return sanitize("".join(f"{line}\n" for line in lines))
 
 
@@ -81,14 +82,15 @@ def _header_lines(verbose: bool) -> tuple[str, str]:
     return header, rule_line
 
 
-def _format_row(row: ServiceRow, app_code: str, name_width: int, verbose: bool) -> str:
-    short_code = f"{app_code[:9]}*" if len(app_code) > 10 else app_code
-    container_type = "-" if row.mode == "hosted" else row.mode
-    frozen_text = "yes" if row.frozen else "no"
+def _format_row(document: Mapping[str, Any], verbose: bool) -> str:
+    service = document["service"]
+    short_code = f"{service['app'][:9]}*" if len(service["app"]) > 10 else service["app"]
+    container_type = "-" if service["mode"] == "hosted" else service["mode"]
+    frozen_text = "yes" if document["frozen"] else "no"
     line = (
-        f"{row.svcname:<{name_width}} {short_code:<10} {row.service_type:<4} failover {container_type:<9} | "
-        f"{frozen_text:<6} {'no':<8} | {row.avail:<10} {row.overall:<10}"
+        f"{short_code:<10} {service['type']:<4} failover {container_type:<9} | "
+        f"{frozen_text:<6} {'no':<8} | {document['avail']:<10} {document['overall']:<10}"
     )
     if verbose:
-        line += " | " + " ".join(f"{row.statuses[group]:<10}" for group in STATUS_GROUPS)
+        line += " | " + " ".join(f"{document[group]:<10}" for group in STATUS_GROUPS)
     return line

@@ -1,4 +1,4 @@
-"""Reads the phrases that are part of a released format: of heartbeats, statuses, journals and logs.
+"""Reads the phrases that are part of a released format: of heartbeats, journals and logs.
 
 Writer and reader may be of different releases, so these phrases never change. This is the part of
 `node/finding/edge.py` that belongs to the core, which cannot import that module. Pure.
@@ -7,7 +7,6 @@ Writer and reader may be of different releases, so these phrases never change. T
 from typing import NamedTuple
 
 NO_RESULT = "has no result yet"  # ends an `Entry.unproven_check` whose check has not run
-ALARM_PREFIX = "alarm: "  # begins a resource's message that raises an alarm, whatever the status
 RESET_NOTICE = "this node is about to be reset"  # begins the guardian's report to the daemon
 RESET_WARNING = "this node will be reset"  # begins the earlier line in the guardian's log
 RESET_CANCELLED = "the node is not reset"  # ends a later line, if the reset was not needed
@@ -40,23 +39,6 @@ def decode_unproven_check(text: str) -> UnprovenCheck | None:
 
 def encode_unproven_check(check: UnprovenCheck | None) -> str:
     return "" if check is None else check.text
-
-
-def is_danger(message: str) -> bool:
-    return message.startswith(ALARM_PREFIX)
-
-
-def split_resource_log(log: str) -> tuple[list[str], list[str]]:
-    """Return the messages and the dangers in the agents' format of a log: `LEVEL: TEXT` on each line."""
-    messages = []
-    dangers = []
-    for line in log.split("\n"):
-        text = line.partition(": ")[2]
-        if is_danger(text):
-            dangers.append(text.removeprefix(ALARM_PREFIX))
-        else:
-            messages.append(text)
-    return messages, dangers
 
 
 def announced_reset(text: str, phrase: str) -> str | None:

@@ -30,7 +30,8 @@ from opensvc_hb.core.model.link_events import (
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.standby import StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 
 # Names that are defined elsewhere and re-exported here.
@@ -169,29 +170,18 @@ Order = CommandGiven | PeerConfirmedDead  # an operator's order, which gets a `R
 
 
 @dataclass(frozen=True)
-class ResourceReport:
-    """What the agent says of one resource; `detail` is its own message, one line, or ""."""
-
-    rid: str
-    status: ProbeStatus
-    detail: str = ""
-    cause: Cause | None = None  # why the resource is down, if that is known
-    manager_restarts: int | None = None  # how often its own manager has restarted it, if that one counts
-
-
-@dataclass(frozen=True)
 class ResourcesReported(Event):
     """The background evaluation of a service ended: what the agent says of it here."""
 
     service: str
     avail: Avail
-    resources: tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
+    resources: tuple[ResourceStatus, ...] = ()  # the monitored resources; one is missing if its probe failed
     # the needed resources that are down or unknown; None if there is no result, because another action was
     # working on the service
-    failed: tuple[ResourceReport, ...] | None = None
+    failed: tuple[ResourceStatus, ...] | None = None
     all_up: bool = False  # every needed resource reports that it is up
     missing: str | None = None  # why a start here would fail; None if not checked
-    checks: tuple[ResourceReport, ...] | None = None  # the results of `[check#N]` sections, if known
+    checks: tuple[ResourceStatus, ...] | None = None  # the results of `[check#N]` sections, if known
     has_lost_storage: bool = False  # the kernel has given up all file systems of the service
     is_idle: bool = False  # the service does not run here, so the status has checked what a start needs
     # By node, the stamp of its last complete copy of the data; None if the status has no copies. A stamp is a

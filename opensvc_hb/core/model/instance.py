@@ -7,9 +7,10 @@ from dataclasses import dataclass
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.edge import NO_RESULT, UnprovenCheck
-from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
+from opensvc_hb.core.model.events import ReplicaReported
 from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
-from opensvc_hb.core.model.states import FROZEN_BY_AGENT, ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, ActionVerb, Avail, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.model.target import TargetOrder, one_line
 
 
@@ -302,12 +303,12 @@ class Copies:
 class InstanceHealth:
     """The known condition of the service's resources on this node. Only `instance_health` changes it."""
 
-    failed_resources: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
+    failed_resources: tuple[ResourceStatus, ...] = ()  # the needed resources that are down or unknown
     all_up: bool = False  # whether each needed resource is up
     has_lost_storage: bool = False  # whether the kernel has given up all file systems of the service
     missing_prerequisite: str = ""  # why a start would fail here; this never prevents a takeover
     failed_check: str = ""  # the check that makes this node unfit, beginning with its ID; "" for none
-    checks: tuple[ResourceReport, ...] = ()  # the last result of each check
+    checks: tuple[ResourceStatus, ...] = ()  # the last result of each check
     passing_since: float | None = None  # since when the checks of this unfit node pass again
     check_round: CheckRound = CheckRound()  # the requests for fresh results
     disk_question: DiskQuestion = DiskQuestion()
@@ -369,7 +370,7 @@ def check_without_result(service: Service, instance: Instance) -> UnprovenCheck 
         report = next((report for report in instance.health.checks if report.rid == rid), None)
         if report is None:
             return UnprovenCheck(f"{rid} {NO_RESULT}", is_pending=True)
-        if report.status is ProbeStatus.UNKNOWN:
+        if report.status is Status.UNKNOWN:
             return UnprovenCheck(one_line(f"{rid} cannot run ({report.detail})"))
     return None
 

@@ -17,8 +17,8 @@ from opensvc_hb.core.model.states import (
     NODE_FAULTS,
     RESOURCE_UP_RULE,
     Cause,
-    ProbeStatus,
     State,
+    Status,
 )
 
 # By default, systemd gives up after five starts in ten seconds. We then only try less often.
@@ -50,7 +50,7 @@ class WatchedResource:
 
     rid: str
     # the newest probe result; None before the first probe, and from a restart until the next probe
-    status: ProbeStatus | None = None
+    status: Status | None = None
     downs_count: int = 0  # consecutive probes that found the resource down since the service started
     detail: str = ""  # the resource's own message, one line
     # times of the recent restarts, clock seconds, oldest first
@@ -69,7 +69,7 @@ class WatchedResource:
     @property
     def status_text(self) -> str:
         """The newest probe result as text."""
-        return "not looked at yet" if self.status is None else self.status.value
+        return "not looked at yet" if self.status is None else self.status.text
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ class MonitoredResources:
     def is_all_up(self) -> bool:
         """Tell whether all monitored resources are up, as far as is known."""
         return all(
-            resource.status in (None, ProbeStatus.UP) and resource.rule_id in ("", RESOURCE_UP_RULE)
+            resource.status in (None, Status.UP) and resource.rule_id in ("", RESOURCE_UP_RULE)
             for resource in self.resources
         )
 
@@ -134,7 +134,7 @@ class MonitoredResources:
     def is_left_alone(self) -> bool:
         """Tell whether a person or a package manager is at work on a resource, so the service stays."""
         return any(
-            resource.stopped_at is not None or resource.status is ProbeStatus.UPGRADING
+            resource.stopped_at is not None or resource.status is Status.UPGRADING
             for resource in self.resources
         )
 
@@ -162,35 +162,35 @@ NO_RECORDS = MonitoredResources()
 
 def record_probe(
     resource: WatchedResource,
-    status: ProbeStatus,
+    status: Status,
     now: float,
     detail: str = "",
     cause: Cause | None = None,
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
-    if status is ProbeStatus.STOPPED and resource.is_half_restarted and resource.stopped_at is None:
-        status = ProbeStatus.DOWN
-    elif status is not ProbeStatus.UNKNOWN:
+    if status is Status.STOPPED and resource.is_half_restarted and resource.stopped_at is None:
+        status = Status.DOWN
+    elif status is not Status.UNKNOWN:
         resource = replace(resource, is_half_restarted=False)
-    if status is ProbeStatus.UNKNOWN and resource.status is ProbeStatus.STOPPED:
+    if status is Status.UNKNOWN and resource.status is Status.STOPPED:
         return resource  # as after the unmount of its files: the order lasts until it has run again
-    if status is not ProbeStatus.STOPPED and cause is not Cause.PARTLY_STOPPED:
+    if status is not Status.STOPPED and cause is not Cause.PARTLY_STOPPED:
         resource = replace(resource, stopped_at=None)
     elif resource.stopped_at is None:
         resource = replace(resource, stopped_at=now)
     # A clean end or a package upgrade is no failure until a restart has been tried. If the resource is still
     # down after that restart, it has failed.
-    is_down = status in (ProbeStatus.DOWN, ProbeStatus.ENDED)
+    is_down = status in (Status.DOWN, Status.ENDED)
     if is_down and resource.awaits_start and cause not in NODE_FAULTS:
-        status = ProbeStatus.ENDED
+        status = Status.ENDED
     elif is_down and resource.downs_count:
-        status = ProbeStatus.DOWN
+        status = Status.DOWN
     # A network manager may remove an address while its link is away. That counts as a clean end.
     was_unplugged = resource.link_lost_at is not None and resource.cause is not Cause.DISK_WAITS
-    if was_unplugged and cause is None and status is ProbeStatus.DOWN:
-        status = ProbeStatus.ENDED
-    if status is not ProbeStatus.UNKNOWN:
-        resource = replace(resource, awaits_start=status in (ProbeStatus.ENDED, ProbeStatus.UPGRADING))
+    if was_unplugged and cause is None and status is Status.DOWN:
+        status = Status.ENDED
+    if status is not Status.UNKNOWN:
+        resource = replace(resource, awaits_start=status in (Status.ENDED, Status.UPGRADING))
     downs_count = resource.downs_count + 1 if is_down else 0
     is_spent = is_down and resource.restarts_spent
     return replace(
@@ -198,9 +198,9 @@ def record_probe(
     )
 
 
-def record_change(resource: WatchedResource, status: ProbeStatus, previous_at: float) -> WatchedResource:
+def record_change(resource: WatchedResource, status: Status, previous_at: float) -> WatchedResource:
     """Before a probe is recorded, note since when its result may have been true."""
-    if (resource.status in (None, ProbeStatus.UP)) != (status is ProbeStatus.UP):
+    if (resource.status in (None, Status.UP)) != (status is Status.UP):
         return replace(resource, changed_after=previous_at)
     return replace(resource, changed_after=None) if resource.status is None else resource
 
@@ -209,7 +209,7 @@ def record_link(resource: WatchedResource, now: float) -> WatchedResource:
     """Note when a probe first finds one of the awaited faults; an unknown result does not end that."""
     if resource.cause in AWAITED_FAULTS:
         return replace(resource, link_lost_at=now) if resource.link_lost_at is None else resource
-    return resource if resource.status is ProbeStatus.UNKNOWN else replace(resource, link_lost_at=None)
+    return resource if resource.status is Status.UNKNOWN else replace(resource, link_lost_at=None)
 
 
 def record_series(resource: WatchedResource, now: float) -> WatchedResource:
@@ -218,13 +218,13 @@ def record_series(resource: WatchedResource, now: float) -> WatchedResource:
     if series == RestartSeries():
         return resource
     ran_for_s = 0.0 if series.up_since is None else now - series.up_since
-    if ran_for_s >= STABLE_S and resource.status is ProbeStatus.UP:
+    if ran_for_s >= STABLE_S and resource.status is Status.UP:
         return replace(resource, series=RestartSeries())
     if ran_for_s >= QUICK_FAILURE_S:
         series = replace(series, quick_failures=0, retry_at=None)
     if series.retry_at is not None and now >= series.retry_at:
         series = replace(series, retry_at=None)
-    if resource.status is not ProbeStatus.UP:
+    if resource.status is not Status.UP:
         series = replace(series, up_since=None)
     elif series.up_since is None:
         series = replace(series, up_since=now)
@@ -268,7 +268,8 @@ def forget_restart(resource: WatchedResource, at: float) -> WatchedResource:
 def clear_probes(monitored: MonitoredResources) -> MonitoredResources:
     """Clear the probe results of a service that has stopped here; restarts and moves are kept."""
     has_no_probes = not any(
-        resource.status or resource.downs_count or resource.rule_id for resource in monitored.resources
+        resource.status is not None or resource.downs_count or resource.rule_id
+        for resource in monitored.resources
     )
     if has_no_probes and monitored.paused_until is None and not monitored.is_prepared:
         return monitored

@@ -109,15 +109,31 @@ CHANGING_VERBS = frozenset({ActionVerb.START, ActionVerb.STOP, ActionVerb.RESTAR
 CANCELLABLE = frozenset({ActionVerb.START, ActionVerb.RESTART, ActionVerb.PREPARE})
 
 
-class ProbeStatus(enum.Enum):
-    """What the agent says of one monitored resource on this node."""
+class Status(enum.IntEnum):
+    """The status of a resource. A driver answers with 0 to 7, the exit codes of `svcmgr status`."""
 
-    UP = "up"
-    DOWN = "down"
-    UNKNOWN = "unknown"  # the probe hangs, fails or is inconclusive; this never moves a service
-    STOPPED = "stopped"  # a person has stopped it, which is an order
-    UPGRADING = "upgrading"  # stopped cleanly while a package manager runs; files may be half installed
-    ENDED = "ended"  # down without a failure and without an order, so it is to run again
+    UP = 0
+    DOWN = 1
+    WARN = 2
+    NA = 3
+    TODO = 4
+    UNDEF = 5
+    STDBY_UP = 6
+    STDBY_DOWN = 7
+    UNKNOWN = 8  # the probe hangs, fails or is inconclusive; this never moves a service
+    # The monitor tells these three from DOWN by the `Cause`.
+    STOPPED = 9  # a person has stopped it, which is an order
+    UPGRADING = 10  # stopped cleanly while a package manager runs; files may be half installed
+    ENDED = 11  # down without a failure and without an order, so it is to run again
+
+    @property
+    def text(self) -> str:
+        """The word shown: `up`, `n/a`, `stdby up` ..."""
+        return "n/a" if self is Status.NA else self.name.lower().replace("stdby_", "stdby ")
+
+
+# The statuses for which the monitor has rules; each other one is UNKNOWN there.
+MONITOR_ANSWERS = (Status.UP, Status.DOWN, Status.UNKNOWN, Status.STOPPED, Status.UPGRADING, Status.ENDED)
 
 
 class Cause(enum.Enum):

@@ -25,8 +25,8 @@ from opensvc_hb.core.model.states import (
     ActionVerb,
     Avail,
     Cause,
-    ProbeStatus,
     State,
+    Status,
 )
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.summary import InstanceSummary, Summary
@@ -322,7 +322,7 @@ def _has_down_resource(instance: Instance) -> bool:
     if instance.state is State.STARTING:
         return instance.action is not None and instance.action.has_program_ended
     reports = [report for report in instance.health.failed_resources if report.cause is not Cause.STOPPED]
-    return instance.state in UP and any(report.status is ProbeStatus.DOWN for report in reports)
+    return instance.state in UP and any(report.status is Status.DOWN for report in reports)
 
 
 def failed_resources_text(instance: Instance) -> str:

@@ -13,7 +13,7 @@ from opensvc_hb.core.model.edge import UnprovenCheck, decode_unproven_check, id_
 from opensvc_hb.core.model.instance import Instance, check_without_result, obstacle
 from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.states import FAILED, FROZEN, PERMISSIVE, UP, ProbeStatus, State
+from opensvc_hb.core.model.states import FAILED, FROZEN, PERMISSIVE, UP, State, Status
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.queries.relations import excluded_by_relation, nodes_in
@@ -104,7 +104,7 @@ def _known_failures(state: NodeState, name: str, node: str) -> set[str]:
         return {id_of_check(failed_check(state, name, node))}
     required = state.config.services[name].required_checks
     checks = state.instances[name].health.checks
-    return {check.rid for check in checks if check.status is ProbeStatus.DOWN and check.rid in required}
+    return {check.rid for check in checks if check.status is Status.DOWN and check.rid in required}
 
 
 def unproven_check(state: NodeState, name: str, node: str) -> UnprovenCheck | None:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from opensvc_hb.core.model.config import MonitorAction
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness
 
 
@@ -48,7 +48,7 @@ class RestartBudget(enum.Enum):
 class MonitorSituation:
     """The inputs of the table for one monitored resource."""
 
-    answer: ProbeStatus
+    answer: Status
     tries: RestartBudget = RestartBudget.SPENT
     confirmed: bool = False  # the resource was found down twice in a row
     taker: TakeoverReadiness = TakeoverReadiness.READY
@@ -67,7 +67,7 @@ class MonitorRule:
     id: str
     verdict: MonitorVerdict
     sentence: str
-    answer: ProbeStatus | None = None
+    answer: Status | None = None
     tries: RestartBudget | None = None
     confirmed: bool | None = None
     taker: frozenset[TakeoverReadiness] | None = None
@@ -82,7 +82,7 @@ class MonitorRule:
     def alarm(self) -> bool:
         """Whether an operator should look: the fault has outlasted its restarts, or cannot be handled."""
         is_stuck = self.verdict in (MonitorVerdict.HOLD, MonitorVerdict.STAY)
-        return (is_stuck and self.answer is not ProbeStatus.STOPPED) or self.verdict >= MonitorVerdict.PREPARE
+        return (is_stuck and self.answer is not Status.STOPPED) or self.verdict >= MonitorVerdict.PREPARE
 
     def matches(self, situation: MonitorSituation) -> bool:
         return (
@@ -109,12 +109,12 @@ def _takers(*names: str) -> frozenset[TakeoverReadiness]:
 
 
 MONITOR_RULES: tuple[MonitorRule, ...] = (
-    MonitorRule("M1", MonitorVerdict.REST, "the monitored resource is up", answer=ProbeStatus.UP),
+    MonitorRule("M1", MonitorVerdict.REST, "the monitored resource is up", answer=Status.UP),
     MonitorRule(
         "M2",
         MonitorVerdict.HOLD,
         "whether the monitored resource is up is unknown: that never moves a service",
-        answer=ProbeStatus.UNKNOWN,
+        answer=Status.UNKNOWN,
     ),
     MonitorRule(
         "M21",
@@ -127,20 +127,20 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         "M22",
         MonitorVerdict.HOLD,
         "a person has stopped the monitored resource: it stays stopped, and the service stays here",
-        answer=ProbeStatus.STOPPED,
+        answer=Status.STOPPED,
     ),
     MonitorRule(
         "M18",
         MonitorVerdict.HOLD,
         "the monitored resource was stopped while a package manager or a deployment runs: nothing is started "
         "until that has ended",
-        answer=ProbeStatus.UPGRADING,
+        answer=Status.UPGRADING,
     ),
     MonitorRule(
         "M19",
         MonitorVerdict.RESTART,
         "the monitored resource is down without a failure or an order: it is started again here",
-        answer=ProbeStatus.ENDED,
+        answer=Status.ENDED,
     ),
     # The resource is down: restart it here, as often as its section allows.
     MonitorRule(

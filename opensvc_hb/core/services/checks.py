@@ -14,7 +14,7 @@ from opensvc_hb.core.model.instance import Instance, Move, check_without_result
 from opensvc_hb.core.model.messages import Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ProbeStatus, State
+from opensvc_hb.core.model.states import State, Status
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_node
 from opensvc_hb.core.queries.takeover_candidates import is_check_overdue
@@ -32,7 +32,7 @@ def on_check_results(turn: Turn, event: ResourcesReported) -> None:
         return
     health = instance.health
     required = turn.config.services[event.service].required_checks
-    failed = [check for check in event.checks if check.status is ProbeStatus.DOWN and check.rid in required]
+    failed = [check for check in event.checks if check.status is Status.DOWN and check.rid in required]
     text = health.failed_check
     since = None if failed else health.passing_since or turn.now
     if failed and id_of_check(text) != failed[0].rid:  # keep the first text, to spare heartbeats

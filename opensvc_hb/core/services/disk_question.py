@@ -13,7 +13,7 @@ from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.core.writers.instance_health import with_disk_question
 
@@ -57,6 +57,6 @@ def on_status(turn: Turn, event: ResourcesReported) -> None:
     if instance is None or instance.action is not None or not instance.verified:
         return
     question = instance.health.disk_question
-    has_unknown = any(report.status is ProbeStatus.UNKNOWN for report in event.failed or ())
+    has_unknown = any(report.status is Status.UNKNOWN for report in event.failed or ())
     if question.answered != question.heard and event.is_idle and not has_unknown:
         turn.announce(with_disk_question(instance, replace(question, answered=question.heard)))

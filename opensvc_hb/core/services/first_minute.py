@@ -11,7 +11,7 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.monitored_resources import STABLE_S, FirstMinute, WatchedResource
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, State, Status
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.turn import Turn
 
@@ -28,12 +28,12 @@ def note_probes(turn: Turn, instance: Instance, restarted: frozenset[str]) -> No
     resources = [resource for resource in monitoring.resources if resource.moves]  # no side tool counts
     probes = [instance.monitored.resource(resource.rid) for resource in resources]
     programs = [instance.monitored.resource(resource.rid) for resource in resources if resource.is_program]
-    dead = [probe for probe in programs if probe.status is ProbeStatus.DOWN or probe.rid in restarted]
+    dead = [probe for probe in programs if probe.status is Status.DOWN or probe.rid in restarted]
     has_other_cause = any(_is_fault_of_base(probe, programs) for probe in probes)
     if dead and not has_other_cause:
         is_shared = _has_come_back_by_failure(turn, instance)
         record = FirstMinute() if is_shared else _with_death(record, dead[0], turn.now)
-    elif all(probe.status is ProbeStatus.UP for probe in probes):
+    elif all(probe.status is Status.UP for probe in probes):
         up_since = max(instance.since, record.died_at or instance.since)
         record = FirstMinute() if turn.now >= up_since + STABLE_S else replace(record, unrepaired=None)
     _put(turn, instance, record)
@@ -41,7 +41,7 @@ def note_probes(turn: Turn, instance: Instance, restarted: frozenset[str]) -> No
 
 def _is_fault_of_base(probe: WatchedResource, programs: list[WatchedResource]) -> bool:
     """A lost disk or link has its own finding, which ends with the fault."""
-    is_base_down = probe.status is ProbeStatus.DOWN and probe not in programs
+    is_base_down = probe.status is Status.DOWN and probe not in programs
     return is_base_down or probe.cause in NODE_FAULTS | STORAGE_FAULTS
 
 
@@ -62,7 +62,7 @@ def _with_death(record: FirstMinute, probe: WatchedResource, now: float) -> Firs
     was_repaired = record.died_at is not None and record.unrepaired is None
     if was_repaired or probe.series.count > 1:
         record = replace(record, error=text, may_be_shared=True)
-    return replace(record, died_at=now, unrepaired=None if probe.status is ProbeStatus.UP else text)
+    return replace(record, died_at=now, unrepaired=None if probe.status is Status.UP else text)
 
 
 def follow_state(turn: Turn, instance: Instance) -> Instance:

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from opensvc_hb.core.lease import claim, renewal, self_fencing, start_pace, waiver
 from opensvc_hb.core.model.config import Config, Service, TakeoverPolicy
-from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import UP, ActionVerb, Avail, ProbeStatus, Role, State, Verb
+from opensvc_hb.core.model.states import UP, ActionVerb, Avail, Role, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.peers import duplicate_node, fencing, interrupted_run, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
@@ -209,7 +209,7 @@ def _local_situation(state: NodeState, instance: Instance, now: float) -> Situat
     )
 
 
-def unmonitored_problems(service: Service, instance: Instance) -> tuple[ResourceReport, ...]:
+def unmonitored_problems(service: Service, instance: Instance) -> tuple[ResourceStatus, ...]:
     """Return the problem reports of a running instance that the resource monitor does not handle."""
     if instance.health.force_started:
         return instance.health.failed_resources
@@ -221,7 +221,7 @@ def _health_of(service: Service, instance: Instance) -> ResourceHealth:
     statuses = {report.status for report in unmonitored_problems(service, instance)}
     if not statuses:
         return ResourceHealth.FINE
-    return ResourceHealth.DOWN if ProbeStatus.DOWN in statuses else ResourceHealth.UNKNOWN
+    return ResourceHealth.DOWN if Status.DOWN in statuses else ResourceHealth.UNKNOWN
 
 
 def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:

@@ -10,10 +10,11 @@ The same happens if a service was started from half a file, once the file is aga
 """
 
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
-from opensvc_hb.core.model.events import ActionFinished, ResourceReport
+from opensvc_hb.core.model.events import ActionFinished
 from opensvc_hb.core.model.instance import Instance, Purpose, RunningAction, obstacle
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import START_VERBS, UP, ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import START_VERBS, UP, ActionVerb, Avail, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.summarise import failed_resources_text
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
@@ -62,7 +63,7 @@ def on_repair_finished(
     reports = instance.health.failed_resources
     if still_down or event.avail is Avail.UNKNOWN:
         detail = "another command cancelled the start of what was down" if was_cancelled else event.detail
-        reports = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, detail),)
+        reports = (ResourceStatus("", Status.DOWN if still_down else Status.UNKNOWN, (detail,)),)
     elif event.avail is Avail.UP:
         reports = instance_health.addresses_without_link(instance)  # this probe counts them as up
     instance = instance_health.note_failures(instance, reports, instance.health.all_up)

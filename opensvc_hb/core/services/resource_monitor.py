@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.model.journal_entry import NO_FACTS, REVIVED, Facts
 from opensvc_hb.core.model.monitored_resources import (
@@ -41,7 +41,8 @@ from opensvc_hb.core.model.monitored_resources import (
 )
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ActionVerb, Cause, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ActionVerb, Cause, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
@@ -91,11 +92,11 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     previous_at = max(event.previous_at or turn.now - turn.config.policies.monitor_interval_s, instance.since)
     has_storage_fault = any(report.cause in STORAGE_FAULTS for report in event.resources)
     for monitored in turn.config.services[instance.service].monitoring.resources:
-        report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
+        report = reports.get(monitored.rid, ResourceStatus(monitored.rid, Status.UNKNOWN))
         record = records.resource(monitored.rid)
         status = report.status
-        if status is ProbeStatus.STOPPED and has_storage_fault and record.stopped_at is None:
-            status = ProbeStatus.DOWN  # a program may end cleanly if it loses its disk
+        if status is Status.STOPPED and has_storage_fault and record.stopped_at is None:
+            status = Status.DOWN  # a program may end cleanly if it loses its disk
         if (
             monitored.must_be_seen_up
             and monitored.rid not in records.seen_up
@@ -113,24 +114,24 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         if monitored.is_address and _was_restored(record):
             record = replace(record, restarts=())  # each restart of the network removes a healthy address
         records = records.with_resource(record_series(record_link(record, turn.now), turn.now))
-    if all(resource.status is ProbeStatus.UP for resource in records.resources):
+    if all(resource.status is Status.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
         instance = turn.put(replace(instance, monitored=records))
     first_minute.note_probes(turn, instance, frozenset(restarted))
 
 
-def _has_been_up(instance: Instance, report: ResourceReport) -> bool:
+def _has_been_up(instance: Instance, report: ResourceStatus) -> bool:
     """A start succeeds only if no resource is down, so one that is down at its first probe has died since."""
     is_first_probe = instance.monitored.resource(report.rid).status is None
     follows_start = is_first_probe and instance.monitored.first_minute.follows_start
-    return report.status is ProbeStatus.UP or (follows_start and report.status is not ProbeStatus.UNKNOWN)
+    return report.status is Status.UP or (follows_start and report.status is not Status.UNKNOWN)
 
 
 def _was_restored(record: WatchedResource) -> bool:
     """Except in a loop, a restart that succeeded is enough: the network may restart before the probe."""
     has_come_up = record.series.up_since is not None
-    return record.status is ProbeStatus.UP or (has_come_up and not record.series.is_loop)
+    return record.status is Status.UP or (has_come_up and not record.series.is_loop)
 
 
 def _count_manager_restarts(
@@ -149,7 +150,7 @@ def _count_manager_restarts(
     service = turn.config.services[instance.service]
     was_loop = record.series.is_loop
     record = record_restart(record, service.monitoring.restart_window_s, turn.now, count)
-    is_down = record.status is ProbeStatus.DOWN
+    is_down = record.status is Status.DOWN
     if not (was_loop and is_down):
         text = f"{resource.rid} has failed, and its manager has restarted it"
         attempt_text = _attempt_text(resource, len(record.restarts))
@@ -166,8 +167,8 @@ def _count_manager_restarts(
     # The manager is quicker than our probes, so its count stands for the failure that they have missed.
     _probe(turn, instance)
     detail = "; ".join(filter(None, ("it has failed again, and its manager has restarted it", record.detail)))
-    record = record_change(record, ProbeStatus.DOWN, previous_at)
-    return replace(record, status=ProbeStatus.DOWN, downs_count=2, detail=detail, cause=Cause.RESTARTING)
+    record = record_change(record, Status.DOWN, previous_at)
+    return replace(record, status=Status.DOWN, downs_count=2, detail=detail, cause=Cause.RESTARTING)
 
 
 # -- the inputs of the monitor's rules -----------------------------------------------------------
@@ -244,9 +245,9 @@ def is_retried(state: NodeState, instance: Instance, resource: Monitored) -> boo
     base = [other for other in resources if resource.is_program and not other.is_program]
     for each in (resource, *base):
         record = instance.monitored.resource(each.rid)
-        if record.status is ProbeStatus.STOPPED:
+        if record.status is Status.STOPPED:
             return False
-        if record.status is ProbeStatus.DOWN and (not each.is_retried or record.cause in _UNREPAIRABLE):
+        if record.status is Status.DOWN and (not each.is_retried or record.cause in _UNREPAIRABLE):
             return False
     return True
 
@@ -377,7 +378,7 @@ def _journal_new_rule(turn: Turn, instance: Instance, resource: Monitored, rule:
         _probe(turn, instance)
     if rule.verdict is MonitorVerdict.REST and not record.rule_id:
         return instance
-    state_text = "stopped by hand" if record.status is ProbeStatus.STOPPED else record.status.value
+    state_text = "stopped by hand" if record.status is Status.STOPPED else record.status.text
     message = f"{resource.rid} is {state_text}{_detail_suffix(record)}"
     if record.series.is_loop:
         if rule.answer is not _ANSWER_BY_RULE.get(record.rule_id):
@@ -395,7 +396,7 @@ def _journal(
     rule: MonitorRule,
     text: str,
     kind: str,
-    new_status: ProbeStatus = ProbeStatus.DOWN,
+    new_status: Status = Status.DOWN,
 ) -> None:
     """Journal a monitor decision with its inputs: restarts, moves and the peers' states."""
     monitor_config = turn.config.services[instance.service].monitoring
@@ -412,9 +413,9 @@ def _journal(
     turn.journal(instance.service, kind, text, rule.sentence, rule.id, rule_inputs, facts)
 
 
-def _change_facts(record: WatchedResource, new_status: ProbeStatus, now: float) -> Facts:
+def _change_facts(record: WatchedResource, new_status: Status, now: float) -> Facts:
     unseen_s = None if record.changed_after is None else round(now - record.changed_after, 3)
-    return Facts(part=record.rid, after=new_status.value, seconds=unseen_s)
+    return Facts(part=record.rid, after=new_status.text, seconds=unseen_s)
 
 
 def _detail_suffix(resource_state: WatchedResource) -> str:
@@ -433,11 +434,11 @@ def _attempt_text(resource: Monitored, number: int) -> str:
 def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     service = turn.config.services[instance.service]
     record = instance.monitored.resource(resource.rid)
-    state_text = "has ended" if record.status is ProbeStatus.ENDED else "is down"
+    state_text = "has ended" if record.status is Status.ENDED else "is down"
     message = f"{resource.rid} {state_text}{_detail_suffix(record)}"
     was_loop = record.series.is_loop
     attempt_text = "1/1"
-    if record.status is not ProbeStatus.ENDED:  # a clean end uses up no restart
+    if record.status is not Status.ENDED:  # a clean end uses up no restart
         record = record_restart(record, service.monitoring.restart_window_s, turn.now)
         attempt_text = _attempt_text(resource, len(record.restarts))
     if not was_loop:
@@ -487,7 +488,7 @@ def _begin_recovery(turn: Turn, instance: Instance, resource: Monitored) -> Inst
     if _is_counted(monitoring, instance.monitored.resource(resource.rid)):
         instance = count_move(turn, instance)
     failed_rids = {resource.rid}
-    healthy = (None, ProbeStatus.UP, ProbeStatus.UNKNOWN)  # an unknown one may be
+    healthy = (None, Status.UP, Status.UNKNOWN)  # an unknown one may be
     failed_rids.update(each.rid for each in instance.health.failed_resources if each.status not in healthy)
     failed_rids.update(each.rid for each in instance.monitored.resources if each.status not in healthy)
     return pending_stop.for_recovery(instance, tuple(sorted(failed_rids)))

@@ -1,6 +1,5 @@
 """Records what is known of an instance's resources. All changes of `InstanceHealth`. Pure."""
 
-from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import (
     CheckRound,
     Copies,
@@ -11,9 +10,10 @@ from opensvc_hb.core.model.instance import (
 )
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import NODE_FAULTS, UP, Cause, State
+from opensvc_hb.core.model.status import ResourceStatus
 
 
-def note_failures(instance: Instance, failed_reports: tuple[ResourceReport, ...], all_up: bool) -> Instance:
+def note_failures(instance: Instance, failed_reports: tuple[ResourceStatus, ...], all_up: bool) -> Instance:
     return replace(instance, health=replace(instance.health, failed_resources=failed_reports, all_up=all_up))
 
 
@@ -30,7 +30,7 @@ def note_missing_prerequisite(instance: Instance, prerequisite: str) -> Instance
 
 
 def note_checks(
-    instance: Instance, checks: tuple[ResourceReport, ...], text: str, since: float | None
+    instance: Instance, checks: tuple[ResourceStatus, ...], text: str, since: float | None
 ) -> Instance:
     health = replace(instance.health, checks=checks, failed_check=text, passing_since=since if text else None)
     return replace(instance, health=health)
@@ -65,7 +65,7 @@ def note_adoption(instance: Instance, after_boot: bool, status_unknown: bool = F
     return replace(instance, health=health)
 
 
-def addresses_without_link(instance: Instance) -> tuple[ResourceReport, ...]:
+def addresses_without_link(instance: Instance) -> tuple[ResourceStatus, ...]:
     return tuple(report for report in instance.health.failed_resources if report.cause is Cause.NO_LINK)
 
 

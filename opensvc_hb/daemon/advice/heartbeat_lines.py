@@ -1,6 +1,6 @@
 """Words the lines below [hb#N] about this node's lease, its peers and its links. Pure.
 
-The drivers put an unusual state before these lines, and `control/documents` adds the verdict after them.
+`control/heartbeat_status` puts an unusual state before these lines, and the verdict after them.
 """
 
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.status import CopyReport, ServiceStatus
 from opensvc_hb.core.queries.owners import listed_peers
-from opensvc_hb.core.queries.status_record import CopyReport, StatusRecord
 from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
 
 _KINDS = (
@@ -17,15 +17,15 @@ _KINDS = (
 COPY_FINDINGS = {kind.id: kind for kind in _KINDS}
 
 
-def copy_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
+def copy_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[Finding]:
     for finding in _all_alarms(name, svcname, status):
         if finding.id == "copy-conflict" or not status.is_idle:  # a conflict outlasts a stop
             yield finding
 
 
-def _all_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
+def _all_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[Finding]:
     findings: dict[tuple[str, ...], Finding] = {}  # several nodes may lack the same
-    needed_rids = {copy.rid for copy in status.late_copies if copy.needed}
+    needed_rids = {copy.rid for copy in status.late_copies if not copy.optional}
     late_rids = {copy.rid for copy in status.late_copies}
     for report in status.copy_reports:
         if report.kind == "data-not-copied/back" and report.rid not in late_rids:

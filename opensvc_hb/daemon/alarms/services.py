@@ -8,18 +8,17 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S
 from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.relations import NEEDS
-from opensvc_hb.core.model.states import NODE_FAULTS, UP, Avail, Cause, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, UP, Avail, Cause, State, Status
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import (
     CHECK_RESULTS,
-    AgentStatus,
     summary,
 )
 from opensvc_hb.core.queries.newest_data import missed_data
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import is_unknown, nodes_in
 from opensvc_hb.core.queries.remedy import unfreeze_words
-from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.monitor_table import MonitorRule, MonitorVerdict
 from opensvc_hb.core.rules.related import DATA_ARE_OLD
@@ -116,14 +115,14 @@ def _placement_alarms(instance: Instance) -> Iterator[Finding]:
     """Report each check that has not passed, and a service that should move but stays."""
     name = instance.service
     for check in instance.health.checks:
-        if check.status is not ProbeStatus.UP:
-            may_lack_program = check.status is ProbeStatus.UNKNOWN and instance.state is State.STOPPED
+        if check.status is not Status.UP:
+            may_lack_program = check.status is Status.UNKNOWN and instance.state is State.STOPPED
             yield Finding.of(
                 "check-failed",
                 ERROR,
                 service=name,
                 subject=check.rid,
-                result=CHECK_RESULTS[check.status.value],
+                result=CHECK_RESULTS[check.status],
                 detail=check.detail,
                 sync=f"hbmgr sync {name}" if may_lack_program else "",
             )
@@ -176,8 +175,8 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
                     "resource-failed/loop", WARNING, history, service=name, subject=subject, rid=resource.rid
                 )
             continue
-        follows_from_stop = record.status is ProbeStatus.UNKNOWN and instance.monitored.is_left_alone
-        if record.status is ProbeStatus.STOPPED or follows_from_stop:
+        follows_from_stop = record.status is Status.UNKNOWN and instance.monitored.is_left_alone
+        if record.status is Status.STOPPED or follows_from_stop:
             continue
         if record.cause is Cause.IN_ACTION:
             yield Finding.of("not-checked/in-action", Severity.UNKNOWN, service=name, subject=resource.rid)
@@ -377,13 +376,13 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
             yield alarm
 
 
-def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
+def resource_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[Finding]:
     """Report the dangers in a service's status, late copies, and `always_on` resources that are down."""
-    for rid, alarm_text in status.dangers:
-        yield Finding.of("resource-danger", ERROR, service=name, subject=rid, reason=alarm_text)
+    for resource in status.resources:
+        for danger in resource.dangers:
+            yield Finding.of("resource-danger", ERROR, service=name, subject=resource.rid, reason=danger)
     yield from copy_alarms(name, svcname, status)
-    standby_probes = (probe for probe in status.probes if probe.standby)
-    down = ", ".join(probe.rid for probe in standby_probes if probe.status is AgentStatus.DOWN)
+    down = ", ".join(part.rid for part in status.parts if part.standby and part.is_down)
     if down and not status.is_in_action:
         fix = command("svcmgr", "-s", svcname, "startstandby")
         yield Finding.of("standby-down", ERROR, fix, service=name, subject=down)

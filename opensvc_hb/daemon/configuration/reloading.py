@@ -122,7 +122,7 @@ class ConfigReloader(Worker):
         self._startup_settings = self.loaded.files.settings
         self._has_reloaded = False
         # by svcname, the last difference that caused a reload; used only by the statuses thread
-        self._last_mismatch: dict[str, tuple[list[str], list[str]]] = {}
+        self._last_mismatch: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {}
         self._reloaded_at = boottime()
         self._retry: Callable[[], None] | None = None  # the repetition of a reload that has raised
         super().__init__("configuration", age_max_s=QUERIES_AGE_MAX_S)
@@ -140,7 +140,7 @@ class ConfigReloader(Worker):
         # files are not read again.
         self.submit(partial(self._handle_reload, on_done, is_final, names_to_forget, only_services))
 
-    def compare_holdings(self, svcname: str, holding_names: list[str]) -> None:
+    def compare_holdings(self, svcname: str, holding_names: tuple[str, ...]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
         pair = (holding_names, comparable_names(self.loaded.holdings.get(svcname, ())))
         # Reload only once for the same difference: a second reload would not remove it either.

@@ -25,6 +25,7 @@ from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.ranking import choose_round_trip
+from opensvc_hb.core.reporting.agent_json import monitored_document
 from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
@@ -39,16 +40,18 @@ from opensvc_hb.daemon.alarms.peers import openha_peer_alarms
 from opensvc_hb.daemon.alarms.replicas import recovery_commands
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.documents import instance_document, shown_state, status_document
+from opensvc_hb.daemon.control.heartbeat_status import HeartbeatStatus, heartbeat_status
 from opensvc_hb.daemon.control.outcomes import OpenOrder
 from opensvc_hb.daemon.inbox import Inbox, JournalFlushDue, OperatorRequest
 from opensvc_hb.daemon.journal.format import format_wall_time
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict
 from opensvc_hb.daemon.verdict.records import Evidence
-from opensvc_hb.daemon.watchers.status_cache import FreshStatus
+from opensvc_hb.daemon.watchers.status_cache import CachedStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
 from opensvc_hb.parsing.printable import first_of, printable
+from opensvc_hb.parsing.times import status_times
 
 JOURNAL_REQUEST = "journal"  # a reader sends this first; the answer means that all entries are written
 
@@ -69,7 +72,7 @@ class Sources:
     state: Callable[[], NodeState | None]  # the state published last, None before the first
     counters: Callable[[], Mapping[str, LinkCounters]]
     problems: Callable[[], DaemonProblems]
-    statuses: Callable[[], Mapping[str, FreshStatus]]
+    statuses: Callable[[], Mapping[str, CachedStatus]]
     clock: Callable[[], float]
     # Requests a reload of the configuration. Arguments: a callback for the result; True to force it even if
     # protection is lost; the names of removed services.
@@ -119,12 +122,12 @@ def _copy_facts(state: NodeState, name: str) -> dict[str, Any]:
     }
 
 
-def _add_copy_ages(status_doc: NodeStatus, state: NodeState, statuses: Mapping[str, FreshStatus]) -> None:
+def _add_copy_ages(status_doc: NodeStatus, state: NodeState, statuses: Mapping[str, CachedStatus]) -> None:
     """The node with the newest data knows the copies of all spare nodes, and any other node only its own."""
     own_node = status_doc["node"]
     for name, service in status_doc["services"].items():
         status = statuses.get(service["service"])
-        copied_at = {} if status is None else status.document.get("copied_at", {})
+        copied_at = {} if status is None else status.status.copied_at or {}
         is_source = own_node in runs_on(service) or (name in state.instances and has_newest_data(state, name))
         for node, moment in copied_at.items():
             if (node != own_node) if is_source else (node == own_node):
@@ -218,21 +221,26 @@ class RequestHandler:
         known_names = [name for name in names if name in state.instances]
         return {"ok": True, "instances": self._instance_documents(state, known_names)}
 
-    def _instance_documents(self, state: NodeState, names: Iterable[str]) -> dict[str, dict[str, Any]]:
+    def _heartbeats(self, state: NodeState, names: Iterable[str]) -> dict[str, HeartbeatStatus]:
         # Each start asks for its instance, so a new verdict for each request would slow a takeover down.
         verdict = self._sources.last_verdict()
         verdicts = verdict.services if verdict else {}
         links_down = down_link_names(state)
         edited = {it.service for it in (verdict.findings if verdict else ()) if it.subject == "unapplied"}
+        heartbeats = {}
+        for name in names:
+            is_edited = state.config.services[name].svcname in edited or name in edited
+            heartbeats[name] = heartbeat_status(state, name, verdicts.get(name), links_down, is_edited)
+        return heartbeats
+
+    def _instance_documents(self, state: NodeState, names: Iterable[str]) -> dict[str, dict[str, Any]]:
         return {
             name: {
-                "is_edited": state.config.services[name].svcname in edited or name in edited,
-                "failed": [report.rid for report in state.instances[name].health.failed_resources],
-                **instance_document(state, state.instances[name], verdicts.get(name), links_down),
+                **instance_document(state, state.instances[name], heartbeat),
                 "epochs": epochs_by_node(state, name),
                 **_copy_facts(state, name),
             }
-            for name in names
+            for name, heartbeat in self._heartbeats(state, names).items()
         }
 
     def _query_instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
@@ -292,10 +300,15 @@ class RequestHandler:
         }
 
     def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
-        services = {
-            name: {"age_s": round(cached_status.age_s, 3), "status": cached_status.document}
-            for name, cached_status in self._sources.statuses().items()
-        }
+        """Answer with the cached statuses as the agents' JSON, each with the present [hb#N]."""
+        heartbeats = self._heartbeats(state, state.instances)
+        services = {}
+        for svcname, cached in self._sources.statuses().items():
+            heartbeat = heartbeats.get(cached.report.service)
+            status = cached.status if heartbeat is None else heartbeat.put_into(cached.status)
+            age_s = max(0.0, self._sources.clock() - cached.began_at)
+            document = {**monitored_document(status), **status_times(time.time() - age_s)}
+            services[svcname] = {"age_s": round(age_s, 3), "status": document}
         return {"ok": True, "services": services}
 
     def _query_replica(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:

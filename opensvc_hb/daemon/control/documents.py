@@ -6,8 +6,7 @@ Pure: the core's frozen state and the links' counters in, plain dictionaries out
 Runs in: control thread, on the state that the event loop published last.
 """
 
-import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from opensvc_hb import __version__
@@ -23,22 +22,20 @@ from opensvc_hb.core.model.states import ACTIVE, State
 from opensvc_hb.core.model.target import TargetOrder
 from opensvc_hb.core.peers.fencing import fence_proof, is_pinned_to_peer
 from opensvc_hb.core.queries import relations
-from opensvc_hb.core.queries.claimants import has_no_claimant
-from opensvc_hb.core.queries.health import check_result_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
-from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles, thaw_hint
+from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles
 from opensvc_hb.core.rules.situation import ProofState, Rule
 from opensvc_hb.core.services.resource_monitor import matched_rules
 from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes
-from opensvc_hb.daemon.advice.heartbeat_lines import heartbeat_warnings
-from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection, permanent_warnings, safety_notes
+from opensvc_hb.daemon.advice.settings import has_protection, permanent_warnings, safety_notes
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
 from opensvc_hb.daemon.alarms.peers import FIRST_VERSIONS, peer_version, speaks_openha
 from opensvc_hb.daemon.alarms.service_files import compare_peer_files, newer_copies
+from opensvc_hb.daemon.control.heartbeat_status import HeartbeatStatus
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
-from opensvc_hb.daemon.verdict.records import Evidence, Protection, ServiceVerdict
+from opensvc_hb.daemon.verdict.records import Evidence, ServiceVerdict
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
@@ -52,14 +49,6 @@ STATUS_SCHEMA = "opensvc.hb.status/1"
 _LinkTraffic = tuple[str, float | None, list[str]]
 # The service states that a peer reported are shown only while the peer has one of these liveness values.
 _SHOWN_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)
-_CAUSE_CHARS_MAX = 160  # a longer cause is cut below [hb#N]
-_PROTECTION_LABELS = {
-    Protection.TWICE: "see hbmgr status",
-    Protection.DOWN: "not seen running",
-    Protection.UNPROTECTED: "unprotected",
-    Protection.CHOSEN: "unprotected",
-    Protection.UNKNOWN: "not known to be protected",
-}
 
 
 def status_document(
@@ -282,7 +271,7 @@ def service_document(
             "sentence": f"{rule.sentence}{cause_text}" if rule else "the agent is being asked what runs here",
         },
         "monitored": _monitored_resources(state, instance, now),
-        "checks": {check_failure.rid: check_failure.status.value for check_failure in instance.health.checks},
+        "checks": {check_failure.rid: check_failure.status.text for check_failure in instance.health.checks},
         "placement": _placement_status(state, instance, now),
         "relations": list(_relation_statuses(state, instance.service)),
         "cannot_start": start_obstacles(state, instance),
@@ -392,42 +381,20 @@ def _peer_instance_status(peer: Peer | None, name: str) -> st.InstanceStatus:
     }
 
 
-def instance_document(
-    state: NodeState,
-    instance: Instance,
-    verdict: ServiceVerdict | None = None,
-    links_down: Sequence[str] = (),
-) -> dict[str, Any]:
-    """Return what `print status` needs to know of one service here."""
-    name = instance.service
-    checks = instance.health.checks
+def instance_document(state: NodeState, instance: Instance, heartbeat: HeartbeatStatus) -> dict[str, Any]:
+    """Return what the drivers need to know of one service here."""
     return {
-        "service": state.config.services[name].svcname,
+        "service": state.config.services[instance.service].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
-        "notes": [
-            *_freeze_notes(state, instance),
-            *_standby_notes(state, name),
-            *_instance_notes(state),
-            *map(check_result_text, checks),
-        ],
-        "warnings": [*heartbeat_warnings(state, name, links_down), *_protection_warnings(verdict)],
-        "links_down": list(links_down),
+        "status": heartbeat.status.text,
+        "warnings": heartbeat.warnings,
+        "notes": heartbeat.notes,
+        "links_down": heartbeat.links_down,
         "copies": compare_peer_files(state, instance),
         "newer_copies": newer_copies(state, instance),
         "cards": _peers_by_mac(state, instance.service),
     }
-
-
-def _protection_warnings(verdict: ServiceVerdict | None) -> list[str]:
-    if verdict is None:
-        return ["not known to be protected: the daemon has no verdict yet"]
-    label = _PROTECTION_LABELS.get(verdict.protection)
-    if label is None or verdict.finding is None:
-        return []
-    if len(verdict.finding.cause) > _CAUSE_CHARS_MAX:
-        return [f"{label}: {textwrap.shorten(verdict.finding.cause, _CAUSE_CHARS_MAX)}: see hbmgr status"]
-    return [f"{label}: {verdict.finding.line}"]
 
 
 def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
@@ -443,27 +410,3 @@ def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
         for peer in state.peers.values()
         for offset in range(0, len(peer.mac_addresses), MAC_BYTES)
     }
-
-
-def _freeze_notes(state: NodeState, instance: Instance) -> list[str]:
-    """Return a note if the agent has a service frozen, and the instance's state does not show that."""
-    if instance.state is not State.STARTED or instance.service not in (state.frozen_in_agent or ()):
-        return []
-    return [f"frozen {thaw_hint(state.config.services[instance.service].svcname)}"]
-
-
-def _standby_notes(state: NodeState, name: str) -> list[str]:
-    standby_orders = (order for order in state.standby if order.node in state.config.services[name].nodes)
-    return [f"{order.text} (since {order.wall})" for order in standby_orders if order.is_standby]
-
-
-def _instance_notes(state: NodeState) -> list[str]:
-    """Return the warnings to show with the status of a service on this node."""
-    if not has_protection(state.config):
-        return [UNGUARDED_TEXT]
-    silent_nodes = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]
-    if silent_nodes and not has_no_claimant(state) and uses_lease(state):
-        node_names = ", ".join(silent_nodes)
-        lease_device = state.config.lease_links[state.config.node].device
-        return [f"without {node_names}, this node ends its services if {lease_device} fails"]
-    return []

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from opensvc_hb.core.model.events import ResourcesReported
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Status
 from opensvc_hb.daemon.watchers.failure_schedule import FailureSchedule
 from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
@@ -74,10 +74,10 @@ class FailureWatch(Worker):
     def on_report(self, svcname: str, report: ResourcesReported) -> None:
         """Watch a running service if it has monitored resources, or a docker daemon. Runs in: any thread."""
         statuses = {each.status for each in report.resources}
-        if ProbeStatus.UNKNOWN in statuses:  # a person may have replaced a program: search again
+        if Status.UNKNOWN in statuses:  # a person may have replaced a program: search again
             self.on_status(svcname, is_up=False)
         if statuses:
-            self.on_status(svcname, statuses <= {ProbeStatus.UP, ProbeStatus.UNKNOWN})
+            self.on_status(svcname, statuses <= {Status.UP, Status.UNKNOWN})
         elif any(holding.kind in _ENGINE_KINDS for holding in self._holdings().get(svcname, ())):
             self.on_status(svcname, report.all_up)
 

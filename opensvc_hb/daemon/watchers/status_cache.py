@@ -1,4 +1,4 @@
-"""Every service's status document, kept fresh in the background for svcmon.
+"""Every service's status, kept fresh in the background for the monitor and svcmon.
 
 Each service is evaluated once per interval, together with others (`status_schedule`), and right after an
 action. A result that overlaps with an action is discarded. The event loop gets each result.
@@ -13,12 +13,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from types import MappingProxyType
-from typing import Any
+from typing import NamedTuple
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.status_record import UnreadableStatusError, read_status
+from opensvc_hb.core.model.status import ServiceStatus
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.watchers.status_schedule import (
     BATCH_MAX,
@@ -30,8 +31,8 @@ from opensvc_hb.daemon.watchers.status_schedule import (
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.json_records import from_json
 from opensvc_hb.runner.client.api import STATUS_LIMIT_S, QueryFailed, StatusAnswer
-from opensvc_hb.runner.protocol.status_codec import decode_status, service_report
 
 STATUS_INTERVAL_S = 55.0
 RENEWAL_LIMIT_S = 10.0  # a round may wait twice, and `hbmgr check` waits 30 s for it
@@ -42,33 +43,19 @@ RENEWAL_POLL_S = 0.05
 RequestStatus = Callable[[Sequence[str], Callable[[StatusAnswer], None], float, bool], None]
 
 
-@dataclass(frozen=True)
-class FreshStatus:
-    """A status document and its age: seconds since its evaluation began."""
-
-    document: Mapping[str, Any]
-    age_s: float
-
-
-@dataclass(frozen=True)
-class _CachedStatus:
+class CachedStatus(NamedTuple):
     """The result of a service's last evaluation, and when that began."""
 
-    # the status is kept as two lines of text (`status_codec.encode_status`), a fifth of its decoded size
-    content: str
-    timestamps_line: str
+    status: ServiceStatus
     began_at: float
-    report: ResourcesReported  # the summary for the event loop
-    alarms: tuple[Finding, ...] = ()  # problems that the service's resources report
-    holds: list[str] | None = None  # the resources that the service holds now; None if unknown
-
-    def parse_json(self) -> Mapping[str, Any]:
-        return decode_status(f"{self.content}\n{self.timestamps_line}")
+    text: str  # the status as the runner has sent it
+    report: ResourcesReported  # the event for the core
+    alarms: tuple[Finding, ...]  # problems that the service's resources report
 
 
 @dataclass(eq=False)
 class StatusCache(Worker):
-    """The status documents of this node's services."""
+    """The statuses of this node's services."""
 
     # Several groups of services may be evaluated in parallel; `limit_s` is the time limit of each evaluation.
     request_status: RequestStatus  # `Runner.status`; must not block
@@ -80,7 +67,7 @@ class StatusCache(Worker):
     limit_s: float = STATUS_LIMIT_S
     clock: Callable[[], float] = boottime  # seconds, advancing also in suspend
     watch_interval_s: float = MONITOR_INTERVAL_S  # `monitor_interval` of hb.conf
-    on_holdings: Callable[[str, list[str]], None] = lambda _svcname, _held_rids: None
+    on_holdings: Callable[[str, tuple[str, ...]], None] = lambda _svcname, _held_rids: None
     on_action: Callable[[str], None] = lambda _svcname: None  # gets each service that an action changes
 
     close_wait_s = 2.0
@@ -91,11 +78,10 @@ class StatusCache(Worker):
         self._name_by_svcname: Mapping[str, str] = {}
         self._probe_errors: dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._crashed_at: dict[str, float] = {}  # the first crash since the last check, by svcname
-        self._invalidated_at: dict[str, float] = {}  # when a change was reported, until the next answer
-        self._statuses: dict[str, _CachedStatus] = {}
-        # The copy of the documents that other threads read. It is replaced once for each batch of answers,
+        self._statuses: dict[str, CachedStatus] = {}
+        # The copy of the statuses that other threads read. It is replaced once for each batch of answers,
         # before the event loop gets their reports.
-        self._snapshot: Mapping[str, _CachedStatus] = MappingProxyType({})
+        self._snapshot: Mapping[str, CachedStatus] = MappingProxyType({})
         self._is_snapshot_stale = False
         self._pending_reports: list[ResourcesReported] = []
         super().__init__("statuses")
@@ -115,11 +101,7 @@ class StatusCache(Worker):
         self.submit(lambda: self._schedule.set_watched(watched_names, self.clock()))
 
     def probe_next(self, svcname: str, invalidate: bool = True) -> None:
-        self.submit(lambda: self._probe_next(svcname, invalidate))
-
-    def _probe_next(self, svcname: str, invalidate: bool) -> None:
-        self._invalidated_at[svcname] = self.clock()  # an older answer may count, but a new check follows it
-        self._schedule.probe_next(svcname, self.clock(), invalidate)
+        self.submit(lambda: self._schedule.probe_next(svcname, self.clock(), invalidate))
 
     def report_unknown(self, svcname: str) -> None:
         """Report at once that the last status may no longer hold, and check the service next."""
@@ -144,11 +126,9 @@ class StatusCache(Worker):
         """Record that an action has ended, and check its service next."""
         self.submit(lambda: self._schedule.action_ended(svcname, self.clock()))
 
-    def fresh(self) -> Mapping[str, FreshStatus]:
-        """Return the latest status documents by svcname; services without a document are omitted."""
-        documents = self._snapshot.items()
-        now = self.clock()
-        return {name: FreshStatus(doc.parse_json(), max(0.0, now - doc.began_at)) for name, doc in documents}
+    def latest(self) -> Mapping[str, CachedStatus]:
+        """Return the latest statuses by svcname; a service may have none. Runs in: any thread."""
+        return self._snapshot
 
     def note_crash(self, svcname: str, at: float) -> None:
         """Record when a main process of a service has ended without an order. Runs in: any thread."""
@@ -182,7 +162,7 @@ class StatusCache(Worker):
     def _set_service_names(self, names: Mapping[str, str]) -> None:
         self._name_by_svcname = names
         self._schedule.set_services(names, self.clock())
-        self._statuses = {name: cached_doc for name, cached_doc in self._statuses.items() if name in names}
+        self._statuses = {name: cached for name, cached in self._statuses.items() if name in names}
         self._probe_errors = {name: reason for name, reason in self._probe_errors.items() if name in names}
         self._update_common_error()
         self._is_snapshot_stale = True
@@ -201,25 +181,22 @@ class StatusCache(Worker):
             self._report_failure(answer.svcname, answer.reason)
             return
         try:
-            cached_doc = self._read_answer(answer.svcname, answer.text, began_at - answer.age_s)
-        except UnreadableStatusError as error:
-            self._report_failure(answer.svcname, str(error))
+            cached = self._read_answer(answer.svcname, answer.text, began_at)
+        except ValueError as error:
+            self._report_failure(answer.svcname, f"its status cannot be read: {error}")
             return
-        if began_at - answer.age_s < self._invalidated_at.pop(answer.svcname, -math.inf):
-            # The runner has answered with the status of an action that ended before the change.
-            self._schedule.probe_next(answer.svcname, self.clock())
         if self._probe_errors.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
         previous = self._statuses.get(answer.svcname)
-        self._statuses[answer.svcname] = cached_doc
-        if cached_doc.holds is not None:
-            self.on_holdings(answer.svcname, cached_doc.holds)
+        self._statuses[answer.svcname] = cached
+        if cached.status.holds is not None:
+            self.on_holdings(answer.svcname, cached.status.holds)
         self._is_snapshot_stale = True
         previous_at = None
         if previous is not None:
             previous_at = self._last_sign_of_life(answer.svcname, previous.began_at, began_at)
-        self._pending_reports.append(replace(cached_doc.report, previous_at=previous_at))
+        self._pending_reports.append(replace(cached.report, previous_at=previous_at))
 
     def _last_sign_of_life(self, svcname: str, previous_at: float, began_at: float) -> float:
         """A crash is dated by the end of its process, or each outage would seem a whole interval longer."""
@@ -227,17 +204,14 @@ class StatusCache(Worker):
             return previous_at
         return max(previous_at, self._crashed_at.pop(svcname))
 
-    def _read_answer(self, svcname: str, text: str, began_at: float) -> _CachedStatus:
+    def _read_answer(self, svcname: str, text: str, began_at: float) -> CachedStatus:
         name = self._name_by_svcname[svcname]
         old = self._statuses.get(svcname)
-        content, _, timestamps = text.partition("\n")
-        if old is not None and (old.content, old.report.service) == (content, name):  # nothing changed
-            return replace(old, timestamps_line=timestamps, began_at=began_at)
-        status = read_status(decode_status(text))
+        if old is not None and (old.text, old.report.service) == (text, name):  # nothing changed
+            return old._replace(began_at=began_at)
+        status = from_json(ServiceStatus, text)
         alarms = tuple(resource_alarms(name, svcname, status))
-        return _CachedStatus(
-            content, timestamps, began_at, service_report(name, status), alarms, status.holds
-        )
+        return CachedStatus(status, began_at, text, service_report(name, status), alarms)
 
     def _report_failure(self, svcname: str, reason: str) -> None:
         if svcname not in self._probe_errors:

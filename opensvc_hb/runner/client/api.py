@@ -54,11 +54,10 @@ class DeclaredServices:
 
 @dataclass(frozen=True)
 class StatusEvaluated:
-    """A service's status document, as `svcmgr print status --format json` prints it."""
+    """A service's status."""
 
     svcname: str
-    text: str  # the document, encoded by `status_codec.encode_status`
-    age_s: float = 0.0  # seconds since the evaluation; 0 if it was made for this query
+    text: str  # the `ServiceStatus` as JSON
 
 
 @dataclass(frozen=True)
@@ -170,7 +169,7 @@ class Runner:
             if status_answer.status is None:
                 callback(QueryFailed(status_answer.svcname, status_answer.reason))
             else:
-                callback(StatusEvaluated(status_answer.svcname, status_answer.status, status_answer.age_s))
+                callback(StatusEvaluated(status_answer.svcname, status_answer.status))
 
         def on_finished(run_result: Finished) -> None:
             for svcname in list(pending_names):

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any, NamedTuple, assert_never
+from typing import NamedTuple, assert_never
 
 from opensvc_hb.core.model.effects import CancelAction
 from opensvc_hb.core.model.events import ActionResult
@@ -26,15 +26,12 @@ from opensvc_hb.runner.client.runner_process import SILENCE_LIMIT_S, RunnerProce
 from opensvc_hb.runner.protocol import messages
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
 from opensvc_hb.runner.protocol.start_permit import PermitShm
-from opensvc_hb.runner.protocol.status_codec import encode_status
 
 _RUNNER_DEATHS_MAX = 5  # a request fails after this many runners have died before beginning it
 _FIRST_RESPAWN_DELAY_S = 0.1
 _MAX_RESPAWN_DELAY_S = 5.0
 _START_LIMIT_MAX_S = 240.0  # the longest time that a runner process gets for its imports
 _STEADY_AFTER_S = 10.0  # if a runner process lived this long, the restart delay is reset
-# For this long, the status document that came with a start's result answers status queries.
-_STATUS_TTL_S = 10.0
 _CANCELLED_TEXT = "cancelled before it began"
 _EARLY_CANCELS_MAX = 1000
 _EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
@@ -131,8 +128,6 @@ class Supervisor:
         self._request_ids: dict[int, int] = {}  # the keys of `_requests`, by the ID of their action
         # IDs of cancelled actions that were unknown: they have finished already, or are not submitted yet.
         self._early_cancel_ids: deque[int] = deque(maxlen=_EARLY_CANCELS_MAX)
-        # By svcname: the status document that came with a start's result, and when it came.
-        self._status_cache: dict[str, tuple[Mapping[str, Any], float]] = {}
         self._next_id = 1
         self._runner: RunnerProcess | None = None
         self._event_mask = 0
@@ -193,13 +188,6 @@ class Supervisor:
                     self._early_cancel_ids.remove(command.request.action_id)
                     command.on_finished(messages.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT))
                     return
-                uncached_names = self._answer_from_cache(command)
-                if not uncached_names:
-                    command.on_finished(messages.Finished(0, ActionResult.DONE))
-                    return
-                if len(uncached_names) <= len(command.request.others):
-                    request = replace(command.request, svcname=uncached_names[0], others=uncached_names[1:])
-                    command = replace(command, request=request)
                 pending_request = _PendingRequest(command)
                 self._requests[self._next_id] = self._unsent_requests[self._next_id] = pending_request
                 self._request_ids[command.request.action_id] = self._next_id
@@ -220,18 +208,6 @@ class Supervisor:
                 command.is_done.set()
             case _:
                 assert_never(command)
-
-    def _answer_from_cache(self, command: Submit) -> tuple[str, ...]:
-        """Answer a status query from what recent starts reported; return the remaining services."""
-        uncached_names: list[str] = []
-        for svcname in (command.request.svcname, *command.request.others):
-            status, cached_at = self._status_cache.pop(svcname, (None, 0.0))
-            age_s = self.clock() - cached_at
-            if status is not None and command.request.verb is ActionVerb.STATUS and age_s <= _STATUS_TTL_S:
-                command.on_evaluated(messages.Evaluated(0, svcname, encode_status(status), "", age_s))
-            else:
-                uncached_names.append(svcname)
-        return tuple(uncached_names)
 
     def _cancel_action(self, action_id: int) -> None:
         request_id = self._request_ids.get(action_id)
@@ -304,8 +280,6 @@ class Supervisor:
                             detail=_CANCELLED_TEXT,
                             was_withdrawn=True,
                         )
-                    if message.document is not None and pending_request.request.is_action:
-                        self._status_cache[pending_request.request.svcname] = (message.document, self.clock())
                     pending_request.command.on_finished(message)
             case messages.Evaluated() if message.request_id in self._requests:
                 self._requests[message.request_id].command.on_evaluated(message)

@@ -114,11 +114,10 @@ class Evaluated:
 
     request_id: int
     svcname: str
-    # the status document, encoded by `status_codec.encode_status`; None if the evaluation failed, and then
-    # `reason` says why in one line
+    # The `ServiceStatus` as JSON, which the daemon decodes only if it has changed. None if the evaluation
+    # failed, and then `reason` says why in one line.
     status: str | None = None
     reason: str = ""
-    age_s: float = 0.0  # seconds since the evaluation
 
 
 @dataclass(frozen=True)
@@ -147,7 +146,7 @@ class Finished:
     avail: Avail = Avail.UNKNOWN
     exit_status: int = 0
     detail: str = ""
-    # the list of services for a DECLARE request; after a start, the service's status document
+    # the list of services for a DECLARE request, or the round of a COMPARE request
     document: Mapping[str, Any] | None = None
     was_withdrawn: bool = False  # set in the daemon; a daemon of an earlier release would refuse the field
 

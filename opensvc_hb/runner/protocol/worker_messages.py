@@ -34,7 +34,7 @@ class WorkerReport(NamedTuple):
     late: bool | None = None  # the action was not begun: its permit expired, or `because` says why
     failure: str | None = None  # the exception that ended the action, as one line
     warning: str | None = None
-    document: dict[str, Any] | None = None  # the list of services; after a start, the status document
+    document: dict[str, Any] | None = None  # the list of services, or a round of the comparison
     status: str | None = None
     # In a status query for several services, the service that this report is about. Such a report stands
     # alone, and has either `status` or `failure`.

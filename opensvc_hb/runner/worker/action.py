@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, Protocol
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import NOT_COPIED, HbError, plain_text
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
@@ -25,9 +26,9 @@ from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
 from opensvc_hb.linux.tracking.started_flag import use_ticket
 from opensvc_hb.node.finding.encoding import encode_reported
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.json_records import to_json
 from opensvc_hb.runner.protocol.messages import Request
 from opensvc_hb.runner.protocol.start_permit import may_still_begin
-from opensvc_hb.runner.protocol.status_codec import encode_status
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport
 from opensvc_hb.runner.worker.notifications import run_notify_command
 from opensvc_hb.runner.worker.settings import WorkerSettings
@@ -92,7 +93,7 @@ class AgentAdapter(Protocol):
     def held(self, svcname: str) -> ProbeResult: ...
     def examine(self, svcname: str, was_started: bool) -> ProbeResult: ...
     def gather(self, svcnames: Sequence[str]) -> None: ...  # announces the next status queries
-    def status(self, svcname: str) -> dict[str, Any]: ...
+    def status(self, svcname: str) -> ServiceStatus: ...
     def compare(self) -> dict[str, Any]: ...
 
 
@@ -221,13 +222,11 @@ def _result_from_exit(exit_status: int) -> RunResult:
 
 
 def _result_from_probe(previous_report: WorkerReport, probe: ProbeResult) -> RunResult:
-    status_doc = None if probe.document is None else dict(probe.document)
     report = previous_report._replace(
         avail=probe.avail.value,
         because=probe.because or None,
         awaits=[list(rid_and_limit) for rid_and_limit in probe.awaits],
         has_ended=probe.has_ended or None,
-        document=status_doc,
     )
     return RunResult(report, probe.avail is not Avail.UNKNOWN)
 
@@ -243,7 +242,7 @@ def error_text(error: BaseException) -> str:
 def _report_status(svcname: str, adapter: AgentAdapter, send_report: Send) -> bool:
     """Report one service's status or error; return False after an unexpected exception."""
     try:
-        send_report(WorkerReport(svcname=svcname, status=encode_status(adapter.status(svcname))))
+        send_report(WorkerReport(svcname=svcname, status=to_json(adapter.status(svcname))))
     except (Exception, SystemExit) as error:  # a driver's code may raise anything
         send_report(WorkerReport(svcname=svcname, failure=error_text(error)))
         return isinstance(error, HbError)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.guardian_schedule import Observation
-from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb, Avail, ProbeStatus
+from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb, Avail, Status
 from opensvc_hb.sim.cluster.timeline import Timeline
 
 DEFAULT_ACTION_S = 0.5
@@ -106,7 +106,7 @@ class Runner:
         self.has_cable = True  # whether clients reach this node
         self.mixed: set[str] = set()  # running services that are only partly up
         self.broken: set[str] = set()  # running services whose monitored resource is down
-        self._broken_status: dict[str, ProbeStatus] = {}
+        self._broken_status: dict[str, Status] = {}
         self.partly_stopped: set[str] = set()  # broken services of which a person has stopped a container
         self.hidden: set[str] = set()  # services with leftover resources that no status shows
         self.killed: set[str] = set()  # killed services with resources such as mounts still active
@@ -193,9 +193,9 @@ class Runner:
         self.broken.discard(service)
         self.on_occupied(service)
 
-    def set_resource(self, service: str, status: ProbeStatus) -> None:
+    def set_resource(self, service: str, status: Status) -> None:
         self._broken_status[service] = status
-        if status is ProbeStatus.UP or service not in self.running:
+        if status is Status.UP or service not in self.running:
             self.broken.discard(service)
         else:
             self.broken.add(service)
@@ -267,14 +267,14 @@ class Runner:
             return Avail.MIXED
         return Avail.UP if service in self.running else Avail.DOWN
 
-    def rid_status(self, service: str) -> ProbeStatus:
+    def rid_status(self, service: str) -> Status:
         """Return the status of the service's monitored resource on this machine."""
         if (self.node, service) in self.faults.blind:
-            return ProbeStatus.UNKNOWN
+            return Status.UNKNOWN
         partly_up_services = self.mixed | self.broken | self.hidden
         if service in self.running and service not in partly_up_services:
-            return ProbeStatus.UP
-        down = ProbeStatus.DOWN
+            return Status.UP
+        down = Status.DOWN
         return self._broken_status.get(service, down) if service in self.broken else down
 
     def is_acting(self, service: str) -> bool:

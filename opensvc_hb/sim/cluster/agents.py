@@ -5,9 +5,10 @@
 
 from collections.abc import Iterable
 
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.sim.cluster.actions import Action
 from opensvc_hb.sim.cluster.hosts import Host, ServiceData
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -53,13 +54,13 @@ def probe_all_services(sim_state: SimState, node: str) -> None:
 def _probe_service(sim_state: SimState, node: str, service: str) -> None:
     host = sim_state.hosts[node]
     if host.core is not None and not host.asleep and not host.runner.is_acting(service):
-        check_status = ProbeStatus.UP
+        check_status = Status.UP
         if (node, service) in sim_state.faults.unfit:
-            check_status = ProbeStatus.DOWN
+            check_status = Status.DOWN
         elif (node, service) in sim_state.faults.broken_checks:
-            check_status = ProbeStatus.UNKNOWN
+            check_status = Status.UNKNOWN
         check_rids = host.config.services[service].required_checks if service in host.config.services else ()
-        check_reports = tuple(ResourceReport(rid, check_status, "simulated") for rid in check_rids)
+        check_reports = tuple(ResourceStatus(rid, check_status, ("simulated",)) for rid in check_rids)
         report = replace(make_report(host, service), checks=check_reports)
         if sim_state.settings.copy_every_s and service in host.config.services:
             is_late = is_copy_late(sim_state, host, service)
@@ -72,15 +73,15 @@ def make_report(host: Host, service: str) -> ResourcesReported:
     resources = service_config.monitoring.resources if service_config is not None else ()
     status = host.runner.rid_status(service)
     cause = Cause.PARTLY_STOPPED if service in host.runner.partly_stopped else None
-    parts = tuple(ResourceReport(resource.rid, status, cause=cause) for resource in resources[:1])
+    parts = tuple(ResourceStatus(resource.rid, status, cause=cause) for resource in resources[:1])
     avail = host.runner.avail(service)
     if resources and avail is Avail.UP and not host.runner.has_cable:
-        parts = (ResourceReport(resources[0].rid, ProbeStatus.DOWN, "no link", Cause.NO_LINK),)
+        parts = (ResourceStatus(resources[0].rid, Status.DOWN, ("no link",), Cause.NO_LINK),)
         return ResourcesReported(service, Avail.MIXED, parts, failed=parts)
-    states = {Avail.MIXED: ProbeStatus.DOWN, Avail.DOWN: ProbeStatus.DOWN, Avail.UNKNOWN: ProbeStatus.UNKNOWN}
+    states = {Avail.MIXED: Status.DOWN, Avail.DOWN: Status.DOWN, Avail.UNKNOWN: Status.UNKNOWN}
     # Name the monitored resource as failed, unless the service has none or is only partly started.
     rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
-    failed_reports = (ResourceReport(rid, states[avail]),) if avail in states else ()
+    failed_reports = (ResourceStatus(rid, states[avail]),) if avail in states else ()
     missing = "" if host.runner.has_cable else "no link"
     report = ResourcesReported(service, avail, parts, failed=failed_reports, missing=missing)
     return replace(report, all_up=avail is Avail.UP, is_idle=avail is Avail.DOWN)

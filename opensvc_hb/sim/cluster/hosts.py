@@ -17,7 +17,7 @@ from opensvc_hb.core.model.events import ActionFinished, Event
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.start_permit import StartPermit
-from opensvc_hb.core.model.states import ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import State, Status, Verb
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.sim.cluster.actions import Runner
 from opensvc_hb.sim.cluster.clocks import Clock
@@ -152,7 +152,7 @@ class Host:
     # the services whose last stop was forced by a lost lease, a shutdown or a timed-out start
     force_stopped: set[str] = field(default_factory=set)
     # by service, the last probe results of its monitored resource that the daemon received
-    probes: dict[str, tuple[ProbeStatus, ...]] = field(default_factory=dict)
+    probes: dict[str, tuple[Status, ...]] = field(default_factory=dict)
     agent_is_mute: bool = False  # the agent does not report the list of services
     files_gone: bool = False  # the agent reports that there are no services
     # the services whose files are invalid

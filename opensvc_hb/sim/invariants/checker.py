@@ -26,8 +26,8 @@ from opensvc_hb.core.model.states import (
     UP,
     ActionVerb,
     Avail,
-    ProbeStatus,
     State,
+    Status,
 )
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
@@ -513,7 +513,7 @@ class Checker:
         self.restarts += 1
         self.must(instance.state is State.STARTED, f"{node} restarts a resource of {name}", "restart")
         probe_results = self.world.hosts[node].probes.get(name, ())
-        is_down = probe_results[-1:] in ((ProbeStatus.DOWN,), (ProbeStatus.ENDED,))
+        is_down = probe_results[-1:] in ((Status.DOWN,), (Status.ENDED,))
         self.must(is_down, f"{node} restarts what it was told is {probe_results}", "restart")
         monitoring = core_state.config.services[name].monitoring
         for resource in monitoring.resources:
@@ -526,7 +526,7 @@ class Checker:
         self.monitor_moves += 1
         probes = self.world.hosts[node].probes.get(name, ())
         error_head = f"{node} moves {name}"
-        twice = probes[-2:] == (ProbeStatus.DOWN, ProbeStatus.DOWN)
+        twice = probes[-2:] == (Status.DOWN, Status.DOWN)
         twice = twice or core.instances[name].switchover.rule_id in PLACEMENT_RULES  # no failure is needed
         self.must(twice, f"{error_head} and was told {[a.value for a in probes]}", "moved without being down")
         up_peers = [peer for peer in core.peers.values() if peer.liveness is Liveness.ALIVE]

@@ -6,7 +6,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.instance import Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, order_for
-from opensvc_hb.core.model.states import PERMISSIVE, ProbeStatus
+from opensvc_hb.core.model.states import PERMISSIVE, Status
 from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.world import World
@@ -101,7 +101,7 @@ class MoveChecker:
     def _note_failed_checks(self, node: str, core: NodeState) -> None:
         """Record since when a failure is true; a node knows only the result of a check's last run."""
         for name, instance in core.instances.items():
-            if instance.health.checks and instance.health.checks[0].status is ProbeStatus.UP:
+            if instance.health.checks and instance.health.checks[0].status is Status.UP:
                 self._passed_at[node, name] = self._world.now
             if instance.health.failed_check:
                 began_at = self._world.faults.unfit.get((node, name), self._world.now)

@@ -74,7 +74,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import PeerConfirmedDead, StandbyGiven, StopKind
 from opensvc_hb.core.model.node_state import is_stopping
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, Status, Verb
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.errors import HbError
 from opensvc_hb.sim.cluster import disk_threads, reloads, transport
@@ -400,10 +400,10 @@ class ScriptRunner:
         runner = self._host(node).runner
         if mode == "partly-stopped":
             runner.partly_stopped.add(name)
-            runner.set_resource(name, ProbeStatus.DOWN)
+            runner.set_resource(name, Status.DOWN)
         else:
             runner.partly_stopped.discard(name)
-            runner.set_resource(name, ProbeStatus(mode))
+            runner.set_resource(name, Status[mode.upper()])
 
     def _do_cable(self, position: str, _on: str, node: str) -> None:
         self._host(node).runner.has_cable = {"in": True, "out": False}[position]

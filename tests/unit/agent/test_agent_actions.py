@@ -447,7 +447,6 @@ def test_service_starts_without_an_independent_resource_that_fails(site, subset)
     assert site.journal == ["start fs#1", "start container#2"]
     result = EmbeddedAgent(site.root, site.node, site.loader).examine("svc", was_started=True)
     assert (result.avail, result.awaits) == (Avail.UP, ())
-    assert result.document["resources"]["container#1"]["status"] == "down"
     assert do(site, "svc", "start", rids=("container#1",)) == 1
 
 

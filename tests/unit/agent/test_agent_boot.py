@@ -10,7 +10,6 @@ from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.cli import mass_command
 from opensvc_hb.core.model.states import State
-from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from tests.core_builders import NOW
@@ -51,7 +50,7 @@ def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts
     script.chmod(0o755)
     app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
     site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
-    (alarm,) = resource_alarms("svc1", "svc", read_status(background_status(site.loader, "svc")))
+    (alarm,) = resource_alarms("svc1", "svc", background_status(site.loader, "svc"))
     assert (alarm.cause[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
     notices = DaemonProblems(resources=[alarm])
     for state, age_s, is_reported in [
@@ -63,7 +62,7 @@ def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts
             alarm.line in alarm_lines(replace(pair(state), started_at=NOW - age_s), notices)
         ) is is_reported
     assert (boot(site), site.journal) == (0, [])
-    assert not list(resource_alarms("svc1", "svc", read_status(background_status(site.loader, "svc"))))
+    assert not list(resource_alarms("svc1", "svc", background_status(site.loader, "svc")))
 
 
 def test_system_halt_stops_services_that_are_not_cluster_managed(tmp_path, monkeypatch):

@@ -11,11 +11,11 @@ from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring import checks
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.errors import ActionError, TimedOutError
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.started_flag import set_started
-from opensvc_hb.runner.protocol.status_codec import service_report
 from tests.documented import excerpt
 from tests.unit.agent_site import BASE, Site
 
@@ -36,7 +36,8 @@ def write(site, text, defaults=""):
 
 
 def results(site):
-    return run_checks(site.loader.service("svc").checks, site.root.log, "svc")
+    checks = run_checks(site.loader.service("svc").checks, site.root.log, "svc")
+    return [(check.rid, check.status.text, check.detail) for check in checks]
 
 
 def test_output_of_a_failed_health_check_is_only_in_roots_log(site):
@@ -83,11 +84,11 @@ def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
 
 def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_service_is_off(site):
     write(site, "[check#a]\ncheck = /bin/true\n")
-    document = background_status(site.loader, "svc")
-    assert "check#a" not in document["resources"]
-    assert [check.rid for check in service_report("svc", read_status(document)).checks] == ["check#a"]
+    status = background_status(site.loader, "svc")
+    assert status.resource("check#a") is None
+    assert [check.rid for check in service_report("svc", status).checks] == ["check#a"]
     site.answers["instance"]["wish"] = {"word": "off"}
-    assert service_report("svc", read_status(background_status(site.loader, "svc"))).checks == ()
+    assert service_report("svc", background_status(site.loader, "svc")).checks == ()
 
 
 def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
@@ -144,13 +145,6 @@ def test_pgrep_that_finds_the_shell_of_its_own_check_is_a_warning(site, line, is
     assert any("finds the shell" in finding.line for finding in node_findings(site.loader)) is is_warned
 
 
-def test_status_after_a_start_does_not_clear_a_failed_check(site):
-    """That status runs no check, and no result is no pass."""
-    write(site, "[check#a]\ncheck = /bin/false\n")
-    document = NodeAdapter(site.root, site.node, site.loader).examine("svc", True).document
-    assert service_report("svc", read_status(document)).checks is None
-
-
 def test_services_of_one_group_share_the_call_of_an_equal_check(site, tmp_path):
     """While a gateway is away, each call takes seconds."""
     for name in ("one", "two"):
@@ -158,18 +152,18 @@ def test_services_of_one_group_share_the_call_of_an_equal_check(site, tmp_path):
     adapter = NodeAdapter(site.root, site.node, site.loader)
     for count in (1, 2):
         adapter.gather(["one", "two"])
-        results = [adapter.status(name)["checks"][0][:2] for name in ("one", "two")]
-        assert results == [("check#one", "up"), ("check#two", "up")]
+        results = [adapter.status(name).checks[0][:2] for name in ("one", "two")]
+        assert results == [("check#one", Status.UP), ("check#two", Status.UP)]
         assert len((tmp_path / "calls").read_text().split()) == count
 
 
 def test_recovery_waits_for_no_check_that_has_run_lately(site, monkeypatch):
     write(site, "[app#1]\nscript = /bin/false\ncheck = 1\nmonitor = true\n[check#a]\ncheck = /bin/true\n")
     set_started(site.root, "svc")
-    assert background_status(site.loader, "svc")["checks"]
-    assert background_status(site.loader, "svc")["checks"] is None
+    assert background_status(site.loader, "svc").checks
+    assert background_status(site.loader, "svc").checks is None
     monkeypatch.setattr(checks, "POSTPONE_S", 0.0)
-    assert background_status(site.loader, "svc")["checks"]
+    assert background_status(site.loader, "svc").checks
 
 
 @pytest.mark.parametrize("error", [TimedOutError, ActionError])

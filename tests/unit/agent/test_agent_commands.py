@@ -14,6 +14,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.core.reporting.agent_json import monitored_document
 from opensvc_hb.daemon.configuration.settings import read_settings
 from tests.unit.agent_site import BASE, Site
 
@@ -326,53 +327,29 @@ def daemon(site):
 
 
 def kept(site, name, age_s, **changes):
-    document = {**EmbeddedAgent(site.root, site.node, site.loader).status(name), **changes}
+    status = EmbeddedAgent(site.root, site.node, site.loader).status(name)
+    document = {**monitored_document(status), "mtime": time.time(), **changes}
     return {"age_s": age_s, "status": document}
 
 
-def test_svcmon_combines_cached_status_with_current_heartbeat_state(site, daemon):
+def test_svcmon_shows_the_cached_status_with_one_request(site, daemon):
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
-    answers["statuses"] = {
-        "ok": True,
-        "services": {"svc": kept(site, "svc", 5.0, fs="up", avail="up", sync="n/a")},
-    }
-    document = answers["statuses"]["services"]["svc"]["status"]
-    document["resources"]["sync#i0"]["status"] = "n/a"
-    answers["instances"] = {"ok": True, "instances": {"svc": {"state": "STARTED", "service": "svc"}}}
+    result = kept(site, "svc", 5.0, fs="up", hb="up", sync="n/a", avail="up", overall="up")
+    answers["statuses"] = {"ok": True, "services": {"svc": result}}
     assert svcmon(site).stdout == HEAD + table_row("svc", "up", "up", "n/a", "up", "up")
-    assert requests == ["statuses", "instances"]
-    answers["instances"]["instances"]["svc"]["state"] = "FROZEN_STOP"
-    assert svcmon(site).stdout == HEAD + table_row("svc", "up", "warn", "n/a", "up", "warn")
-    answers["instances"]["instances"].clear()
-    log = json.loads(svcmon(site, "--format", "json").stdout)["svc"]["resources"]["hb#0"]["log"]
-    assert log == "warn: unable to determine cluster service state\n"
+    assert requests == ["statuses"]
 
 
 def test_service_is_found_by_its_file_name_and_by_its_name_in_the_cluster(site, daemon):
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + "name = web\n" + FS)
-    answers["instances"] = {"ok": True, "instances": {"web": {"state": "STARTED", "service": "svc"}}}
+    answers["instances"] = {
+        "ok": True,
+        "instances": {"web": {"state": "STARTED", "status": "up", "service": "svc"}},
+    }
     document = json.loads(svcmon(site, "--refresh", "--format", "json").stdout)["svc"]
     assert (document["hb"], set(requests)) == ("up", {"instances"})
-
-
-def test_status_of_custom_heartbeat_driver_is_shown_from_cache(site, daemon):
-    answers, _ = daemon
-    site.service("svc", BASE + HEARTBEAT + FS)
-    result = kept(site, "svc", 5.0, fs="up", avail="up", sync="n/a")
-    resources = result["status"]["resources"]
-    resources["sync#i0"]["status"] = "n/a"
-    own = {"type": "hb.mine", "status": "up", "log": "info: it beats\n"}
-    resources["hb#1"] = {**resources["hb#0"], **own}
-    answers["statuses"] = {"ok": True, "services": {"svc": result}}
-    answers["instances"] = {"ok": True, "instances": {"svc": {"state": "STARTED", "service": "svc"}}}
-    document = json.loads(svcmon(site, "--format", "json").stdout)["svc"]
-    assert (document["hb"], document["overall"]) == ("up", "up")
-    assert {**document["resources"]["hb#1"], **own} == document["resources"]["hb#1"]
-    resources["hb#1"]["status"] = "warn"
-    document = json.loads(svcmon(site, "--format", "json").stdout)["svc"]
-    assert (document["hb"], document["overall"]) == ("warn", "warn")
 
 
 @pytest.mark.parametrize(

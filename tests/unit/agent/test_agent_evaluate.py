@@ -6,12 +6,11 @@ import psutil
 import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.agent.monitoring.cached_status import refresh_hb_status
 from opensvc_hb.agent.resource import CommandResult, Status
-from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.status.render import render_tree
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.reporting.agent_json import status_document
 from opensvc_hb.linux.tracking.started_flag import set_started
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S, growing_limits
@@ -89,20 +88,12 @@ def test_service_with_only_app_resources_is_not_probed_while_cluster_has_it_stop
     [
         ({"ok": False, "running": False}, Status.WARN, "the heartbeat daemon is not running"),
         ({"ok": False, "code": 3}, Status.WARN, "unable to determine cluster service state"),
-        ({"ok": True, "state": "STARTED"}, Status.UP, ""),
-        ({"ok": True, "state": "STOPPED"}, Status.DOWN, ""),
-        ({"ok": True, "state": "STARTED", "notes": ["no guard"]}, Status.UP, "no guard"),
-        ({"ok": True, "state": "UNKNOWN"}, Status.WARN, "unable to determine cluster service state"),
-        ({"ok": True, "state": "FROZEN_START"}, Status.WARN, "cluster service status is frozen_start"),
-        ({"ok": True, "state": "START_READY", "marked": "FROZEN_START"}, Status.WARN,
-         "cluster service status is frozen_start"),
-    ]
-    + [
-        ({"ok": True, "state": state}, Status.WARN, f"cluster service status is {state.lower()}")
-        for state in ("STOPPING", "STARTING", "START_FAILED", "STOP_FAILED", "FROZEN_STOP", "START_READY",
-                      "FORCE_STOP")
+        ({"ok": True, "state": "STARTED"}, Status.WARN, "unable to determine cluster service state"),
+        ({"ok": True, "state": "STARTED", "status": "up", "notes": ["no guard"]}, Status.UP, "no guard"),
+        ({"ok": True, "state": "STARTED", "status": "warn", "warnings": ["not up"]}, Status.WARN, "not up"),
+        ({"ok": True, "state": "STOPPED", "status": "down"}, Status.DOWN, ""),
     ],
-)  # fmt: skip
+)
 def test_heartbeat_resource_status_reflects_state_reported_by_daemon(site, answer, status, message):
     site.service("svc", BASE + HEARTBEAT + "name = other\n")
     requests = []
@@ -126,7 +117,7 @@ def test_hung_probe_is_killed_and_reported_unknown(site, monkeypatch):
         )
         if status.resources[0].status is Status.UP:
             break
-    assert status.unknown == ("fs#2",)
+    assert status_document(status)["unknown"] == ["fs#2"]
     assert {child.pid for child in psutil.Process().children(recursive=True)} <= before
 
 
@@ -190,8 +181,8 @@ def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
     broken = "[container#1]\ntype = fake\nfile = FILE:c\nfails = crash\n"
     site.service("svc", BASE + broken + "[container#2]\ntype = fake\nfile = FILE:c\n")
     first, second = look(site).resources[:2]
-    assert not first.known
-    assert not second.known
+    assert first.status is Status.UNKNOWN
+    assert second.status is Status.UNKNOWN
     assert first.messages == second.messages == ("unable to determine status: broken driver",)
 
 
@@ -419,7 +410,7 @@ def test_non_ascii_text_in_node_config_file_does_not_block_start(site, town):
 
 def test_service_status_sent_to_daemon_has_all_fields_of_json_status(site):
     site.service("svc", BASE + HEARTBEAT + FS)
-    document = adapter(site).status("svc")
+    document = status_document(adapter(site).status("svc"))
     assert document["avail"] == "down"
     assert document["resources"]["fs#1"]["type"] == "fs"
     assert document["service"] == {"type": "DEV", "mode": "hosted", "app": "", "node": "n1"}
@@ -432,23 +423,19 @@ def test_each_remark_on_the_heartbeat_has_its_line_and_the_state_comes_first(sit
         "ok": True,
         "state": "STARTING",
         "notes": ["no guard"],
-        "warnings": ["n2 is silent"],
+        "status": "warn",
+        "warnings": ["cluster service status is starting", "n2 is silent"],
     }
     lines = [line.strip() for line in render_tree(look(site)).splitlines()]
     assert lines[-3:] == ["# cluster service status is starting", "# n2 is silent", "# no guard"]
 
 
-def test_dead_link_makes_overall_warn_also_in_a_cached_status_but_keeps_the_exit_code(site):
+def test_dead_link_makes_overall_warn_but_keeps_the_exit_code(site):
     site.service("svc", BASE + HEARTBEAT + "[sync#i0]\ndisable = true\n")
-    healthy = {"ok": True, "state": "STARTED"}
-    degraded = {**healthy, "links_down": ["eth1"]}
-    site.ask = lambda _: degraded
+    site.ask = lambda _: {"ok": True, "state": "STARTED", "status": "up", "links_down": ["eth1"]}
     status = look(site)
-    document = status_document(status, 0.0)
+    document = status_document(status)
     assert (document["hb"], document["overall"], status.totals.overall) == ("up", "warn", Status.UP)
-    healed = refresh_hb_status(site.root, "svc", document, healthy)
-    assert healed["overall"] == "up"
-    assert refresh_hb_status(site.root, "svc", healed, degraded) == document
 
 
 def test_node_with_a_folder_of_openha_keeps_the_line_that_its_scripts_read(site):

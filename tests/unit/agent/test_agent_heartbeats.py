@@ -25,8 +25,8 @@ class Daemon:
         return {
             "ok": True,
             "instances": {
-                "hb-web": {"service": "web", "state": "STARTED"},
-                "db": {"service": "db", "state": "STOPPED"},
+                "hb-web": {"service": "web", "state": "STARTED", "status": "up"},
+                "db": {"service": "db", "state": "STOPPED", "status": "down"},
             },
         }
 
@@ -41,7 +41,7 @@ def test_one_daemon_query_finds_service_by_its_file_name_and_by_its_name_in_the_
     assert (
         cache.instance("web")
         == cache.instance("hb-web")
-        == {"ok": True, "service": "web", "state": "STARTED"}
+        == {"ok": True, "service": "web", "state": "STARTED", "status": "up"}
     )
     assert cache.instance("db")["state"] == "STOPPED"
     assert cache.instance("mail") == {"ok": False, "error": "mail: no such service"}
@@ -66,5 +66,8 @@ def test_services_evaluated_together_query_daemon_once(daemon, tmp_path):
     adapter = EmbeddedAgent(root, "n1", Loader(root, "n1", send_request=daemon.answer))
     for _ in range(2):
         adapter.gather(("web", "db"))
-        assert [adapter.status(svcname)["hb"] for svcname in ("web", "db")] == ["up", "down"]
+        assert [adapter.status(svcname).resource("hb#0").status.text for svcname in ("web", "db")] == [
+            "up",
+            "down",
+        ]
     assert daemon.asked == [{"request": "instances", "services": ["web", "db"]}] * 2

@@ -159,7 +159,6 @@ def test_failed_optional_resource_does_not_fail_start(site):
     assert adapter(site).start("svc") == 0
     look = adapter(site).examine("svc", was_started=True)
     assert (look.avail, look.awaits, look.because) == (Avail.UP, (), "")
-    assert look.document["resources"]["app#1"]["status"] == "up"
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("", 60.0), ("ready_timeout = 0\n", 0.0)])

@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.config.tags import tag_notices
-from opensvc_hb.agent.monitoring.background_status import holdings_fields
+from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import (
     is_svc_busy,
     monitoring_of,
@@ -61,7 +61,7 @@ def test_file_decides_whether_a_resource_moves_and_is_retried(site, default, sec
 
 def test_status_names_a_resource_with_restart_and_without_monitor_as_watched(site):
     site.service("svc", BASE + APP + "restart = 2\n")
-    assert holdings_fields(site.loader.service("svc"))["restarted"] == ["app#1"]
+    assert background_status(site.loader, "svc").resource("app#1").is_watched
 
 
 @pytest.mark.parametrize(

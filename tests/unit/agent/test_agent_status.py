@@ -1,92 +1,57 @@
-"""The merge table and the aggregation of statuses."""
-
-import itertools
+"""The sums of statuses."""
 
 import pytest
 
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import (
-    Merged,
-    ResourceStatus,
-    aggregate,
-    infra_status,
-    merge_statuses,
-    overall_status,
+from opensvc_hb.core.model.status import ResourceStatus, sum_of, totals_of
+
+UP, DOWN, WARN = Status.UP, Status.DOWN, Status.WARN
+
+
+@pytest.mark.parametrize(
+    ("statuses", "total"),
+    [
+        ((UP, UP), UP),
+        ((DOWN, DOWN), DOWN),
+        ((UP, DOWN), WARN),
+        ((UP, Status.STDBY_UP), UP),
+        ((UP, Status.STDBY_DOWN), WARN),
+        ((DOWN, Status.STDBY_UP), Status.STDBY_UP),
+        ((DOWN, Status.STDBY_DOWN), Status.STDBY_DOWN),
+        ((Status.STDBY_UP, Status.STDBY_DOWN), WARN),
+        ((UP, DOWN, Status.STDBY_UP), WARN),
+        ((Status.TODO,), WARN),
+        ((UP, Status.UNKNOWN), WARN),
+        ((DOWN, Status.UNKNOWN), WARN),
+    ],
 )
-
-NAMES = {
-    "up": Merged.UP,
-    "down": Merged.DOWN,
-    "warn": Merged.WARN,
-    "na": Merged.NA,
-    "todo": Merged.TODO,
-    "undef": Merged.UNDEF,
-    "su": Merged.STDBY_UP,
-    "sd": Merged.STDBY_DOWN,
-    "8": Merged.STDBY_UP_WITH_UP,
-    "9": Merged.STDBY_UP_WITH_DOWN,
-}
-
-TABLE = """
-        up    down  todo  su    sd    8     9
-up      up    warn  warn  8     warn  8     warn
-down    warn  down  warn  9     sd    warn  9
-todo    warn  warn  todo  todo  todo  todo  todo
-su      8     9     todo  su    warn  8     9
-sd      warn  sd    todo  warn  sd    warn  warn
-8       8     warn  todo  8     warn  8     warn
-9       warn  9     todo  9     warn  warn  9
-"""
-"""The agents' table, written out whole."""
+def test_statuses_add_up_as_with_the_agents(statuses, total):
+    assert sum_of(statuses) is total
+    assert sum_of((Status.NA, *statuses, Status.UNDEF)) is total
 
 
-def cells():
-    head, *rows = [line.split() for line in TABLE.strip("\n").splitlines()]
-    return [(row[0], column, result) for row in rows for column, result in zip(head, row[1:])]
-
-
-@pytest.mark.parametrize(("one", "other", "expected"), cells())
-def test_merging_two_resource_statuses_gives_expected_result_for_every_pair(one, other, expected):
-    assert merge_statuses(NAMES[one], NAMES[other]) is NAMES[expected]
-
-
-@pytest.mark.parametrize(("one", "other"), list(itertools.product(Merged, Merged)))
-def test_status_merge_is_commutative_and_ignores_undefined_status(one, other):
-    assert merge_statuses(one, other) is merge_statuses(other, one)
-    assert merge_statuses(one, Merged.UNDEF) is one
-    if one not in (Merged.TODO, Merged.UNDEF):
-        assert merge_statuses(one, Merged.NA) is one
-    if one is not Merged.UNDEF:
-        assert merge_statuses(one, Merged.WARN) is Merged.WARN
-
-
-def test_merging_status_not_applicable_with_status_todo_gives_warning():
-    assert merge_statuses(Merged.NA, Merged.TODO) is Merged.WARN
-
-
-def resource(rid, status, disable=False, set_name=""):
-    group = {"vg": "disk", "loop": "disk"}.get(rid.partition("#")[0], rid.partition("#")[0])
-    return ResourceStatus(rid, group, group, set_name or group, status, rid, disable=disable)
+def resource(rid, status, disable=False):
+    return ResourceStatus(rid, status, group=rid.partition("#")[0], disable=disable)
 
 
 def test_service_without_resources_has_status_not_applicable():
-    totals = aggregate([])
+    totals = totals_of([])
     assert (totals.avail, totals.overall) == (Status.NA, Status.NA)
     assert set(totals.groups.values()) == {Status.NA}
 
 
 def test_standby_resources_count_as_up_while_service_is_up():
-    totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.UP)])
+    totals = totals_of([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.UP)
 
 
 def test_stopped_service_with_standby_resources_up_shows_standby_up():
-    totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.DOWN)])
+    totals = totals_of([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.DOWN)])
     assert totals.avail is Status.STDBY_UP
 
 
 def test_disabled_resource_does_not_affect_service_status():
-    totals = aggregate([resource("fs#1", Status.NA, disable=True), resource("ip#1", Status.UP)])
+    totals = totals_of([resource("fs#1", Status.NA, disable=True), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.NA)
 
 
@@ -103,10 +68,5 @@ def test_disabled_resource_does_not_affect_service_status():
     ],
 )
 def test_overall_status_combines_availability_heartbeat_and_failed_syncs(avail, hb, syncs, expected):
-    assert overall_status(avail, hb, syncs) is expected
-
-
-def test_status_of_base_resources_excludes_app_sync_and_heartbeat_resources():
-    others = [resource("app#1", Status.DOWN), resource("sync#1", Status.DOWN), resource("hb#0", Status.WARN)]
-    assert infra_status([resource("fs#1", Status.UP), *others]) is Status.UP
-    assert infra_status(others) is Status.NA
+    copies = [resource(f"sync#{number}", status) for number, status in enumerate(syncs)]
+    assert totals_of([resource("fs#1", avail), resource("hb#0", hb), *copies]).overall is expected

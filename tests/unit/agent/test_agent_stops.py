@@ -249,16 +249,16 @@ def test_status_check_answered_over_network_by_other_node_does_not_count_as_runn
     network = os.readlink("/proc/self/ns/net")
     is_connected = f"test $(readlink /proc/self/ns/net) = {network}"
     manager(site, status=f"{is_connected} && touch asked; test -e up", more=FS)
-    assert adapter.status("svc")["resources"]["app#1"]["status"] == "n/a"
+    assert adapter.status("svc").resource("app#1").status.text == "n/a"
     assert (site.top / "asked").exists() == (os.geteuid() != 0)
 
 
 def test_passive_node_detects_application_that_runs_there_unexpectedly(site, adapter):
     manager(site, status="echo >> asked; test -e up", more=FS)
     (site.top / "up").touch()
-    seen = [adapter.status("svc")["resources"]["app#1"]["status"] for _ in range(2)]
+    seen = [adapter.status("svc").resource("app#1").status.text for _ in range(2)]
     (site.top / "up").unlink()
-    seen += [adapter.status("svc")["resources"]["app#1"]["status"] for _ in range(2)]
+    seen += [adapter.status("svc").resource("app#1").status.text for _ in range(2)]
     assert seen == ["up", "up", "n/a", "n/a"]
     assert len((site.top / "asked").read_text()) == 3
 

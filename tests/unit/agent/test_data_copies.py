@@ -18,14 +18,14 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.config.data_copies import may_lag, trigger_notes
 from opensvc_hb.agent.config.sync_schedule import failure_name, stamp_text
-from opensvc_hb.agent.monitoring.copy_status import copy_fields
+from opensvc_hb.agent.monitoring.background_status import with_copies
 from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.agent.sync import frequent
 from opensvc_hb.agent.sync.frequent import frequent_copies, interval_s, send_due
 from opensvc_hb.core.model.effects import Reply
 from opensvc_hb.core.model.events import CommandGiven
-from opensvc_hb.core.model.states import State, Verb
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import State, Status, Verb
+from opensvc_hb.core.model.status import CopyReport, ResourceStatus, ServiceStatus
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.copies import copy_alarms
 from opensvc_hb.drivers.resource.sync import _data_copy, _rsync, _snapshots
@@ -78,12 +78,12 @@ def test_start_without_the_old_node_says_how_old_the_copy_was(pair):
     (site.root.run / "svc.started").touch()
     assert findings(pair, "deb2") == [("data-not-copied", "away")]
     assert pair.notes("deb2")["data-not-copied/away"]["age"].endswith(" old")
-    assert list(copy_fields(pair.loader("deb2").service("svc"))["copied_at"]) == ["deb2"]
+    assert list(with_copies(ServiceStatus(()), pair.loader("deb2").service("svc")).copied_at) == ["deb2"]
     for slot_epoch, expected in ((0, []), (2, [("data-not-copied", "away")])):
         site.answers["instance"]["slot_epochs"] = {"deb1": slot_epoch}
         assert findings(pair, "deb2") == expected
     site.answers["instance"] = {"epochs": {"deb1": 2, "deb2": 3}, "nodes": {"deb1": "STOPPED"}}
-    assert findings(pair, "deb2", resources={"sync#1": {"status": "warn"}}) == [("data-not-copied", "back")]
+    assert findings(pair, "deb2", ResourceStatus("sync#1", Status.WARN)) == [("data-not-copied", "back")]
 
 
 @pytest.mark.parametrize("policy", [POLICY, ""])
@@ -504,21 +504,21 @@ def test_frequent_copy_needs_a_running_service_and_keeps_its_interval_unless_a_n
 
 
 def test_alarm_of_a_failed_copy_has_the_time_of_the_last_one_and_the_command():
-    document = {
-        "resources": {"sync#1": {"status": "warn", "log": "warn: the last copy has failed"}},
-        "copy_reports": [("sync#1", "data-not-copied", {"since": "noon"})],
-    }
-    [finding] = copy_alarms("svc", "svc", read_status(document))
+    late = ResourceStatus("sync#1", Status.WARN, ("the last copy has failed",))
+    status = ServiceStatus(
+        (late,), copy_reports=(CopyReport("sync#1", "data-not-copied", {"since": "noon"}),)
+    )
+    [finding] = copy_alarms("svc", "svc", status)
     assert finding.line.endswith("changes since noon; to copy them: svcmgr -s svc syncnodes --force")
 
 
 @pytest.mark.parametrize("variant", ["away", "back", "kept", "doubted"])
 def test_finding_of_a_late_copy_keeps_its_released_fact_beside_a_note(variant):
-    document = {
-        "resources": {"sync#1": {"status": "warn", "log": "warn: no last copy"}},
-        "copy_reports": [("sync#1", f"data-not-copied/{variant}", {"peer": "deb2"})],
-    }
-    [finding] = copy_alarms("svc", "svc", read_status(document))
+    late = ResourceStatus("sync#1", Status.WARN, ("no last copy",))
+    status = ServiceStatus(
+        (late,), copy_reports=(CopyReport("sync#1", f"data-not-copied/{variant}", {"peer": "deb2"}),)
+    )
+    [finding] = copy_alarms("svc", "svc", status)
     assert (finding.variant, finding.facts["reason"]) == (variant, "no last copy")
 
 

@@ -23,7 +23,7 @@ from opensvc_hb.agent.monitoring import failing_checks, hung_resources
 from opensvc_hb.agent.resource import Cause, CommandResult, Status, TimedOutError
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.daemon.watchers.interfaces import services_on
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers import guests
@@ -93,7 +93,7 @@ class Node:
             self._monkeypatch.setattr(type(member.resource), name, method, raising=False)
 
     def statuses(self):
-        return {rid: entry["status"] for rid, entry in self.adapter.status("web")["resources"].items()}
+        return {resource.rid: resource.shown_status.text for resource in self.adapter.status("web").resources}
 
     def findings(self):
         return [it for it in node_findings(self.adapter.loader(is_thorough=True)) if it.service == "web"]
@@ -194,7 +194,7 @@ def test_volume_with_an_unknown_part_is_unknown(tmp_path, monkeypatch, first_sta
     node.write("[volume#1]\nname = data\n")
     node.fake("volume#1/fs#1", status=lambda _self: first_status)
     node.fake("volume#1/fs#2", status=probe)
-    assert node.adapter.status("web")["unknown"] == ["volume#1"]
+    assert node.adapter.status("web").resource("volume#1").status is Status.UNKNOWN
 
 
 @pytest.mark.parametrize(("second", "ends_engine"), [("", True), ("always_on = nodes", False)])
@@ -242,7 +242,7 @@ def test_unit_keeps_its_own_restarts_and_they_are_counted(node):
     node.write(UNIT_SECTION)
     assert node.adapter.declare().services[0].self_restarting == (UNIT,)
     node.systemd.units[UNIT].update(ActiveState="activating", SubState="auto-restart")
-    (probe,) = read_status(node.adapter.status("web")).monitored
+    (probe,) = service_report("web", node.adapter.status("web")).resources
     assert (probe.cause, probe.manager_restarts) == (Cause.RESTARTING, 3)
 
 
@@ -305,18 +305,6 @@ def test_daemon_knows_the_interface_whose_link_an_address_needs(node):
     assert earlier.resource.holds() == ()
 
 
-@pytest.mark.parametrize("cause", [None, Cause.NO_LINK])
-def test_probe_is_no_status_if_it_counts_an_address_without_a_link_as_up(node, cause):
-    def status(resource):
-        resource.cause = cause
-        return Status.UP
-
-    node.write(ADDRESS)
-    node.fake("ip#1", status=status)
-    for result in (node.adapter.verify("web"), node.adapter.examine("web", was_started=True)):
-        assert (result.avail, result.document is None) == (Avail.UP, cause is not None)
-
-
 def test_hung_server_is_down_if_its_section_asks_for_a_restart(node, monkeypatch):
     node.systemd.units[UNIT]["ActiveState"] = "active"
     node.write(f"{UNIT_SECTION}tags = restart_on_hang\n")
@@ -341,7 +329,7 @@ def test_check_of_a_hung_server_does_not_delay_its_restart(node, monkeypatch):
 @pytest.mark.parametrize("more", ["", "cwd = /srv\n"])
 def test_script_without_a_check_is_judged_by_the_processes_of_its_start(node, monkeypatch, more):
     node.write(f"[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\n{more}")
-    assert "write a check" in node.adapter.status("web")["resources"]["app#1"]["log"]
+    assert "write a check" in node.adapter.status("web").resource("app#1").detail
     for sign, status in ((Sign.REPLACED, "n/a"), (Sign.ENDED, "down")):
         monkeypatch.setattr(LaunchRecord, "sign", lambda *_, sign=sign: sign)
         assert node.statuses() == {"app#1": status}
@@ -722,11 +710,11 @@ def test_failed_copy_of_each_minute_is_late_and_a_successful_one_is_current_for_
     for is_sent in (False, True):
         monkeypatch.setattr(AgentsMoveCopy, "_send_all", lambda *_, is_sent=is_sent: is_sent)
         assert send_beside_agent(loader, "web", ["n2"]) == int(not is_sent)
-        late = read_status(node.adapter.status("web")).late_copies
+        late = node.adapter.status("web").late_copies
         assert [probe.rid for probe in late] == ["sync#1"] * (not is_sent)
     assert capsys.readouterr().out.split() == ["60.0", "60.0"]
     monkeypatch.setattr(installed_copies, "boottime", lambda: boottime() + 3600)
-    assert [probe.rid for probe in read_status(node.adapter.status("web")).late_copies] == ["sync#1"]
+    assert [probe.rid for probe in node.adapter.status("web").late_copies] == ["sync#1"]
 
 
 def test_failing_check_of_a_script_that_still_runs_is_judged_with_patience(node, monkeypatch):

@@ -20,8 +20,8 @@ from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
 from opensvc_hb.agent.support.run_script import ScriptExit
-from opensvc_hb.core.model.states import Avail, ProbeStatus
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import Avail, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.node import degraded_node_alarms
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
@@ -35,7 +35,6 @@ from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
-from opensvc_hb.runner.protocol.status_codec import resource_reports
 from tests.lab.agents.trees import make_tree
 
 WEB = """[DEFAULT]
@@ -390,15 +389,14 @@ def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_pat
     (service,) = found.services
     assert (service.failback_s, service.required_checks, service.obstacle) == (30.0, ("check#a",), "")
     assert found.errors == (f"{site.root.etc}/web.conf:8: check#b: timeout is at most 20",)
-    assert site.adapter.status("web")["checks"] == [("check#a", "down", "exit 1")]
-    assert site.adapter.examine("web", True).document["checks"] is None
+    assert site.adapter.status("web").checks == (ResourceStatus("check#a", Status.DOWN, ("exit 1",)),)
 
 
 def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
     site = Site(tmp_path, "2.1")
     text = "[DEFAULT]\nnodes = n1 n2\nhard_affinity = db\n[app#1]\nscript = /nowhere/run\n"
     (site.root.etc / "web.conf").write_text(text)
-    assert site.adapter.status("web")["lacks"].startswith("app#1: script /nowhere/run does not exist")
+    assert site.adapter.status("web").lacks.startswith("app#1: script /nowhere/run does not exist")
     folder = site.root.etc / "namespaces/test/svc"
     folder.mkdir(parents=True)
     (folder / "web.conf").write_text(text)
@@ -502,9 +500,13 @@ def test_status_output_of_every_agent_version_is_parsed():
     early = 'send web.env OK\n{"avail": "up", "resources": {"app": {"status": "up", "log": "# old\\n"}}}'
     later = '{"web": {"frozen": true, "resources": {"app#1": {"status": "down", "log": "warn: a: b\\n"}}}}'
     newest = '{"frozen": 0, "resources": {"app#1": {"status": "up", "log": ["info: x", "warn: y"]}}}'
-    assert parse_status("web", early)["resources"]["app"]["log"] == "info: old\n"
-    assert parse_status("web", later)["frozen"] is True
-    assert parse_status("web", newest)["resources"]["app#1"]["log"] == "info: x\nwarn: y\n"
+    found = [parse_status("web", text).resources[0] for text in (early, later, newest)]
+    assert [(each.status, each.messages, each.agents_warning) for each in found] == [
+        (Status.UP, ("old",), ""),
+        (Status.DOWN, ("a: b",), "a: b"),
+        (Status.UP, ("x", "y"), "y"),
+    ]
+    assert parse_status("web", early.replace('"up"', '"broken"')).resources[0].status is Status.UNKNOWN
     with pytest.raises(NoStatus, match="web: the agent did not tell its status: web: service does not exist"):
         parse_status("web", "", "web: service does not exist\n")
 
@@ -516,14 +518,6 @@ def _monitored(tmp_path):
     path.write_text(path.read_text().replace("[ip#1]\n", "[app#1]\n[ip#1]\nmonitor = true\n"))
     site.status = {"ip#1": "up"}
     return site
-
-
-def test_status_probe_after_start_includes_monitored_resources(tmp_path):
-    """The daemon takes its document for a status. A resource that is missing there would be an alarm."""
-    document = _monitored(tmp_path).adapter.examine("web", was_started=True).document
-    assert [(each.rid, each.status) for each in resource_reports(read_status(document))] == [
-        ("ip#1", ProbeStatus.UP)
-    ]
 
 
 def test_service_found_already_running_gets_started_flag(tmp_path):

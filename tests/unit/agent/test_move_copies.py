@@ -19,7 +19,7 @@ from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.agent.sync.without_daemon import copy_of_guardian, remember_run
 from opensvc_hb.cli.guardian_stop import stop_with_last_copy
 from opensvc_hb.core.model.effects import DataCopy
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.errors import NOT_COPIED
 from opensvc_hb.linux.clock import boottime
@@ -251,14 +251,13 @@ def test_empty_source_empties_nothing(mover):
 
 
 def test_late_copy_of_data_is_a_finding_and_that_of_the_service_file_is_not():
-    late = {"status": "down", "log": "warn: n2 need update"}
-    resources = {
-        "sync#1": late,
-        "sync#i0": late,
-        "sync#2": {**late, "optional": True},
-        "sync#3": {"status": "up"},
-    }
-    findings = resource_alarms("web", "web", read_status({"resources": resources}))
+    resources = (
+        ResourceStatus("sync#1", Status.DOWN),
+        ResourceStatus("sync#i0", Status.DOWN),
+        ResourceStatus("sync#2", Status.DOWN, optional=True),
+        ResourceStatus("sync#3", Status.UP),
+    )
+    findings = resource_alarms("web", "web", ServiceStatus(resources))
     assert [(finding.id, finding.subject, finding.is_advisory) for finding in findings] == [
         ("data-not-copied", "sync#1", False),
         ("data-not-copied", "sync#2", True),

@@ -84,12 +84,12 @@ def test_check_script_runs_before_start_script_but_not_before_stop(site, adapter
     assert adapter.start("registry") == 0
     assert calls(site) == ["check.sh start", "registry.sh start"]
     assert adapter.verify("registry").avail.value == "up"
-    assert adapter.examine("registry", was_started=True).document["avail"] == "up"
+    assert adapter.examine("registry", was_started=True).avail.value == "up"
     assert NodeAdapter(site.root, "n1", site.loader).verify("registry").avail.value == "up"
     assert adapter.announce("registry") == 0
     assert adapter.stop("registry") == 0
     assert calls(site) == ["registry.sh stop"]
-    assert adapter.status("registry")["avail"] == "down"
+    assert adapter.status("registry").totals.avail.text == "down"
 
 
 def test_failed_check_script_prevents_start_script_from_running(site, adapter):

@@ -16,6 +16,7 @@ from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document
+from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.watchers.node_health import NodeHealth
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters
@@ -86,7 +87,9 @@ def test_arp_replies_from_peer_mac_address_are_ignored_only_once_peer_is_proven_
     config = make_config()
     peer = replace(make_peer(config), mac_addresses=bytes.fromhex("020000000001020000000002"), **known)
     state = make_node(config, [make_instance(State.STOPPED)], peer)
-    [first, second] = instance_document(state, state.instances["svc1"])["cards"].items()
+    [first, second] = instance_document(state, state.instances["svc1"], heartbeat_status(state, "svc1"))[
+        "cards"
+    ].items()
     assert first == ("02:00:00:00:00:01", {"node": peer.node, "gone": is_gone, "leaves": False})
     assert second[0] == "02:00:00:00:00:02"
 

@@ -1,4 +1,4 @@
-"""Status documents: when each service is evaluated, and what is made of the answers."""
+"""Status statuss: when each service is evaluated, and what is made of the answers."""
 
 import itertools
 import logging
@@ -6,12 +6,12 @@ import logging
 import pytest
 
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import Avail, Cause, Status
+from opensvc_hb.core.model.status import CopyReport, ResourceStatus, ServiceStatus
 from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S, StatusCache
 from opensvc_hb.daemon.watchers.status_schedule import StatusSchedule
+from opensvc_hb.node.json_records import from_json, to_json
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
-from opensvc_hb.runner.protocol.status_codec import encode_status
 
 
 def play(schedule, until, took=0.0, now=0.0):
@@ -204,13 +204,13 @@ def test_probe_schedule_adds_new_services_and_forgets_removed_ones():
     assert schedule.next_at() is None
 
 
-UP = {"resources": {"fs#1": {"status": "up"}}}
-DOWN = {"resources": {"fs#1": {"status": "down"}}}
+UP = ServiceStatus((ResourceStatus("fs#1", Status.UP),))
+DOWN = ServiceStatus((ResourceStatus("fs#1", Status.DOWN),))
 
 
-def evaluated(svcname, document, age_s=0.0):
+def evaluated(svcname, status):
     """The runner's answer."""
-    return StatusEvaluated(svcname, encode_status(document), age_s)
+    return StatusEvaluated(svcname, to_json(status))
 
 
 class Bench:
@@ -252,9 +252,9 @@ def services(*svcnames):
 
 def test_unreadable_status_is_reported_as_unknown(bench):
     bench.statuses.set_services(services("svc1"))
-    bench.next_question("svc1")(evaluated("svc1", {"resources": {"fs#1": {"state": "down"}}}))
+    bench.next_question("svc1")(StatusEvaluated("svc1", "{}"))
     assert bench.next_report() == ("hb-svc1", Avail.UNKNOWN)
-    assert bench.statuses.common_error == "its status cannot be read: 'status' is missing"
+    assert bench.statuses.common_error.startswith("its status cannot be read: ")
 
 
 def test_failure_dates_from_the_first_crash_since_the_previous_check(bench):
@@ -275,7 +275,7 @@ def test_failure_dates_from_the_first_crash_since_the_previous_check(bench):
 def test_only_a_check_that_was_asked_for_is_urgent(bench):
     """At a low priority, the check after a crash takes seconds on a busy node."""
     bench.statuses.set_services(services("svc1"))
-    bench.next_question("svc1")(evaluated("svc1", {}))
+    bench.next_question("svc1")(evaluated("svc1", UP))
     assert not bench.was_urgent
     bench.statuses.probe_next("svc1")
     bench.next_question("svc1")
@@ -290,7 +290,7 @@ def test_check_that_was_asked_for_overtakes_a_periodic_one_whose_result_is_ignor
     assert bench.next_report() == ("hb-svc1", Avail.DOWN)
     periodic(evaluated("svc1", UP))
     bench.statuses.step()
-    assert (bench.reports, bench.statuses.fresh()["svc1"].document) == ([], DOWN)
+    assert (bench.reports, bench.statuses.latest()["svc1"].status) == ([], DOWN)
 
 
 def test_checks_that_were_asked_for_wait_only_for_each_other():
@@ -307,22 +307,20 @@ def test_checks_that_were_asked_for_wait_only_for_each_other():
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
     bench.statuses.set_services(services("svc1"))
     callback = bench.next_question("svc1")
-    assert bench.statuses.fresh() == {}
+    assert bench.statuses.latest() == {}
     bench.now_s += 4.0
     callback(evaluated("svc1", DOWN))
     assert bench.next_report() == ("hb-svc1", Avail.DOWN)
-    bench.now_s += 3.0
-    fresh = bench.statuses.fresh()
-    assert {name: (status.document, status.age_s) for name, status in fresh.items()} == {"svc1": (DOWN, 7.0)}
-    assert "svc2" not in fresh
+    latest = bench.statuses.latest()
+    assert {name: (cached.status, cached.began_at) for name, cached in latest.items()} == {
+        "svc1": (DOWN, 1000.0)
+    }
 
 
 def test_resource_warning_raises_alarm(bench):
-    log = "info: alarm: /etc/fstab:3 mounts it\ninfo: not here\n"
-    document = {**DOWN, "resources": {"fs#1": {"status": "down", "log": log}, "ip#1": {"status": "down"}}}
-    assert [part.detail for part in read_status(document).probes] == ["not here", ""]
+    status = DOWN.with_resources([DOWN.resources[0].with_danger("/etc/fstab:3 mounts it")])
     bench.statuses.set_services(services("svc1"))
-    bench.next_question("svc1")(evaluated("svc1", document))
+    bench.next_question("svc1")(evaluated("svc1", status))
     bench.next_report()
     assert [(it.id, it.cause, it.command, it.service, it.subject) for it in bench.statuses.alarms()] == [
         ("resource-danger", "fs#1: /etc/fstab:3 mounts it", "", "hb-svc1", "fs#1")
@@ -331,14 +329,14 @@ def test_resource_warning_raises_alarm(bench):
 
 def test_unchanged_status_is_reported_again_with_new_timestamp(bench):
     bench.statuses.set_services(services("svc1"))
-    for made_at in (10.0, 20.0):
-        bench.next_question("svc1")(evaluated("svc1", {**UP, "mtime": made_at}))
+    for began_at in (1000.0, 1060.0):
+        bench.next_question("svc1")(evaluated("svc1", UP))
         assert bench.next_report() == ("hb-svc1", Avail.UP)
-        assert bench.statuses.fresh()["svc1"].document == {**UP, "mtime": made_at}
+        assert bench.statuses.latest()["svc1"].began_at == began_at
         bench.now_s += 60.0
         bench.statuses.probe_next("svc1")
     bench.statuses.set_services([Service("other", "svc1", ("n1", "n2"))])
-    bench.next_question("svc1")(evaluated("svc1", {**UP, "mtime": 30.0}))
+    bench.next_question("svc1")(evaluated("svc1", UP))
     assert bench.next_report() == ("other", Avail.UP)
 
 
@@ -352,7 +350,7 @@ def test_failed_evaluation_reports_unknown_and_keeps_last_cached_status(bench, c
         (QueryFailed("svc1", "again"), Avail.UNKNOWN),
         (evaluated("svc1", DOWN), Avail.DOWN),
     ]:
-        assert bench.statuses.fresh()["svc1"].document == UP
+        assert bench.statuses.latest()["svc1"].status == UP
         bench.now_s += 60.0
         bench.statuses.action_ended("svc1")
         bench.next_question("svc1")(answer)
@@ -385,14 +383,7 @@ def test_removed_service_is_dropped_from_status_cache(bench):
     late(evaluated("svc2", UP))
     bench.next_question("svc3")(evaluated("svc3", DOWN))
     assert bench.next_report() == ("hb-svc3", Avail.DOWN)
-    assert list(bench.statuses.fresh()) == ["svc3"]
-
-
-def test_status_obtained_during_start_keeps_timestamp_of_when_it_was_taken(bench):
-    bench.statuses.set_services(services("svc1"))
-    bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
-    assert bench.next_report() == ("hb-svc1", Avail.UP)
-    assert bench.statuses.fresh()["svc1"].age_s == 3.0
+    assert list(bench.statuses.latest()) == ["svc3"]
 
 
 def test_service_that_got_no_result_from_group_probe_is_probed_alone(bench, caplog):
@@ -415,14 +406,8 @@ def test_step_asks_to_be_called_again_when_the_next_probe_is_due(bench):
         bench.now_s += wait_s
 
 
-@pytest.mark.parametrize("invalidate", [True, False])
-def test_status_from_before_a_reported_change_is_followed_by_a_new_one(bench, invalidate):
-    """Otherwise a stop by hand or a lost address, soon after an action, would wait for the next interval."""
-    bench.statuses.set_services(services("svc1"))
-    bench.next_question("svc1")(evaluated("svc1", UP))
-    bench.next_report()
-    bench.statuses.probe_next("svc1", invalidate)
-    bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
-    bench.next_report()
-    bench.next_question("svc1")(evaluated("svc1", DOWN))
-    assert bench.next_report() == ("hb-svc1", Avail.DOWN)
+def test_status_arrives_as_it_was_sent_even_if_a_check_has_printed_a_zero_byte():
+    found = ResourceStatus("app#1", Status.DOWN, ("a\0",), Cause.ENDED, 2, ("danger",), tags=("b",))
+    copies = (CopyReport("sync#1", "copy-conflict", {"peer": "n2"}),)
+    status = ServiceStatus((found,), lacks="", holds=("c",), copy_reports=copies, copied_at={"n2": None})
+    assert from_json(ServiceStatus, to_json(status)) == status

@@ -56,12 +56,16 @@ class Daemon:
                 connection.sendall(json.dumps({"version": 1, **answer}).encode() + b"\n")
 
     def _answer(self, request):
+        status = {"STARTED": "up", "STOPPED": "down"}.get(self.state, "warn")
+        named = f"cluster service status is {self.state.lower()}"
+        named = "unable to determine cluster service state" if self.state == "UNKNOWN" else named
         one = {
+            "status": status,
             "service": "web",
             "state": self.state,
             "wish": self.target,
             "notes": [],
-            "warnings": self.warnings,
+            "warnings": [named] * (status == "warn") + self.warnings,
         }
         if request.get("request") == "changed":
             self.changes += 1

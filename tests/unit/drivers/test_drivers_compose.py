@@ -6,7 +6,6 @@ import pytest
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
-from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import HARMLESS_STATUSES
 from opensvc_hb.linux.containers import compose, declared
 from opensvc_hb.linux.containers.compose import Compose
@@ -192,18 +191,16 @@ def test_database_container_is_stopped_after_application_that_depends_on_it(shop
     assert db.signals == ["SIGTERM"]
 
 
-@pytest.mark.parametrize(
-    ("code", "answer"), [(143, ProbeStatus.UPGRADING), (1, ProbeStatus.DOWN), (137, ProbeStatus.DOWN)]
-)
+@pytest.mark.parametrize(("code", "answer"), [(143, Status.UPGRADING), (1, Status.DOWN), (137, Status.DOWN)])
 def test_containers_stopped_by_docker_upgrade_do_not_count_as_failed(shop, monkeypatch, code, answer):
     engine, make, _ = shop
     monkeypatch.setattr(module("container.compose"), "busy_packager", lambda: "dpkg")
     engine.named("web").exit_code = code
     resource = make()
     assert resource.status() is Status.DOWN
-    assert HARMLESS_STATUSES.get(resource.cause, ProbeStatus.DOWN) is answer
-    known = record_probe(record_probe(WatchedResource("container#1"), answer, 0.0), ProbeStatus.DOWN, 1.0)
-    assert known.status is (ProbeStatus.ENDED if code == 143 else ProbeStatus.DOWN)
+    assert HARMLESS_STATUSES.get(resource.cause, Status.DOWN) is answer
+    known = record_probe(record_probe(WatchedResource("container#1"), answer, 0.0), Status.DOWN, 1.0)
+    assert known.status is (Status.ENDED if code == 143 else Status.DOWN)
 
 
 @pytest.mark.slow

@@ -12,7 +12,6 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
-from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import HARMLESS_STATUSES
 from opensvc_hb.linux.kernel_files import command_line
 from opensvc_hb.linux.tracking.started_flag import set_started
@@ -104,12 +103,12 @@ def test_paused_container_has_not_failed(top):
         assert (service.first.status(), service.first.cause) == (Status.WARN, Cause.STOPPED)
 
 
-@pytest.mark.parametrize(("private", "answer"), [(False, ProbeStatus.UPGRADING), (True, ProbeStatus.DOWN)])
+@pytest.mark.parametrize(("private", "answer"), [(False, Status.UPGRADING), (True, Status.DOWN)])
 def test_container_stopped_by_docker_upgrade_does_not_count_as_failed(top, monkeypatch, private, answer):
     monkeypatch.setattr(module("container.docker"), "busy_packager", lambda: "dpkg")
     service = Service(top, private=private)
     assert service.first.status() is Status.DOWN
-    assert HARMLESS_STATUSES.get(service.first.cause, ProbeStatus.DOWN) is answer
+    assert HARMLESS_STATUSES.get(service.first.cause, Status.DOWN) is answer
 
 
 @pytest.mark.parametrize(("recreate", "outcome"), [("true", "the next start replaces it"), ("no", "kept")])

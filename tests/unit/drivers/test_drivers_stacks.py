@@ -16,6 +16,7 @@ from opensvc_hb.agent.adapters.comparison import stacks
 from opensvc_hb.agent.monitoring import failing_checks
 from opensvc_hb.agent.resource import ActionError, Cause, CommandResult, Holding, HoldingKind, Status
 from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.linux.containers import declared, deployments, restart_policies
 from opensvc_hb.linux.containers.docker_networks import Network, Subnet
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork
@@ -222,20 +223,22 @@ def web(node, monkeypatch):
 
 def status_after(node, *healths, tags=()):
     """Return the last of the statuses, one for each health of `web`."""
-    service = SimpleNamespace(enabled=[ServiceResource(node.resource(), "container.compose", tags=tags)])
+    service = SimpleNamespace(
+        of_group=lambda *_: [ServiceResource(node.resource(), "container.compose", tags=tags)]
+    )
     for health in healths:
         node.engine.named("web").health = health
-        document = {"resources": {"container#1": {"status": "up", "log": ""}}, "restarted": ["container#1"]}
-        failing_checks.mark_unhealthy_containers(document, service)
-    return document["resources"]["container#1"]
+        found = ServiceStatus((ResourceStatus("container#1", Status.UP, is_restarted=True),))
+        status = failing_checks.with_unhealthy_containers(found, service)
+    return status.resources[0]
 
 
 @pytest.mark.usefixtures("web")
 def test_unhealthy_container_is_an_alarm_if_its_section_forbids_a_restart(node):
     status = status_after(node, "healthy", "unhealthy", "unhealthy", tags=("no_restart_on_hang",))
-    (line,) = status["log"].splitlines()
-    assert status["status"] == "up"
-    assert line.startswith("warn: alarm: the container web is unhealthy: docker inspect")
+    (line,) = status.dangers
+    assert status.status.text == "up"
+    assert line.startswith("the container web is unhealthy: docker inspect")
 
 
 @pytest.mark.parametrize("earlier_run", [(), ("healthy",)])
@@ -243,27 +246,29 @@ def test_health_that_has_not_passed_since_the_start_is_only_an_alarm(node, web, 
     status_after(node, *earlier_run, "starting")
     monkeypatch.setattr(failing_checks, "running_for_s", lambda _container: 0.0)
     status = status_after(node, *["unhealthy"] * 3)
-    assert status["status"] == "up"
-    assert f"{web.name} is unhealthy, but its health check was never seen to pass" in status["log"]
+    assert status.status.text == "up"
+    assert f"{web.name} is unhealthy, but its health check was never seen to pass" in status.dangers[0]
 
 
 @pytest.mark.parametrize("failing_streak", [0, 1])
 def test_container_that_docker_calls_unhealthy_after_a_pause_is_well(node, web, failing_streak):
     web.failing_streak = failing_streak
-    assert status_after(node, "healthy", *["unhealthy"] * 3) == {"status": "up", "log": ""}
+    assert status_after(node, "healthy", *["unhealthy"] * 3) == ResourceStatus(
+        "container#1", Status.UP, is_restarted=True
+    )
 
 
 @pytest.mark.usefixtures("web")
 def test_overloaded_container_is_only_an_alarm(node, monkeypatch):
     monkeypatch.setattr(judgement, "_serves", lambda *_: True)
     status = status_after(node, "healthy", *["unhealthy"] * 3)
-    assert (status["status"], "serves other clients" in status["log"]) == ("up", True)
+    assert (status.status.text, "serves other clients" in status.dangers[0]) == ("up", True)
 
 
 @pytest.mark.usefixtures("web")
 def test_container_that_has_become_unhealthy_is_restarted_alone(node):
     node.engine.named("db").health = "unhealthy"  # it has never passed
-    assert status_after(node, "healthy", "unhealthy", "unhealthy")["status"] == "down"
+    assert status_after(node, "healthy", "unhealthy", "unhealthy").status.text == "down"
     unhealthy = failing_checks.failed_containers(ServiceResource(node.resource(), "container.compose"))
     node.engine.requests.clear()
     assert node.restart(unhealthy)

@@ -18,8 +18,7 @@ from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.core.model.states import ProbeStatus
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs import activity, checked_program
 from opensvc_hb.linux.hangs.check_record import CheckFailure, CheckRecord
@@ -29,7 +28,6 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord, Sign
 from opensvc_hb.linux.tracking.started_flag import set_started
-from opensvc_hb.runner.protocol.status_codec import service_report
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import wait_for
 
@@ -228,17 +226,17 @@ def application(site, check, script="/bin/true"):
     return site.loader.service("svc").members[0]
 
 
-@pytest.mark.parametrize(("has_ended", "status"), [(False, ProbeStatus.UNKNOWN), (True, ProbeStatus.DOWN)])
+@pytest.mark.parametrize(("has_ended", "status"), [(False, Status.UNKNOWN), (True, Status.DOWN)])
 def test_only_a_program_that_is_known_to_have_ended_gets_no_patience(site, has_ended, status):
     application(site, "/bin/false")
     if has_ended:
         (site.root.run / "svc.app#1.launched").touch()
-    (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
+    (report,) = service_report("svc", background_status(site.loader, "svc")).resources
     assert report.status is status
-    assert report.detail.endswith(Condition.IDLE.value) is (status is ProbeStatus.UNKNOWN)
+    assert report.detail.endswith(Condition.IDLE.value) is (status is Status.UNKNOWN)
 
 
-@pytest.mark.parametrize(("is_alive", "status"), [(True, ProbeStatus.UNKNOWN), (False, ProbeStatus.DOWN)])
+@pytest.mark.parametrize(("is_alive", "status"), [(True, Status.UNKNOWN), (False, Status.DOWN)])
 def test_status_of_a_script_that_asks_its_overloaded_server_is_no_failure(
     site, server, monkeypatch, is_alive, status
 ):
@@ -248,7 +246,7 @@ def test_status_of_a_script_that_asks_its_overloaded_server_is_no_failure(
     monkeypatch.setattr(hung_resources, "started_by", lambda *_: processes)
     for _ in range(SEVERAL_CLIENTS):
         server.connect()
-    (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
+    (report,) = service_report("svc", background_status(site.loader, "svc")).resources
     assert report.status is status
 
 
@@ -257,26 +255,26 @@ def test_script_that_a_person_is_restarting_is_not_down(site, monkeypatch, has_e
     application(site, "1", script="/bin/false")
     monkeypatch.setattr(failing_checks, "is_script_at_work", lambda *_: not has_ended)
     monkeypatch.setattr(LaunchRecord, "is_replaced", lambda _self: has_ended)
-    (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
-    assert (report.status, report.detail.endswith(failing_checks.BY_HAND_TEXT)) == (ProbeStatus.UNKNOWN, True)
+    (report,) = service_report("svc", background_status(site.loader, "svc")).resources
+    assert (report.status, report.detail.endswith(failing_checks.BY_HAND_TEXT)) == (Status.UNKNOWN, True)
 
 
 @pytest.mark.parametrize(
     ("sign", "status"),
     [
-        (Sign.UNKNOWN, ProbeStatus.UNKNOWN),
-        (Sign.REPLACED, ProbeStatus.UNKNOWN),
-        (Sign.ENDED, ProbeStatus.DOWN),
+        (Sign.UNKNOWN, Status.UNKNOWN),
+        (Sign.REPLACED, Status.UNKNOWN),
+        (Sign.ENDED, Status.DOWN),
     ],
 )
 def test_script_without_a_check_and_without_a_process_is_never_up(site, monkeypatch, sign, status):
     site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[app#1]\nscript = /bin/true\nstart = 1\n")
     monkeypatch.setattr(LaunchRecord, "sign", lambda *_: sign)
-    (report,) = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
+    (report,) = service_report("svc", background_status(site.loader, "svc")).resources
     assert report.status is status
 
 
-@pytest.mark.parametrize(("is_stopped", "status"), [(False, ProbeStatus.UP), (True, ProbeStatus.DOWN)])
+@pytest.mark.parametrize(("is_stopped", "status"), [(False, Status.UP), (True, Status.DOWN)])
 def test_failing_check_blames_a_neighbour_that_a_signal_has_stopped(
     site, server, monkeypatch, is_stopped, status
 ):
@@ -289,8 +287,8 @@ def test_failing_check_blames_a_neighbour_that_a_signal_has_stopped(
     if is_stopped:
         server.process.send_signal(signal.SIGSTOP)
         server.wait_for_state("T")
-    reports = service_report("svc", read_status(background_status(site.loader, "svc"))).resources
-    assert [report.status for report in reports] == [status, ProbeStatus.UNKNOWN]
+    reports = service_report("svc", background_status(site.loader, "svc")).resources
+    assert [report.status for report in reports] == [status, Status.UNKNOWN]
 
 
 def test_pipeline_whose_first_program_is_missing_says_nothing_of_the_application(site):

@@ -11,7 +11,8 @@ from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
 from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.core.model.states import ActionVerb
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.errors import TimedOutError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import unit_groups
@@ -21,7 +22,6 @@ from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.messages import Request
-from opensvc_hb.runner.protocol.status_codec import resource_reports
 from opensvc_hb.runner.server.job import Job
 from tests.unit.agent_site import BASE, Site
 from tests.unit.driver_loader import context, converted, driver
@@ -148,10 +148,12 @@ def test_unit_that_systemd_has_restarted_has_its_time_to_get_ready(tmp_path, age
     assert app.status() is status
 
 
-@pytest.mark.parametrize(("more", "count"), [({}, 2), ({"frozen": True}, None), ({"in_hand": True}, None)])
+@pytest.mark.parametrize(
+    ("more", "count"), [({}, 2), ({"frozen": True}, None), ({"is_in_action": True}, None)]
+)
 def test_count_of_restarts_reaches_the_monitor_unless_the_service_is_left_alone(more, count):
-    resources = {"app#1": {"status": "up", "monitor": True, "manager_restarts": 2}}
-    [report] = resource_reports(read_status({"resources": resources, **more}))
+    resource = ResourceStatus("app#1", Status.UP, manager_restarts=2, monitor=True)
+    [report] = service_report("web", ServiceStatus((resource,), **more)).resources
     assert report.manager_restarts == count
 
 

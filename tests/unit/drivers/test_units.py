@@ -13,8 +13,9 @@ import pytest
 
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status, TimedOutError
-from opensvc_hb.core.model.states import ProbeStatus as Answers
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import Status as Answers
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager, package_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import (
@@ -43,7 +44,6 @@ from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
-from opensvc_hb.runner.protocol.status_codec import resource_reports
 from tests.unit.agent_site import BASE, Site
 from tests.unit.driver_loader import Recorder, context, converted, driver, module
 from tests.unit.fake_systemd import SYSTEMCTL, FakeSystemd
@@ -629,10 +629,8 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
     if is_ours:
         unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
-    shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
-    if resource.cause is not None:
-        shown["cause"] = resource.cause.value
-    [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
+    found = ResourceStatus("app#1", Status.DOWN, tuple(resource.messages), resource.cause, monitor=True)
+    [report] = service_report("svc1", ServiceStatus((found,))).resources
     assert report.status is answer
     assert manager in report.detail
 
@@ -650,8 +648,8 @@ def test_alarm_about_a_failed_unit_names_its_journal_and_quotes_nothing(tmp_path
     )
     unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
-    shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
-    [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
+    found = ResourceStatus("app#1", Status.DOWN, tuple(resource.messages), resource.cause, monitor=True)
+    [report] = service_report("svc1", ServiceStatus((found,))).resources
     assert report.detail.endswith("see journalctl -u nowhere.service")
 
 

@@ -36,7 +36,7 @@ def test_readme_shows_the_real_output(tmp_path, monkeypatch, capfd, program, lin
     (root.etc / "web.env").write_text(SERVICE.format(top=tmp_path) + block_after("web.env`:\n\n") + "\n")
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setenv("OSVC_NODENAME", "n1")
-    instance = {"ok": True, "service": "web", "state": "STARTED"}
+    instance = {"ok": True, "service": "web", "state": "STARTED", "status": "up"}
     monkeypatch.setattr(daemon_link, "ask_daemon", lambda *_: instance)
     monkeypatch.setattr(daemon_link.InstanceCache, "instance", lambda *_: instance)
     monkeypatch.setattr(sync_schedule, "is_late", lambda *_: False)

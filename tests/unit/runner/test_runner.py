@@ -14,12 +14,13 @@ from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionResult, StartWaits
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.started_flag import revoke_ticket
+from opensvc_hb.node.json_records import from_json, to_json
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.messages import Finished, Printed, Ready
-from opensvc_hb.runner.protocol.status_codec import decode_status, encode_status
 from tests.unit.runner_site import (
     ARGV,
     BareRunner,
@@ -413,9 +414,7 @@ def test_concurrency_limit_queues_actions_but_not_queries(world):
     world.ask(runner, "svc2")
     waiting = world.ask(runner, "svc3")
     runner.status(["svc2"], answers.put)
-    assert answers.get(timeout=LIMIT_S) == StatusEvaluated(
-        "svc2", encode_status({"avail": "up", "resources": {}})
-    )
+    assert answers.get(timeout=LIMIT_S) == StatusEvaluated("svc2", to_json(ServiceStatus(())))
     runner.cancel(CancelAction(waiting.service, waiting.action_id))
     cancelled = world.finished()
     assert (cancelled.service, cancelled.outcome) == ("hb-svc3", ActionResult.TIMED_OUT)
@@ -565,7 +564,7 @@ def test_batched_status_queries_are_answered_per_service(world):
     world.service("svc4", "def status(): import signal; signal.pause()\n")
     answers = queue.Queue()
     runner = world.runner()
-    well = encode_status({"avail": "up", "resources": {}})
+    well = to_json(ServiceStatus(()))
     for limit_s in growing_limits(0.5):
         runner.status(["svc1", "svc2", "svc3", "svc4", "svc5"], answers.put, limit_s=limit_s)
         replies = [answers.get(timeout=LIMIT_S) for _ in range(5)]
@@ -579,31 +578,6 @@ def test_batched_status_queries_are_answered_per_service(world):
         QueryFailed("svc4", late, was_in_batch=True),
         QueryFailed("svc5", late, was_in_batch=True),
     ]
-
-
-def test_status_obtained_during_start_is_reused_for_next_status_query_only(world):
-    world.service(
-        "svc1",
-        "def examine(): return {'avail': 'up', 'by': 'start'}\n"
-        "def status(): return {'avail': 'up', 'by': 'status'}\n",
-    )
-    answers = queue.Queue()
-    runner = world.runner()
-    world.ask(runner, "svc1")
-    assert world.finished().outcome is ActionResult.DONE
-    runner.status(["svc1", "svc2"], answers.put)
-    first = answers.get(timeout=LIMIT_S)
-    assert decode_status(first.text)["by"] == "start"
-    assert 0.0 <= first.age_s < LIMIT_S
-    assert answers.get(timeout=LIMIT_S).svcname == "svc2"
-    runner.status(["svc1"], answers.put)
-    assert decode_status(answers.get(timeout=LIMIT_S).text)["by"] == "status"
-    world.ask(runner, "svc1")
-    assert world.finished().outcome is ActionResult.DONE
-    world.ask(runner, "svc1", ActionVerb.STOP)
-    assert world.finished().outcome is ActionResult.DONE
-    runner.status(["svc1"], answers.put)
-    assert decode_status(answers.get(timeout=LIMIT_S).text)["by"] == "status"
 
 
 def test_action_result_is_delivered_even_if_its_process_cannot_exit(world):
@@ -630,10 +604,10 @@ def test_action_result_is_delivered_even_if_its_process_cannot_exit(world):
 
 
 def test_large_status_document_arrives_complete(world):
-    world.service("svc1", "def status(): return {'avail': 'up', 'log': 'x' * 3000000}\n")
+    world.service("svc1", "def status(): return 'x' * 3000000\n")
     answers = queue.Queue()
     world.runner().status(["svc1"], answers.put)
-    assert len(decode_status(answers.get(timeout=LIMIT_S).text)["log"]) == 3000000
+    assert len(from_json(ServiceStatus, answers.get(timeout=LIMIT_S).text).lacks) == 3000000
 
 
 def test_a_killed_runner_is_replaced_and_its_actions_are_answered(world):

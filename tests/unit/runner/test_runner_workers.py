@@ -17,13 +17,14 @@ import pytest
 from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.node.json_records import from_json
 from opensvc_hb.runner.client.api import PREFETCH_WORKERS
 from opensvc_hb.runner.protocol.inflight_log import InflightLog
 from opensvc_hb.runner.protocol.messages import Finished, Ready
 from opensvc_hb.runner.protocol.sessions import Session, session_members
-from opensvc_hb.runner.protocol.status_codec import decode_status
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport
 from opensvc_hb.runner.server.job import YIELD_S, Job
 from opensvc_hb.runner.server.listener import WorkerListener
@@ -91,9 +92,7 @@ def test_worker_process_is_reused_for_consecutive_actions(world, caplog):
     pids = Pids(world, caplog)
     world.service(
         "svc3",
-        "import os\n"
-        "def start(): print('pid', os.getpid())\n"
-        "def examine(): print('after', os.getpid()); return {'by': os.getpid()}\n",
+        "import os\ndef start(): print('pid', os.getpid())\ndef examine(): print('after', os.getpid())\n",
     )
 
     def one_does_all():
@@ -244,7 +243,7 @@ def ask_status(runner, svcname):
     answers = []
     runner.status([svcname], answers.append)
     wait_for(lambda: answers, "the status")
-    return decode_status(answers[0].text)
+    return from_json(ServiceStatus, answers[0].text).lacks
 
 
 @pytest.mark.slow
@@ -255,7 +254,7 @@ def test_status_queries_begin_at_background_priority(world, caplog):
         "def status():\n"
         "    print('pid', os.getpid())\n"
         "    group = open('/proc/self/autogroup').read().split()[-1]\n"
-        "    return {'nice': [os.getpriority(os.PRIO_PROCESS, 0), group]}\n",
+        "    return f'{os.getpriority(os.PRIO_PROCESS, 0)} {group}'\n",
     )
     pids = Pids(world, caplog)
 
@@ -263,9 +262,9 @@ def test_status_queries_begin_at_background_priority(world, caplog):
         """On a busy machine, a status may take so long that it no longer yields."""
         began_at = boottime()
         status = ask_status(pids.runner, "svc1")
-        return status if status["nice"] == [10, "10"] or boottime() - began_at < YIELD_S else None
+        return status if status == "10 10" or boottime() - began_at < YIELD_S else None
 
-    assert wait_for(quick_status, "a status that still yields")["nice"] == [10, "10"]
+    assert wait_for(quick_status, "a status that still yields") == "10 10"
     first = wait_for(lambda: pids.logged("svc1", "pid"), "its output, which follows its answer")
     wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
 
@@ -286,7 +285,7 @@ def probe():
         while nice_of(0) or nice_of(os.getpid()) or nice_of(tool.pid):
             time.sleep(0.05)
         group = Path("/proc/self/autogroup").read_text().split()[-1]
-        return {"group": group, "modest_tool": nice_of(modest_tool.pid)}
+        return f"{group} {nice_of(modest_tool.pid)}"
 
 def status():
     with ThreadPoolExecutor() as threads:
@@ -305,7 +304,7 @@ def test_long_query_gets_ordinary_priority_with_its_threads_and_tools(world):
     world.service("svc1", WAITS_FOR_ORDINARY_PRIORITY)
     runner = world.runner()
     status = ask_status(runner, "svc1")
-    assert (status["group"], status["modest_tool"]) == ("0", 19)
+    assert status == "0 19"
     world.ask(runner, "svc1")
     assert world.finished().avail is Avail.UP, "the check after a start has stopped yielding too"
 
@@ -983,8 +982,7 @@ def test_completed_start_is_probed_and_not_repeated_after_runner_dies(world):
         "def examine():\n"
         "    if not (here / 'looked').exists():\n"
         "        (here / 'looked').touch()\n"
-        "        os.kill(os.getppid(), signal.SIGKILL)\n"
-        "    return {'avail': 'up'}\n",
+        "        os.kill(os.getppid(), signal.SIGKILL)\n",
     )
     runner = world.runner()
     # its moment to begin has passed by the time of the next runner

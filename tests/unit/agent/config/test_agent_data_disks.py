@@ -9,8 +9,8 @@ from opensvc_hb.agent.config.late_writes import has_shared_disk
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.core.queries.health import AgentStatus
-from opensvc_hb.core.queries.status_record import read_status
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage.last_disks import LastDisk, record_path, write_last_disk
 from opensvc_hb.linux.tracking import recent_writes
@@ -139,12 +139,14 @@ class Hook(Resource):
 """
 
 
-@pytest.mark.parametrize(("answer", "result"), [("NA", AgentStatus.UP), ("DOWN", AgentStatus.DOWN)])
+@pytest.mark.parametrize(("answer", "result"), [("NA", Status.UP), ("DOWN", Status.DOWN)])
 def test_driver_of_a_site_is_monitored_and_may_answer_not_applicable(tmp_path, answer, result):
     loader = loader_with(tmp_path, "[hb#0]\ntype = OpenHA\n[fs#1]\ntype = hook\n")
     (loader.root.etc / "drivers/resource/fs").mkdir(parents=True)
     (loader.root.etc / "drivers/resource/fs/hook.py").write_text(SITE_DRIVER.format(answer))
-    assert [probe.status for probe in read_status(background_status(loader, "db")).monitored] == [result]
+    assert [probe.status for probe in service_report("db", background_status(loader, "db")).resources] == [
+        result
+    ]
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.service.early_processes import hidden_files_error
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.sync.apply_changes import apply_changes
-from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.storage.hidden_data import stale_users
 from opensvc_hb.linux.tracking import started_flag
 from tests.unit.agent_site import BASE, Site
@@ -53,7 +52,7 @@ def test_process_with_files_under_future_mount_point_raises_alarm_and_service_st
     folder, program = data
     site = Site(tmp_path)
     site.service("svc", BASE + MOUNTED.format(mnt=folder))
-    ((_rid, alarm),) = read_status(background_status(site.loader, "svc")).dangers
+    (alarm,) = background_status(site.loader, "svc").resource("fs#1").dangers
     assert f"process {program.pid} " in alarm
     assert f"below {folder}" in alarm
     with (folder / "table").open() as table:

@@ -164,7 +164,7 @@ def test_worker_reports_what_the_status_lacks_with_a_fix_that_works(site, conten
     (site.root.run / "hb.comparison").write_text(json.dumps([{"checked": ["svc", ""]}, {}, ""]))
     adapter = NodeAdapter(site.root, "n1", site.loader)
     (finding,) = adapter.compare()["checked"]["svc"]
-    lacks = adapter.status("svc")["lacks"].removeprefix("app#1: ")
+    lacks = adapter.status("svc").lacks.removeprefix("app#1: ")
     assert f"{finding['cause']}: {finding['fix']}" == f"{site.root.etc}/svc.env:9: app#1.script: {lacks}"
     subprocess.run(["sh", "-c", finding["fix"]], check=True)
     assert adapter.compare()["checked"] == {"svc": [], "": []}
@@ -174,8 +174,8 @@ def test_spare_node_with_a_part_of_the_service_still_checks_what_a_start_needs(s
     part = "[fs#2]\ntype = tmpfs\ndev = none\nmnt = /dev/shm\n"
     site.service("svc", f"{BASE}{part}{MEMORY}blocking_pre_start = /nowhere/run\n{HEARTBEAT}")
     status = NodeAdapter(site.root, "n1", site.loader).status("svc")
-    assert status["avail"] == "warn"
-    assert "/nowhere/run" in status["lacks"]
+    assert status.totals.avail.text == "warn"
+    assert "/nowhere/run" in status.lacks
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def test_monitor_restarts_the_resource_that_it_watches(tmp_path):
     _, adapter = edited_while_running(tmp_path, REPLACED)
     (tmp_path / "old").unlink()
     assert adapter.restart("svc", "fs#1", "1/2") == 0
-    assert adapter.status("svc")["resources"]["fs#1"]["status"] == "up"
+    assert adapter.status("svc").resource("fs#1").status.text == "up"
     assert not (tmp_path / "new").exists()
 
 

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model.config import Monitored, Monitoring
-from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.instance import Freeze
-from opensvc_hb.core.model.states import Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import Avail, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
@@ -29,14 +30,14 @@ def node(instance, peer_state=State.FROZEN_STOP, **traits):
 
 
 def after_report(state, answer):
-    report = ResourceReport("app#1", answer, "it does not answer")
+    report = ResourceStatus("app#1", answer, ("it does not answer",))
     return step(state, ResourcesReported("svc1", Avail.MIXED, (report,)), NOW)[0]
 
 
 def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
     state = node(make_instance(State.STARTED))
     for _ in range(2):
-        state = after_report(state, ProbeStatus.DOWN)
+        state = after_report(state, Status.DOWN)
     page = page_of(state)
     assert page.startswith(
         "1 alarm: svc1 on deb1: app#1 is down; 1 service is not protected by choice "
@@ -51,11 +52,11 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
 
 def test_status_names_the_command_that_starts_a_resource_that_was_never_up():
     state = node(make_instance(State.STARTED), State.STOPPED, must_be_seen_up=True)
-    assert "Next step: hbmgr on svc1" in page_of(after_report(state, ProbeStatus.DOWN))
+    assert "Next step: hbmgr on svc1" in page_of(after_report(state, Status.DOWN))
 
 
 def test_status_page_omits_monitored_resource_that_is_up():
-    state = after_report(node(make_instance(State.STARTED)), ProbeStatus.UP)
+    state = after_report(node(make_instance(State.STARTED)), Status.UP)
     assert "app#1" not in page_of(state)
     [resource] = status_document(state, {}, DaemonProblems(), NOW)["services"]["svc1"]["monitored"]
     assert (resource["rid"], resource["answer"], resource["rule"]["id"]) == ("app#1", "up", "M1")

@@ -9,9 +9,10 @@ from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Monitored, Monitoring
-from opensvc_hb.core.model.events import CommandGiven, ResourceReport, ResourcesReported, StandbyGiven
+from opensvc_hb.core.model.events import CommandGiven, ResourcesReported, StandbyGiven
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.reporting.history import Cause, Failure, History, Moment, Outage
 from tests.web_cluster import WebCluster
 
@@ -96,7 +97,7 @@ def test_crash_counts_from_the_last_good_probe_and_is_shown_in_the_past_tense():
     cluster = WebCluster(["svc0"], monitoring=Monitoring((Monitored("app#1", restart_count_max=1),)))
     world = cluster.world
     world.run(10)
-    report = ResourceReport("app#1", ProbeStatus.DOWN)
+    report = ResourceStatus("app#1", Status.DOWN)
     world.post(
         "n1", ResourcesReported("svc0", Avail.DOWN, (report,), previous_at=world.local_time("n1") - 8.2)
     )

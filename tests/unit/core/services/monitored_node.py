@@ -4,9 +4,10 @@ from dataclasses import replace
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported
 from opensvc_hb.core.model.node_state import Liveness
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.step import step
 from tests.core_builders import (
     NOW,
@@ -35,8 +36,8 @@ def running_node(config, peer_state=State.STOPPED, now=NOW, liveness=Liveness.AL
     return make_node(config, [instance], peer, now)
 
 
-DOWN, UP, UNKNOWN = ProbeStatus.DOWN, ProbeStatus.UP, ProbeStatus.UNKNOWN
-STOPPED, UPGRADING, ENDED = ProbeStatus.STOPPED, ProbeStatus.UPGRADING, ProbeStatus.ENDED
+DOWN, UP, UNKNOWN = Status.DOWN, Status.UP, Status.UNKNOWN
+STOPPED, UPGRADING, ENDED = Status.STOPPED, Status.UPGRADING, Status.ENDED
 
 
 def actions(effects):
@@ -74,7 +75,7 @@ class Node:
         self.give(ResourcesReported("svc1", avail, reports), after_s)
 
     def see(self, status, after_s=0.1, **fields):
-        self.report(ResourceReport("app#1", status, **fields), after_s=after_s)
+        self.report(ResourceStatus("app#1", status, **fields), after_s=after_s)
 
     def finish(self, outcome=ActionResult.DONE):
         action = self.state.instances["svc1"].action

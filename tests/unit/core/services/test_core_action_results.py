@@ -5,17 +5,12 @@ import pytest
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Monitored, Monitoring
-from opensvc_hb.core.model.events import (
-    ActionFinished,
-    ActionResult,
-    ResourceReport,
-    ResourcesReported,
-    StartWaits,
-)
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported, StartWaits
 from opensvc_hb.core.model.instance import InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.summarise import needs_lease
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.core.step import step
@@ -36,7 +31,7 @@ from tests.core_builders import (
     settled,
 )
 
-DOWN = (ResourceReport("app#1", ProbeStatus.DOWN, "exit 1"),)
+DOWN = (ResourceStatus("app#1", Status.DOWN, ("exit 1",)),)
 STARTING = RunningAction(1, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
 
 
@@ -254,7 +249,7 @@ def test_dead_resource_raises_alarm_until_it_is_up_again():
 
 
 def test_resource_of_unknown_status_is_reported_with_its_output():
-    unknown = (ResourceReport("app#1", ProbeStatus.UNKNOWN, "check reports errors (5)"),)
+    unknown = (ResourceStatus("app#1", Status.UNKNOWN, ("check reports errors (5)",)),)
     state, _ = after_report(node(State.STARTED), Avail.UNKNOWN, unknown)
     assert alarms(state)[0].startswith("app#1 cannot tell whether it is up (check reports errors (5)): ")
     assert rule_ids(state, NOW) == {"O10"}

@@ -6,8 +6,9 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction
-from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.core.step import step
 from tests.core_builders import (
@@ -28,7 +29,7 @@ END = NOW + CONFIG.services["svc1"].monitoring.disk_wait_s
 
 
 def status(answer, cause=None):
-    return ResourcesReported("svc1", Avail.MIXED, (ResourceReport("fs#1", answer, "", cause),))
+    return ResourcesReported("svc1", Avail.MIXED, (ResourceStatus("fs#1", answer, (), cause),))
 
 
 WAITS = status(DOWN, Cause.DISK_WAITS)
@@ -95,7 +96,7 @@ def test_disk_that_answers_again_ends_the_question():
 
 def test_question_is_repeated_after_a_status_without_a_result():
     node = node_that_has_asked()
-    node.at(END + 1, status(ProbeStatus.UNKNOWN))
+    node.at(END + 1, status(Status.UNKNOWN))
     node.at(END + 2, WAITS)
     node.at(END + 32, WAITS)
     assert actions(node.at(END + 33, WAITS, disk_answer=node.question.sent)) == [ActionVerb.STOP]
@@ -119,7 +120,7 @@ def test_spare_node_answers_with_a_new_status_and_what_that_has_found(avail):
     assert [probe.discards_running for probe in only(effects, fx.ProbeService)] == [True]
     assert state.instances["svc1"].health.disk_question.answered == 0
     idle = ResourcesReported("svc1", avail, (), missing="", is_idle=True)
-    timed_out = (ResourceReport("vg#1", ProbeStatus.UNKNOWN, ""),)
+    timed_out = (ResourceStatus("vg#1", Status.UNKNOWN, ()),)
     for unchecked in (replace(idle, is_idle=False), replace(idle, failed=timed_out)):
         assert step(state, unchecked, NOW)[0].instances["svc1"].health.disk_question.answered == 0
     assert needs_processing(state, idle)

@@ -4,9 +4,10 @@ import pytest
 
 from opensvc_hb.core.model.config import MonitorAction
 from opensvc_hb.core.model.edge import RETRY_REASON
-from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
+from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.monitored_resources import STABLE_S, FirstMinute, MonitoredResources
 from opensvc_hb.core.model.states import Avail, Cause, State
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.services.target_sync import adopt_target
 from opensvc_hb.core.step import step
@@ -117,7 +118,7 @@ def error_after(*reports):
 
 
 def restarted(count):
-    return ResourceReport("app#1", UP, "no module vobject", manager_restarts=count)
+    return ResourceStatus("app#1", UP, ("no module vobject",), manager_restarts=count)
 
 
 def test_second_restart_by_a_manager_counts_with_the_last_line_although_no_probe_saw_a_death():
@@ -126,14 +127,14 @@ def test_second_restart_by_a_manager_counts_with_the_last_line_although_no_probe
 
 
 def test_one_death_that_a_probe_and_the_count_of_the_manager_both_show_does_not_count():
-    down = ResourceReport("app#1", DOWN, cause=Cause.RESTARTING, manager_restarts=0)
+    down = ResourceStatus("app#1", DOWN, cause=Cause.RESTARTING, manager_restarts=0)
     assert error_after(restarted(0), down, restarted(1), restarted(1)) is None
 
 
 @pytest.mark.parametrize(("cause", "counts"), [(Cause.RESTARTING, True), (Cause.DISK_LOST, False)])
 def test_deaths_by_a_fault_of_the_disk_do_not_count(cause, counts):
-    down = ResourceReport("app#1", DOWN, cause=cause)
-    assert (error_after(down, ResourceReport("app#1", UP), down) is not None) == counts
+    down = ResourceStatus("app#1", DOWN, cause=cause)
+    assert (error_after(down, ResourceStatus("app#1", UP), down) is not None) == counts
 
 
 @pytest.mark.parametrize(("reason", "error"), [(RETRY_REASON, None), ("", "app#1: it is down")])

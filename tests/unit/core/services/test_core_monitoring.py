@@ -12,14 +12,14 @@ from opensvc_hb.core.model.events import (
     ActionResult,
     DaemonStarted,
     NodeNotReset,
-    ResourceReport,
     ResourcesReported,
     Ticked,
 )
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.monitored_resources import MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, Liveness, new_node
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import MONITOR_ANSWERS, ActionVerb, Avail, Cause, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance
 from opensvc_hb.core.rules.monitor_table import (
     MONITOR_RULES,
@@ -69,7 +69,7 @@ MOVES = frozenset(
 def product():
     """Every situation of the table, with the row that decides it."""
     fields = itertools.product(
-        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, *[BOOLEANS] * 4
+        MONITOR_ANSWERS, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, *[BOOLEANS] * 4
     )
     return [(s, decide_monitored(s)) for s in itertools.starmap(MonitorSituation, fields)]
 
@@ -88,9 +88,9 @@ def test_monitor_rules_have_unique_ids_and_a_description():
 
 def test_monitor_restarts_or_moves_only_for_resource_that_is_down():
     for situation, rule in product():
-        if situation.answer is ProbeStatus.ENDED and not situation.is_unseen:
+        if situation.answer is Status.ENDED and not situation.is_unseen:
             assert rule.verdict is MonitorVerdict.RESTART, situation
-        elif situation.answer is not ProbeStatus.DOWN or situation.is_unseen:
+        elif situation.answer is not Status.DOWN or situation.is_unseen:
             assert rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD), situation
 
 
@@ -107,7 +107,7 @@ def test_service_moves_only_after_restarts_are_used_up_failure_is_confirmed_and_
 
 def test_failed_resource_that_cannot_be_handled_raises_alarm():
     for s, rule in product():
-        if s.answer is ProbeStatus.DOWN and rule.verdict is MonitorVerdict.HOLD:
+        if s.answer is Status.DOWN and rule.verdict is MonitorVerdict.HOLD:
             assert rule.alarm, s
 
 
@@ -116,7 +116,7 @@ def test_failed_resource_that_cannot_be_handled_raises_alarm():
 
 def report(*answers, rids=("app#1",)):
     """What an evaluation says."""
-    reports = tuple(ResourceReport(rid, answer) for rid, answer in zip(rids, answers))
+    reports = tuple(ResourceStatus(rid, answer) for rid, answer in zip(rids, answers))
     return ResourcesReported("svc1", Avail.MIXED, reports)
 
 
@@ -144,7 +144,7 @@ def test_resource_of_force_started_service_is_not_restarted_until_it_was_seen_up
     assert state.instances["svc1"].state is State.STARTED
     state, effects = tell(state, DOWN, DOWN, DOWN)
     assert actions(effects) == []
-    state, _ = step(state, ResourcesReported("svc1", Avail.UP, (ResourceReport("app#1", UP),)), NOW)
+    state, _ = step(state, ResourcesReported("svc1", Avail.UP, (ResourceStatus("app#1", UP),)), NOW)
     state, effects = tell(state, DOWN, DOWN)
     assert actions(effects) == [ActionVerb.RESTART]
 
@@ -575,7 +575,7 @@ def test_unmonitored_container_is_restarted_but_never_moves_its_service():
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M6"]
 
 
-NO_LINK = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", DOWN, "", Cause.NO_LINK),))
+NO_LINK = ResourcesReported("svc1", Avail.MIXED, (ResourceStatus("app#1", DOWN, (), Cause.NO_LINK),))
 
 
 def test_ip_address_lost_with_link_is_restored_once_even_without_restarts_left():
@@ -640,7 +640,7 @@ def test_flapping_link_restarts_and_moves_nothing():
 
 def test_application_is_not_restarted_while_its_service_waits_for_a_link():
     """A check that uses the service's address fails together with that address."""
-    both = replace(NO_LINK, resources=(*NO_LINK.resources, ResourceReport("app#2", DOWN)))
+    both = replace(NO_LINK, resources=(*NO_LINK.resources, ResourceStatus("app#2", DOWN)))
     _, effects = lose_link(watched_config(restarts=2, rids=("app#1", "app#2")), both)
     assert actions(effects) == [ActionVerb.STOP]
 
@@ -672,7 +672,7 @@ def test_stated_wait_for_a_link_is_obeyed():
 @pytest.mark.parametrize("cause", [Cause.DISK_LOST, Cause.GIVEN_UP])
 def test_programs_without_any_file_system_get_one_second_to_end(cause):
     config = watched_config(rids=("fs#1",), action=MonitorAction.SWITCH)
-    reports = (ResourceReport("fs#1", DOWN, "gone", cause),)
+    reports = (ResourceStatus("fs#1", DOWN, ("gone",), cause),)
     event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
     state, _ = step(running_node(config), event, NOW)
     assert graces(command(state, Verb.STOP)[1]) == [1.0]
@@ -687,7 +687,7 @@ def test_programs_without_any_file_system_get_one_second_to_end(cause):
 def test_agent_may_spare_the_programs_whose_data_are_not_on_the_lost_disk(copy_limit_s, grace_s):
     config = watched_config(rids=("fs#1",), action=MonitorAction.SWITCH)
     config = replace(config, services={"svc1": replace(config.services["svc1"], copy_limit_s=copy_limit_s)})
-    reports = (ResourceReport("fs#1", DOWN, "gone", Cause.GIVEN_UP),)
+    reports = (ResourceStatus("fs#1", DOWN, ("gone",), Cause.GIVEN_UP),)
     event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
     state, _ = step(running_node(config), event, NOW)
     (stop,) = only(step(state, event, NOW)[1], fx.RunAction)

@@ -4,9 +4,10 @@ from functools import partial
 
 import pytest
 
-from opensvc_hb.core.model.events import DaemonStopping, ResourceReport, SettingsCompared, StopKind
+from opensvc_hb.core.model.events import DaemonStopping, SettingsCompared, StopKind
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.takeover_candidates import could_take
 from opensvc_hb.core.services import checks, failback
 from opensvc_hb.core.writers.instance_health import note_checks
@@ -139,7 +140,7 @@ def test_check_that_fails_on_all_nodes_does_not_hide_one_that_fails_only_here(fa
     core = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s").core("deb1")
     service = replace(core.config.services["svc1"], required_checks=("check#0", "check#1"))
     instance = core.instances["svc1"]
-    reports = [ResourceReport(rid, ProbeStatus.DOWN) for rid in service.required_checks]
+    reports = [ResourceStatus(rid, Status.DOWN) for rid in service.required_checks]
     instance = note_checks(instance, tuple(reports), "check#0 fails", None)
     peer = core.peers["deb2"]
     peer = replace(peer, table={"svc1": replace(peer.table["svc1"], problem=f"{fails_there} fails")})

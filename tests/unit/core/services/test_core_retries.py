@@ -7,17 +7,11 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Monitored
-from opensvc_hb.core.model.events import (
-    ActionFinished,
-    ActionResult,
-    ResourceReport,
-    ResourcesReported,
-    StartWaits,
-    Ticked,
-)
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported, StartWaits, Ticked
 from opensvc_hb.core.model.instance import Purpose, RunningAction
 from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S, STABLE_S, MonitoredResources
 from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.summarise import summary_of
 from tests.core_builders import NOW, only
 from tests.unit.core.services.monitored_node import DOWN, ENDED, UP, Node
@@ -118,7 +112,7 @@ def test_clean_stops_never_slow_a_later_restart_down():
 def test_program_is_not_retried_without_its_file_system(cause, count):
     node = Node(Monitored("fs#1"), APP)
     for _ in range(6):
-        node.report(ResourceReport("fs#1", DOWN, "", cause), ResourceReport("app#1", DOWN), after_s=2.0)
+        node.report(ResourceStatus("fs#1", DOWN, (), cause), ResourceStatus("app#1", DOWN), after_s=2.0)
         node.finish(ActionResult.FAILED)
     assert len(node.actions) == count
 
@@ -126,9 +120,9 @@ def test_program_is_not_retried_without_its_file_system(cause, count):
 def test_restored_address_uses_up_no_restart():
     node = Node(Monitored("ip#1", 2, is_retried=True), peer_state=State.STOPPED)
     for _ in range(5):
-        node.report(ResourceReport("ip#1", DOWN), after_s=3.0)
+        node.report(ResourceStatus("ip#1", DOWN), after_s=3.0)
         node.finish()
-        node.report(ResourceReport("ip#1", UP))
+        node.report(ResourceStatus("ip#1", UP))
     assert node.verbs == [ActionVerb.RESTART] * 5
 
 
@@ -136,7 +130,7 @@ def test_restored_address_uses_up_no_restart():
 def test_address_that_is_gone_again_before_each_probe_moves_only_after_a_long_series(losses, moves):
     node = Node(Monitored("ip#1", 2, is_retried=True), peer_state=State.STOPPED)
     for _ in range(losses):
-        node.report(ResourceReport("ip#1", DOWN), after_s=3.0)
+        node.report(ResourceStatus("ip#1", DOWN), after_s=3.0)
         if node.verbs[-1] is ActionVerb.RESTART:
             node.finish()
     assert (ActionVerb.STOP in node.verbs) is moves
@@ -145,7 +139,7 @@ def test_address_that_is_gone_again_before_each_probe_moves_only_after_a_long_se
 def test_lost_disk_moves_its_service_in_spite_of_earlier_moves_and_is_not_counted():
     node = Node(Monitored("fs#1"), peer_state=State.STOPPED, monitored=MonitoredResources(moves=(NOW, NOW)))
     for _ in range(2):
-        node.report(ResourceReport("fs#1", DOWN, "", Cause.DISK_LOST))
+        node.report(ResourceStatus("fs#1", DOWN, (), Cause.DISK_LOST))
     assert node.verbs == [ActionVerb.STOP]
     assert node.state.instances["svc1"].monitored.moves == (NOW, NOW)
 
@@ -178,7 +172,7 @@ def test_start_on_the_last_node_is_left_to_a_manager_that_keeps_trying(peer_stat
     node.give(StartWaits("svc1", 1, "app#1", NOW + 4.0, has_ended=True), 1.0)
     assert summary_of(node.state).parts["svc1"].entry.has_down_resource
     node.give(ActionFinished("svc1", 1, ActionVerb.START, ActionResult.DONE, Avail.MIXED), 3.0)
-    down = ResourceReport("app#1", DOWN, cause=cause)
+    down = ResourceStatus("app#1", DOWN, cause=cause)
     for _ in range(50):
         node.give(ResourcesReported("svc1", Avail.MIXED, failed=(down,)), 2.0)
     assert node.verbs == verbs

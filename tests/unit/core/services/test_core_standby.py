@@ -11,7 +11,8 @@ from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_copy
 from opensvc_hb.links.wire.head import MalformedError
@@ -173,7 +174,7 @@ def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
     cluster = Cluster()
     cluster.order("deb1", reason="new kernel")
     status, core = cluster.status(node), cluster.world.hosts[node].core
-    hb_line = instance_document(core, core.instances["svc1"])["notes"][0]
+    hb_line = heartbeat_status(core, "svc1").notes[0]
     for screen, mode in (
         (status_text(status), "deb1 is in maintenance mode"),
         (status_page(status, {}, {}, 0.0), "deb1 is in maintenance mode"),

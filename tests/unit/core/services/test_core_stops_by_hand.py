@@ -1,8 +1,9 @@
 """A person's stop is an order: the resource stays stopped, and its service stays."""
 
 from opensvc_hb.core.model.config import Monitored
-from opensvc_hb.core.model.events import ActionResult, ResourceReport
+from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Cause, State
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.node.finding.record import Severity
@@ -25,13 +26,13 @@ def alarm_ids(node):
 
 def test_stop_has_one_alarm_after_a_minute_which_ends_with_the_start():
     node = node_with(DATABASE, WEB)
-    both_stopped = (ResourceReport("app#1", STOPPED), ResourceReport("app#2", STOPPED))
+    both_stopped = (ResourceStatus("app#1", STOPPED), ResourceStatus("app#2", STOPPED))
     node.report(*both_stopped)
     node.report(*both_stopped, after_s=59)
     assert alarm_ids(node) == []
     node.report(*both_stopped, after_s=2)
     assert alarm_ids(node) == ["stopped-by-hand"]
-    node.report(ResourceReport("app#1", UP), ResourceReport("app#2", UP))
+    node.report(ResourceStatus("app#1", UP), ResourceStatus("app#2", UP))
     assert (alarm_ids(node), node.verbs) == ([], [])
 
 
@@ -61,28 +62,28 @@ def test_crash_after_a_start_that_no_probe_has_seen_is_repaired():
 def test_other_program_is_restarted_without_a_limit_and_moves_the_service_only_after_the_start():
     node = node_with(DATABASE, WEB)
     for _ in range(5):
-        node.report(ResourceReport("app#1", STOPPED), ResourceReport("app#2", UP), after_s=5)
+        node.report(ResourceStatus("app#1", STOPPED), ResourceStatus("app#2", UP), after_s=5)
         for _ in range(2):
-            node.report(ResourceReport("app#1", STOPPED), ResourceReport("app#2", DOWN), after_s=5)
+            node.report(ResourceStatus("app#1", STOPPED), ResourceStatus("app#2", DOWN), after_s=5)
         node.finish()
     assert node.verbs == [ActionVerb.RESTART] * 5
     for _ in range(2):
-        node.report(ResourceReport("app#1", UP), ResourceReport("app#2", DOWN), after_s=5)
+        node.report(ResourceStatus("app#1", UP), ResourceStatus("app#2", DOWN), after_s=5)
     assert node.verbs[5:] == [ActionVerb.STOP]
 
 
 def test_file_system_that_is_unmounted_after_the_stop_moves_nothing():
     node = node_with(DISK, DATABASE)
-    node.report(ResourceReport("fs#1", UP), ResourceReport("app#1", STOPPED))
+    node.report(ResourceStatus("fs#1", UP), ResourceStatus("app#1", STOPPED))
     for _ in range(3):
-        node.report(ResourceReport("fs#1", DOWN), ResourceReport("app#1", UNKNOWN), after_s=10)
+        node.report(ResourceStatus("fs#1", DOWN), ResourceStatus("app#1", UNKNOWN), after_s=10)
     assert node.verbs == []
 
 
 def test_clean_end_at_the_loss_of_a_disk_is_no_order():
     node = node_with(DISK, DATABASE)
     for _ in range(2):
-        node.report(ResourceReport("fs#1", DOWN, cause=Cause.DISK_LOST), ResourceReport("app#1", STOPPED))
+        node.report(ResourceStatus("fs#1", DOWN, cause=Cause.DISK_LOST), ResourceStatus("app#1", STOPPED))
     assert node.verbs == [ActionVerb.STOP]
 
 

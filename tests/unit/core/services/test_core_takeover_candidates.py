@@ -8,7 +8,6 @@ from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
-    ResourceReport,
     ResourcesReported,
     StopKind,
     Ticked,
@@ -16,7 +15,8 @@ from opensvc_hb.core.model.events import (
 from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.peers.restart_promises import counted_from
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
@@ -145,7 +145,7 @@ def test_resource_monitor_stops_nothing_without_takeover_candidate(liveness, ent
     service = state.config.services["svc1"]
     watched = replace(service, monitoring=Monitoring((Monitored("app#1"),), action))
     state = replace(state, config=replace(state.config, services={"svc1": watched}))
-    dead = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", ProbeStatus.DOWN),))
+    dead = ResourcesReported("svc1", Avail.MIXED, (ResourceStatus("app#1", Status.DOWN),))
     for _ in range(3):
         state, effects = step(state, dead, NOW)
         assert not only(effects, (fx.RunAction, fx.ResetNode)), why

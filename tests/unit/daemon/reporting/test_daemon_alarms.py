@@ -4,13 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.link_events import SlotView
 from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Attempt, Claim, Liveness
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State, Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.rules.table import RULES
@@ -271,7 +272,7 @@ def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
 def test_alarm_about_lost_link_or_disk_does_not_suggest_starting_service(cause):
     [rule] = [rule for rule in RULES if rule.id == "O9"]
     state = pair(State.STARTED)
-    reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", cause),)
+    reports = (ResourceStatus("ip#1", Status.DOWN, (), cause),)
     instance = instance_health.note_failures(state.instances["svc1"], reports, all_up=False)
     text = advice(replace(state, instances={"svc1": instance}), "svc1", rule)
     assert text.endswith("to move it where clients reach it: hbmgr switch svc1")

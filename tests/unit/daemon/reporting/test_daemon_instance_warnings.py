@@ -6,13 +6,15 @@ import pytest
 
 from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.core.model.node_state import Lease, Liveness
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import State, Status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.queries.remedy import unfreeze_words
+from opensvc_hb.core.writers.instance_health import note_failures
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.daemon.control.documents import instance_document
+from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence
 from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
@@ -64,7 +66,7 @@ def test_link_is_down_if_one_direction_fails_while_the_peer_lives(ages_s, is_dow
 def test_running_node_shows_silent_peer_then_links_then_why_nobody_takes_over():
     state, instance = pair(State.STARTED, State.STOPPED, liveness=Liveness.UNKNOWN)
     verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
-    peer, links, protection = instance_document(state, instance, verdict, ["eth1", "eth2"])["warnings"]
+    peer, links, protection = heartbeat_status(state, instance.service, verdict, ["eth1", "eth2"]).warnings
     assert (peer, links) == ("deb2 is silent", "links down: eth1, eth2")
     assert protection.startswith("unprotected: ")
 
@@ -75,7 +77,7 @@ def test_service_that_the_agent_has_frozen_is_shown_so_and_needs_a_thaw():
     state = replace(state, frozen_in_agent=frozenset({"svc1"}))
     thaw = f"svcmgr -s {state.config.services['svc1'].svcname} thaw"
     assert " ".join(unfreeze_words(state, "svc1")) == thaw
-    assert thaw in instance_document(state, instance)["notes"][0]
+    assert thaw in heartbeat_status(state, instance.service).notes[0]
 
 
 IN_PART = (
@@ -105,7 +107,7 @@ NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
 def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, target, liveness, lines):
     state, instance = pair(State.FROZEN_STOP, theirs, target, liveness=liveness)
     verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
-    assert instance_document(state, instance, verdict)["warnings"] == lines
+    assert heartbeat_status(state, instance.service, verdict).warnings[1:] == lines
 
 
 @pytest.mark.parametrize(
@@ -126,3 +128,31 @@ def test_node_counts_as_possibly_running_service_unless_known_to_keep_it_stopped
 ):
     assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, target, **of_peer))) == nodes
     assert list(may_run_on(*pair(State.STOPPED, theirs, target, **of_peer))) == ["deb1", *nodes]
+
+
+@pytest.mark.parametrize("own", State)
+def test_heartbeat_is_up_where_started_and_down_where_stopped_and_names_each_other_state(own):
+    state, _instance = pair(own, State.STOPPED)
+    heartbeat = heartbeat_status(state, "svc1")
+    plain = {State.STARTED: Status.UP, State.STOPPED: Status.DOWN}
+    assert heartbeat.status is plain.get(own, Status.WARN)
+    named = f"cluster service status is {own.name.lower()}"
+    assert (heartbeat.warnings[0] == named) is (own not in (*plain, State.UNKNOWN))
+
+
+def test_heartbeat_warns_of_a_failed_resource_and_tells_of_a_pending_edit():
+    state, instance = pair(State.STARTED, State.STOPPED)
+    failed = note_failures(instance, (ResourceStatus("app#1", Status.DOWN),), all_up=False)
+    heartbeat = heartbeat_status(replace(state, instances={"svc1": failed}), "svc1", is_edited=True)
+    assert (heartbeat.status, heartbeat.warnings[0]) == (Status.WARN, "not up: app#1")
+    assert heartbeat.warnings[-1] == "a change of its file is pending: hbmgr restart svc1 --all"
+
+
+def test_cached_status_gets_our_present_heartbeat_and_keeps_that_of_a_sites_driver():
+    state, _instance = pair(State.STARTED, State.STOPPED)
+    ours = ResourceStatus("hb#0", Status.UNDEF, group="hb", type="hb.openha")
+    sites = ResourceStatus("hb#1", Status.UP, ("it beats",), group="hb", type="hb.mine")
+    degraded = heartbeat_status(state, "svc1", links_down=["eth1"]).put_into(ServiceStatus((ours, sites)))
+    assert (degraded.resources[0].status, degraded.resources[1]) == (Status.UP, sites)
+    assert (degraded.shown_overall, degraded.totals.overall) == (Status.WARN, Status.UP)
+    assert heartbeat_status(state, "svc1").put_into(degraded).shown_overall is Status.UP

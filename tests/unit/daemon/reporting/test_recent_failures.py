@@ -3,8 +3,9 @@
 import pytest
 
 from opensvc_hb.core.model.config import Monitored, Monitoring
-from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.model.states import Avail, Cause, ProbeStatus, Verb
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.states import Avail, Cause, Status, Verb
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.journal.origins import ServiceOrigins
@@ -31,7 +32,7 @@ class Cluster(WebCluster):
     def crash(self, times=1):
         for _ in range(times):
             [node] = self.world.nodes_running("web")
-            self.world.hosts[node].runner.set_resource("web", ProbeStatus.DOWN)
+            self.world.hosts[node].runner.set_resource("web", Status.DOWN)
             self.world.post(node, probe_report(self.world.hosts[node], "web"))
             self.world.run(70)
 
@@ -106,7 +107,7 @@ def test_service_without_a_move_left_has_an_advisory_alarm_that_the_next_failure
 
 
 def test_resource_that_a_command_is_restarting_is_a_doubt_and_no_alarm(cluster):
-    report = ResourceReport("app#1", ProbeStatus.UNKNOWN, cause=Cause.IN_ACTION)
+    report = ResourceStatus("app#1", Status.UNKNOWN, cause=Cause.IN_ACTION)
     cluster.world.post("n1", ResourcesReported("web", Avail.MIXED, (report,)))
     cluster.world.run(0.01)
     status = cluster.status("n1")

@@ -7,6 +7,7 @@ import pytest
 from opensvc_hb.agent.monitoring.lapsed_reservations import restore_reservations
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.linux.storage import device_mapper
 from opensvc_hb.linux.storage.lockouts import LastingDisks
 from opensvc_hb.node.paths import Root
@@ -34,7 +35,9 @@ class Owner(Node):
     def monitor(self):
         """Run a status as the daemon does; return what the resource monitor sees of the reservation."""
         reservation, group = self.resources()
-        down_rids = {each.rid for each in (reservation, group) if each.status() is Status.DOWN}
+        status = ServiceStatus(
+            tuple(ResourceStatus(each.rid, each.status()) for each in (reservation, group))
+        )
         member = SimpleNamespace(rid=reservation.rid, resource=reservation)
         loader = SimpleNamespace(
             root=self.root,
@@ -43,7 +46,7 @@ class Owner(Node):
             log=lambda _name: reservation.context,
         )
         service = SimpleNamespace(name="web", reservations=[member])
-        restore_reservations(loader, service, down_rids)
+        restore_reservations(loader, service, status)
         return reservation.status()
 
 
