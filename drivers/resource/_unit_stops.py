@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from opensvc_hb.agent.resource import Cause, Resource, Status
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_causes
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.managers.unit_ends import End, time_us
 from opensvc_hb.linux.tracking.started_flag import started_at
+from opensvc_hb.node.state_file import StateFile
 
 _STOP_TEXTS = {
     End.ORDERED: "was stopped",
@@ -23,7 +20,7 @@ _STOP_TEXTS = {
 def status_after_end(resource: Resource, unit: Unit) -> Status:
     """Return the status of a resource that is down, by the last query of a unit that may run here."""
     end = unit.end
-    if end is not None and text_of(_note_path(resource, unit)) == _stop_identity(resource, unit):
+    if end is not None and _note(resource, unit).read("") == _stop_identity(resource, unit):
         _say_stopped_by_hand(resource, unit)  # neither an upgrade nor a failed start ends a person's work
         return Status.DOWN
     if end in (None, End.FAILED):
@@ -52,8 +49,7 @@ def _explain_stop(resource: Resource, unit: Unit) -> None:
         resource.cause = Cause.ENDED
         resource.messages.insert(0, "the upgrade of its package has left it stopped")
     else:
-        with contextlib.suppress(OSError):  # the next status tries again
-            run_file.put(_note_path(resource, unit), _stop_identity(resource, unit).encode())
+        _note(resource, unit).try_write(_stop_identity(resource, unit))  # the next status tries again
         _say_stopped_by_hand(resource, unit)
 
 
@@ -62,8 +58,8 @@ def _say_stopped_by_hand(resource: Resource, unit: Unit) -> None:
     resource.messages[:] = [f"{unit.name} {_STOP_TEXTS[unit.end or End.ORDERED]}"]
 
 
-def _note_path(resource: Resource, unit: Unit) -> str:
-    return f"{resource.context.runtime}/{unit.name}.stopped-by-hand"
+def _note(resource: Resource, unit: Unit) -> StateFile[str]:
+    return StateFile(f"{resource.context.runtime}/{unit.name}.stopped-by-hand", str)
 
 
 def _stop_identity(resource: Resource, unit: Unit) -> str:

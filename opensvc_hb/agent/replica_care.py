@@ -220,7 +220,7 @@ class ReplicaCare:
         if has_ended:
             if state.is_established:
                 note_verified(self._history, 0)  # a repair notes its own result
-                self._history.unverified.unlink(missing_ok=True)
+                self._history.unverified.remove()
             end_verification(self._history, state)
 
     def _keep_equal(self, state: DrbdStatus, now: float) -> bool:

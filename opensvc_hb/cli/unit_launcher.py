@@ -68,7 +68,7 @@ def _unit_status(unit: Unit) -> int:
     if reply.state is ReportedState.DOWN and processes_left:
         print_error(f"{external_manager.pid_list(processes_left)} is left of it")
     if reply.state is ReportedState.DOWN:
-        stop_failure = _belongings(unit).stop_record.failure  # an agent skips the stop of what is down
+        stop_failure = _belongings(unit).stop_record.read("")  # an agent skips the stop of what is down
         if stop_failure:
             print_error(stop_failure)
         return EXIT_UNKNOWN if processes_left or stop_failure else EXIT_DOWN

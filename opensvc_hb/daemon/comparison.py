@@ -7,7 +7,6 @@ result prevents a takeover. Runs in: its own thread.
 """
 
 import hmac
-import json
 import logging
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -23,7 +22,6 @@ from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.links.wire.documents import Documents
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node.comparison_records import (
@@ -45,6 +43,7 @@ from opensvc_hb.node.comparison_records import (
 )
 from opensvc_hb.node.finding.checks import short_line, with_sync_fix, without_fix
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.state_file import StateFile
 
 log = logging.getLogger("daemon")
 
@@ -389,7 +388,7 @@ class NodeComparer(Worker):
         """Return the worker's answer, which is empty if it fails. Tasks are large, so they go in a file."""
         if not (tasks.to_describe or tasks.to_compare or tasks.to_check):
             return RoundResults()
-        run_file.put(self._tasks_path, json.dumps(encode_tasks(tasks)).encode(), 0o600)
+        StateFile(self._tasks_path, list[object], mode=0o600).write(encode_tasks(tasks))
         answers: TimedQueue[object] = TimedQueue()
         self._run_round(answers.put)
         return decode_results(answers.get() or {})

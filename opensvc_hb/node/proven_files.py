@@ -4,12 +4,11 @@ The daemon keeps a copy of that version in `var/lib/opensvc/proven`. If the serv
 copy stands in for it (`agent/adapters/proven_loader.py`).
 """
 
-import contextlib
 import os
 from pathlib import Path
 
-from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 
 def copy_path(root: Root, file: Path) -> Path:
@@ -21,15 +20,16 @@ def copies(root: Root) -> list[Path]:
 
 
 def save(root: Root, file: Path, content: bytes, mtime: float) -> None:
-    """Keep a version of a service's file; raises OSError or WriteError."""
-    path = copy_path(root, file)
-    with contextlib.suppress(FileNotFoundError):
-        if path.read_bytes() == content:
-            return
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)  # if the disk is full, an outdated copy must not stay
-    replace_file(path, content, mode=0o600)  # the file may have a password
-    os.utime(path, (mtime, mtime))
+    """Keep a version of a service's file; raises OSError."""
+    copy = StateFile(copy_path(root, file), bytes, mode=0o600, durable=True)  # the file may have a password
+    if copy.read(None) == content:
+        return
+    try:
+        copy.write(content)
+    except OSError:
+        copy.remove()  # if the disk is full, an outdated copy must not stay
+        raise
+    os.utime(copy.path, (mtime, mtime))
 
 
 def _folder(root: Root) -> Path:

@@ -6,13 +6,11 @@ file as it was last free to start. The checks of the files read this record. If 
 neither of two such services is chosen. A disk that cannot be written has its own alarm.
 """
 
-import contextlib
-import json
 from collections.abc import Callable, Mapping, Set
 from typing import NamedTuple
 
-from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 HISTORY_FILE_NAME = "hb.ran"
 NO_HB_MARK = "/"  # the key prefix for a service outside the cluster; no cluster service name has a "/"
@@ -47,14 +45,11 @@ class RunRecord(NamedTuple):
 
 def read(root: Root) -> dict[str, RunRecord]:
     """Return the services that have run, by hb name; empty if the record cannot be read."""
-    try:
-        history_json = json.loads((root.var / HISTORY_FILE_NAME).read_bytes())
-        return {
-            str(name): RunRecord(str(svcname), str(digest), str(suffix), int(generation))
-            for name, (svcname, digest, suffix, generation) in history_json.items()
-        }
-    except (OSError, ValueError, TypeError, AttributeError):
-        return {}
+    return _file(root).read({})
+
+
+def _file(root: Root) -> StateFile[dict[str, RunRecord]]:
+    return StateFile(root.var / HISTORY_FILE_NAME, dict[str, RunRecord], mode=0o600, durable=True)
 
 
 def record_standalone(root: Root, svcname: str, digest: str) -> None:
@@ -102,5 +97,4 @@ def update(root: Root, free: Mapping[str, RunRecord], held: Set[str], has_run: C
 
 def _save_runs(root: Root, old_runs: Mapping[str, RunRecord], new_runs: Mapping[str, RunRecord]) -> None:
     if new_runs != old_runs:
-        with contextlib.suppress(WriteError):
-            replace_file(root.var / HISTORY_FILE_NAME, json.dumps(new_runs).encode())
+        _file(root).try_write(dict(new_runs))

@@ -7,12 +7,11 @@ A trial begins with a comparison of the disks that the file calls each node's ow
 """
 
 import enum
-import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile, Value
 
 
 class TrialOutcome(enum.Enum):
@@ -28,43 +27,32 @@ RESERVING = (TrialOutcome.RESERVED, TrialOutcome.RESERVED_WITHOUT_ABORT)
 
 def read_outcome(root: Root, svcname: str) -> TrialOutcome | None:
     """Return None if the disks have not been tried, or the record is lost."""
-    try:
-        return TrialOutcome(_path(root.var, svcname).read_text().strip())
-    except (OSError, ValueError):
-        return None
+    return _file(root.var, svcname, TrialOutcome).read(None)
 
 
 def covers_all_disks(root: Root, svcname: str) -> bool:
     """A trial of release 0.9.0 has left out each disk that seemed to be a node's own."""
-    return _path(root.var, f"{svcname}#all").exists()
+    return _file(root.var, f"{svcname}#all", str).exists()
 
 
 def write_outcome(root: Root, svcname: str, outcome: TrialOutcome) -> None:
-    _write(_path(root.var, svcname), f"{outcome.value}\n")
-    _write(_path(root.var, f"{svcname}#all"), "")
+    _file(root.var, svcname, TrialOutcome).write(outcome)
+    _file(root.var, f"{svcname}#all", str).write("")
 
 
 def forget_outcome(root: Root, svcname: str) -> None:
     for suffix in ("", "#all", "#own"):
-        remove_file(_path(root.var, svcname + suffix))
+        _file(root.var, svcname + suffix, str).remove()
 
 
 def read_comparison(var: Path, svcname: str) -> Mapping[str, bool]:
     """Return for each compared disk whether the nodes have different ones."""
-    try:
-        return dict(json.loads(_path(var, f"{svcname}#own").read_text()))
-    except (OSError, ValueError, TypeError):
-        return {}
+    return _file(var, f"{svcname}#own", dict[str, bool]).read({})
 
 
 def write_comparison(var: Path, svcname: str, differs: Mapping[str, bool]) -> None:
-    _write(_path(var, f"{svcname}#own"), json.dumps(differs))
+    _file(var, f"{svcname}#own", dict[str, bool]).write(dict(differs))
 
 
-def _write(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    replace_file(path, text.encode(), 0o644)
-
-
-def _path(var: Path, name: str) -> Path:
-    return var / "hb/tried-disks" / name
+def _file(var: Path, name: str, value_type: Callable[..., Value]) -> StateFile[Value]:
+    return StateFile(var / "hb/tried-disks" / name, value_type, durable=True)

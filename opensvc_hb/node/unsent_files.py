@@ -8,8 +8,8 @@ import contextlib
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 
 class Transfer(NamedTuple):
@@ -34,22 +34,18 @@ def transfers(root: Root) -> list[Transfer]:
 
 def version(root: Root, transfer: Transfer) -> str | None:
     """Return the version that was sent; None if the transfer is not open."""
-    try:
-        return _path(root, transfer).read_text(encoding="ascii", errors="replace")
-    except FileNotFoundError:
-        return None
+    return _file(root, transfer).read(None)
 
 
 def record(root: Root, transfer: Transfer, digest: str) -> None:
-    """Record an open transfer; raises OSError or WriteError."""
+    """Record an open transfer; raises OSError."""
     if version(root, transfer) != digest:
-        folder(root).mkdir(parents=True, exist_ok=True)
-        replace_file(_path(root, transfer), digest.encode())
+        _file(root, transfer).write(digest)
 
 
 def forget(root: Root, transfer: Transfer) -> None:
-    _path(root, transfer).unlink(missing_ok=True)
+    _file(root, transfer).remove()
 
 
-def _path(root: Root, transfer: Transfer) -> Path:
-    return folder(root) / f"{transfer.svcname}@{transfer.node}"
+def _file(root: Root, transfer: Transfer) -> StateFile[str]:
+    return StateFile(folder(root) / f"{transfer.svcname}@{transfer.node}", str, mode=0o600, durable=True)

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from opensvc_hb.linux.containers.node_engine import EngineFolders
-from opensvc_hb.linux.kernel_files import bytes_of, names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.node.state_file import StateFile
 
 UNPACK_LIMIT_S = 3600.0  # so long may containerd write the files of one layer
 _FILE_ENTRY = 1  # the type of a file's entry in tar-split.json
@@ -32,7 +33,7 @@ class Layers:
         self._classic = self._data / "image/overlay2"
         self._snapshots = Path(folders.containerd or self._data / "containerd/daemon", _SNAPSHOTS)
         self._stamp = self._data / "opensvc-hb.synced"
-        self._list = self._data / "opensvc-hb.damaged"
+        self._list = StateFile(self._data / "opensvc-hb.damaged", dict[str, str], durable=True)
 
     @property
     def stores(self) -> tuple[Path, Path]:
@@ -64,17 +65,11 @@ class Layers:
             if file is not None:
                 damaged[str(folder)] = file
         if damaged != self._damaged():
-            with self._list.open("w", encoding="utf-8") as list_file:
-                json.dump(damaged, list_file)
-                list_file.flush()
-                os.fsync(list_file.fileno())
+            self._list.write(damaged)
 
     def _damaged(self) -> dict[str, str]:
         """Return an incomplete file of each listed layer that still exists, by the layer's directory."""
-        try:
-            listed = dict(json.loads(bytes_of(self._list)))
-        except (ValueError, TypeError):
-            return {}
+        listed: dict[str, str] = self._list.read({})
         return {folder: file for folder, file in listed.items() if Path(folder).exists()}
 
     def problems(self) -> Iterator[str]:
@@ -104,10 +99,7 @@ class Layers:
 
 
 def _json_of(path: Path) -> Mapping[str, Any]:
-    try:
-        return dict(json.loads(bytes_of(path)))
-    except (ValueError, TypeError):
-        return {}
+    return StateFile(path, dict[str, Any]).read({})
 
 
 def _chain_ids(diff_ids: Iterable[str]) -> Iterator[str]:

@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext, boottime, read_mounts
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers import direct_stop, node_engine
 from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, processes_of
 from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, Container, Engine
@@ -33,6 +32,7 @@ from opensvc_hb.linux.process.table import Process, read_pid, signal_process
 from opensvc_hb.linux.process.terminate import wait_for_exit
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.still_held import describe
+from opensvc_hb.node.state_file import StateFile
 
 from ._daemon import KILL_LIMIT_S, NODE_PID_FILE
 from ._layers import Layers
@@ -98,7 +98,7 @@ class NodeEngine(external_manager.ExternallyManaged):
         self._containerd = Unit(CONTAINERD_UNIT, context.run)
         self._processes = NodeEngineProcesses()
         # It names the dockerd that has started all containers, and is written whenever that one is seen.
-        self._seen_path = f"{context.runtime}/{context.svcname}.dockerd"
+        self._seen = StateFile(f"{context.runtime}/{context.svcname}.dockerd", str)
 
     # -- the state -------------------------------------------------------------------------------
 
@@ -156,7 +156,7 @@ class NodeEngine(external_manager.ExternallyManaged):
 
     def confirm_daemon(self) -> bool:
         """Tell whether dockerd is still the one whose containers were started, and note the time if so."""
-        is_known = text_of(self._seen_path) == str(_daemon_started_at())
+        is_known = self._seen.read("") == str(_daemon_started_at())
         if is_known:
             self._note_daemon()
         return is_known
@@ -170,22 +170,21 @@ class NodeEngine(external_manager.ExternallyManaged):
             self._start_the_rest(boottime() + FOLLOW_LIMIT_S)
 
     def _note_daemon(self) -> None:
-        with contextlib.suppress(OSError):
-            run_file.put(self._seen_path, str(_daemon_started_at()).encode())
+        self._seen.try_write(str(_daemon_started_at()))
 
     def _note_interrupted(self) -> None:
         Interrupted(self.folders.data).note(stored_containers(self.folders.data), self._replaced_at())
 
     def _replaced_at(self) -> float:
         """Return the wall time from which on a new dockerd may have stopped the containers of a dead one."""
-        seen = text_of(self._seen_path)
+        seen = self._seen.read("")
         if seen in ("", str(_daemon_started_at())) or node_engine.has_live_restore():
             return math.inf
         self.docker.query()
         if self.has_daemon and (self.docker.restart_count or 0) <= 1:
             return _daemon_started_at()
         # A dockerd that has failed since may have done it.
-        return math.inf if self.docker.was_stopped else Path(self._seen_path).stat().st_mtime
+        return math.inf if self.docker.was_stopped else Path(self._seen.path).stat().st_mtime
 
     def _start_units(self, limit_s: float) -> None:
         units = node_engine.installed_units()
@@ -307,7 +306,7 @@ class NodeEngine(external_manager.ExternallyManaged):
 
     def _clean_up(self) -> None:
         """Remove the mounts and the state of containers that have ended, as a boot would."""
-        run_file.remove(self._seen_path)
+        self._seen.remove()
         resources = self._context.service_resources()
         for mount_point in leftover_mounts(resources, self.folders.data, _RUN_FOLDERS):
             # A program for each of dozens of mounts would use up the time of an urgent stop.

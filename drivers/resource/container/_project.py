@@ -6,14 +6,12 @@ third of a second to each outage.
 
 import contextlib
 import functools
-import json
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, ResourceContext
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.compose import Compose, paths_of
 from opensvc_hb.linux.containers.compose_errors import public_output
@@ -26,6 +24,7 @@ from opensvc_hb.linux.containers.stack_survey import deployment_of, describe_sta
 from opensvc_hb.linux.managers.external_manager import ManagerReply, ReportedState
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import require_ok, run_logged
 from ._lan_addresses import announce_containers
@@ -94,12 +93,12 @@ class Project(Containers):
         self, containers: Sequence[Container], missing: Sequence[str]
     ) -> dict[str, str]:
         """To docker, our own stop looks the same."""
-        return {} if Path(self.stop_note).exists() else super()._find_stopped_by_hand(containers, missing)
+        return {} if self.stop_note.exists() else super()._find_stopped_by_hand(containers, missing)
 
     @property
-    def stop_note(self) -> str:
+    def stop_note(self) -> StateFile[str]:
         """The file that exists from a stop by the cluster to the next start."""
-        return f"{self._context.runtime}/{self.name}.stack-stopped"
+        return StateFile(f"{self._context.runtime}/{self.name}.stack-stopped", str)
 
     def _affects_state(self, container: Container) -> bool:
         is_listed = self.config is None or service_of(container) in self.config["services"]
@@ -247,12 +246,12 @@ class Project(Containers):
                 target = mount.target.replace("$", "$$")
                 entries.append({"type": "volume", "source": mount.volume, "target": target})
             services[name] = {"volumes": entries}
-        path = f"{self._context.runtime}/{self.name}.volumes.json"
-        run_file.put(path, json.dumps({"services": services, "volumes": external_volumes}).encode())
+        file = StateFile(f"{self._context.runtime}/{self.name}.volumes.json", dict[str, object])
+        file.write({"services": services, "volumes": external_volumes})
         try:
-            self._up(limit_s, "--no-start", *selection, further_file=path)
+            self._up(limit_s, "--no-start", *selection, further_file=file.path)
         finally:
-            run_file.remove(path)
+            file.remove()
 
     def _require_volumes(self, volumes: Mapping[str, Sequence[StackMount]]) -> None:
         for container in filter(self._affects_state, self.existing()) if volumes else ():

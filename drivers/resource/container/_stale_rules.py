@@ -9,8 +9,8 @@ import re
 from pathlib import Path
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import run_ok
 
@@ -42,7 +42,7 @@ def _delete(context: ResourceContext, tool: str, rules: list[str]) -> None:
     context.info(f"{tool}: remove {len(rules)} rules of containers that were killed")
     path = f"{context.runtime}/{context.svcname}.stale-rules"
     try:
-        run_file.put(path, "\n".join(["*raw", *(f"-D {rule}" for rule in rules), "COMMIT", ""]).encode())
+        StateFile(path, str).write("\n".join(["*raw", *(f"-D {rule}" for rule in rules), "COMMIT", ""]))
         run_ok(context, [f"{tool}-restore", "--noflush", path], LIMIT_S)
     except (ActionError, OSError) as error:
         context.warning(f"old rules may cut a container off ({error}): {tool} -t raw -S")

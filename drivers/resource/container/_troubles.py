@@ -4,17 +4,15 @@ A container that a person has stopped is no trouble. One without a restart polic
 when the engine left its last node (`linux/containers/interrupted`).
 """
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.declared import running_for_s
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.restart_policies import STABLE_S, restarts_after
 from opensvc_hb.linux.containers.stored_containers import StoredContainer, stored_containers
-from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.process.secret_words import without_secrets
+from opensvc_hb.node.state_file import StateFile
 
 from ._needs import missing_sources, missing_text
 
@@ -52,14 +50,12 @@ def container_troubles(engine: Engine, data_dir: str) -> dict[str, str]:
 
 def lasting_troubles(troubles: Mapping[str, str], record_path: str, now: float) -> list[str]:
     """Return the troubles that an earlier status has also found, and record all for the next one."""
-    try:
-        recorded = dict(json.loads(bytes_of(record_path)))
-    except (ValueError, TypeError):
-        recorded = {}
+    record = StateFile(record_path, dict[str, float])
+    recorded: dict[str, float] = record.read({})
     found_at = {container_id: recorded.get(container_id, now) for container_id in troubles}
     if found_at != recorded:
         try:
-            run_file.put(record_path, json.dumps(found_at).encode())
+            record.write(found_at)
         except OSError:  # no later status could confirm them
             return list(troubles.values())
     return [line for container_id, line in troubles.items() if now - found_at[container_id] >= CONFIRM_S]

@@ -34,7 +34,6 @@ from opensvc_hb.agent.resource import (
     absolute_path,
     scoped,
 )
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, ComposeFileError, normal_name, paths_of
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, is_one_off, service_of
 from opensvc_hb.linux.containers.deployments import running_deployment
@@ -259,7 +258,7 @@ class ComposeProject(ExternallyManagedResource):
             super().start()
         finally:
             project.has_started = False
-        run_file.remove(project.stop_note)
+        project.stop_note.remove()
         project.follow_deployment()
 
     def _resume(self) -> None:
@@ -300,8 +299,7 @@ class ComposeProject(ExternallyManagedResource):
 
     def before_stop(self) -> None:
         self.managed.clear_restart_policies()
-        with contextlib.suppress(OSError):
-            run_file.put(self.managed.stop_note, b"")
+        self.managed.stop_note.try_write("")
 
     def announce(self) -> None:
         self.managed.announce()

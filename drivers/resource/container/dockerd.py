@@ -24,13 +24,11 @@ from opensvc_hb.agent.resource import (
     boottime,
     scoped,
 )
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_engine import QUERY_S
 from opensvc_hb.linux.containers.docker_networks import Networks
 from opensvc_hb.linux.containers.node_engine import DAEMON_JSON, DOCKER_UNIT, ENGINE, UNITS
 from opensvc_hb.linux.containers.stored_containers import stored_containers
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ReportedState
 from opensvc_hb.linux.managers.remedies import install_command
@@ -40,6 +38,7 @@ from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_ties import stopped_with
 from opensvc_hb.linux.process.read_ahead import read_ahead
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.state_file import StateFile
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
@@ -151,10 +150,10 @@ class DockerHost(ExternallyManagedResource):
         ):
             with contextlib.suppress(OSError):
                 times.append(os.stat(changed).st_mtime_ns)  # noqa: PTH116 - some are text
-        path = f"{self.context.runtime}/{self.context.svcname}.deployed"
-        is_due = not engine.confirm_daemon() or text_of(path) != str(times)
+        known = StateFile(f"{self.context.runtime}/{self.context.svcname}.deployed", list[int])
+        is_due = not engine.confirm_daemon() or known.read(None) != times
         if is_due and self.context.ask_daemon({"request": "compare", "wait": False})["ok"]:
-            run_file.put(path, str(times).encode())
+            known.write(times)
 
     # -- findings --------------------------------------------------------------------------------
 

@@ -52,6 +52,7 @@ from opensvc_hb.linux.managers.libvirt_files import (
 )
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.node.state_file import StateFile
 
 from .._external_manager import ExternallyManagedResource, reply_without_manager
 from .._findings import findings_of
@@ -135,16 +136,16 @@ class Machine(ExternallyManaged):
 
     def _remember_reason(self) -> None:
         """Keep why a machine has stopped on this node: libvirtd forgets that when it is restarted."""
-        known_reason = text_of(self._started_flag)
+        known_reason = self._started_flag.read("")
         if self.reason in _MAYBE_MOVED_REASONS and self.reason != "migrated":
             self.reason = known_reason or self.reason
         elif self.reason != known_reason and self._started_flag.exists():
-            with contextlib.suppress(OSError):
-                self._started_flag.write_text(self.reason)
+            self._started_flag.try_write(self.reason)
 
     @property
-    def _started_flag(self) -> Path:
-        return container_notes(self._context.runtime, self._context.svcname) / f"machine {self.name}"
+    def _started_flag(self) -> StateFile[str]:
+        folder = container_notes(self._context.runtime, self._context.svcname)
+        return StateFile(folder / f"machine {self.name}", str)
 
     @property
     def may_have_moved(self) -> bool:
@@ -154,10 +155,9 @@ class Machine(ExternallyManaged):
     def set_started(self, started: bool) -> None:
         """Record that the machine was started here, or remove that record."""
         if started:
-            self._started_flag.parent.mkdir(parents=True, exist_ok=True)
-            self._started_flag.write_text("")
+            self._started_flag.write("")
         else:
-            self._started_flag.unlink(missing_ok=True)
+            self._started_flag.remove()
 
     def processes(self) -> tuple[Process, ...]:
         return machine_processes(self.name, self._root_dir)

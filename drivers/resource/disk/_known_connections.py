@@ -8,8 +8,8 @@ import contextlib
 from dataclasses import dataclass
 from pathlib import Path
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.state_file import StateFile
 
 
 @dataclass(frozen=True)
@@ -22,19 +22,19 @@ class KnownConnections:
 
     def has(self, path: str) -> bool:
         try:
-            return text_of(self._file(path)) == self._connection(path)
+            return self._file(path).read("") == self._connection(path)
         except OSError:
             return False
 
     def note(self, path: str, is_registered: bool) -> None:
         with contextlib.suppress(OSError):
             if not is_registered:
-                run_file.remove(self._file(path))
+                self._file(path).remove()
             elif not self.has(path):
-                run_file.put(self._file(path), self._connection(path).encode())
+                self._file(path).write(self._connection(path))
 
-    def _file(self, path: str) -> str:
-        return f"{self.runtime}/registered-paths/{Path(path).name}.{self.key:x}"
+    def _file(self, path: str) -> StateFile[str]:
+        return StateFile(f"{self.runtime}/registered-paths/{Path(path).name}.{self.key:x}", str)
 
     def _connection(self, path: str) -> str:
         """A new login makes a new folder in sysfs. tgt also takes each new TCP connection for a new port."""

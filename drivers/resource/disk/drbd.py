@@ -28,7 +28,6 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux import selinux
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import (
@@ -194,7 +193,7 @@ class DiskDrbd(Resource):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
         yield from self._verification_findings()
         yield from self._selinux_findings()
-        unread = text_of(self.history.unreadable)
+        unread = self.history.unreadable.read("")
         if unread:
             cause = (
                 f"the output of drbdmeta get-gi is not understood ({unread[:120]}). So each boot "

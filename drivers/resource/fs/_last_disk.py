@@ -9,6 +9,7 @@ from opensvc_hb.linux.storage import last_disks
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import Disk
 from opensvc_hb.linux.storage.last_disks import LastDisk, OtherDisk
+from opensvc_hb.node.state_file import StateFile
 
 from ._file_system import PROBE_TIMEOUT_S
 
@@ -23,17 +24,17 @@ class DiskMemory(NamedTuple):
     may_span_disks: bool
 
     @property
-    def _path(self) -> Path:
-        return last_disks.record_path(self.context.var, self.context.svcname, self.rid)
+    def _file(self) -> StateFile[LastDisk]:
+        return last_disks.last_disk_file(self.context.var, self.context.svcname, self.rid)
 
     def describe(self, disk: Disk) -> UsedDisk:
         return UsedDisk(self.dev, disk.lasting_id, self._read_uuid(disk), last_disks.attachment_of(disk))
 
     def note(self, used: UsedDisk, find_own_disk: Callable[[], Disk | None]) -> None:
         """Remember the running node's disk; `find_own_disk` returns what `dev` means here, if it exists."""
-        former = last_disks.read_last_disk(self._path)
+        former = self._file.read(None)
         if former is None:
-            last_disks.write_last_disk(self._path, LastDisk(used, self.dev, ""))
+            last_disks.write_last_disk(self._file, LastDisk(used, self.dev, ""))
             return
         if (former.disk, former.own_dev) == (used, self.dev):
             return
@@ -43,11 +44,11 @@ class DiskMemory(NamedTuple):
             if own_disk is None or self._other_disk(used, own_disk) is not None:
                 return
         own_uuid = former.own_uuid if former.own_dev == self.dev else ""
-        last_disks.write_last_disk(self._path, LastDisk(used, self.dev, own_uuid))
+        last_disks.write_last_disk(self._file, LastDisk(used, self.dev, own_uuid))
 
     def is_own_disk(self, fs_uuid: str) -> bool:
         """Tell whether a file system is the one on which an older release ran the service here."""
-        last = last_disks.read_last_disk(self._path)
+        last = self._file.read(None)
         return last is not None and bool(fs_uuid) and fs_uuid == last.own_uuid
 
     def last_disk(self) -> UsedDisk | None:
@@ -55,7 +56,7 @@ class DiskMemory(NamedTuple):
         name = disk_name(self.dev)
         if name is not None and name.kind == "UUID" and not self.context.lost_copy_problem(self.rid):
             return None
-        last = last_disks.read_last_disk(self._path)
+        last = self._file.read(None)
         if last is None or last.own_dev != self.dev or self.context.has_disk_on_each_node(self.rid):
             return None
         return last.disk

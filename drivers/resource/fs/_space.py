@@ -1,15 +1,13 @@
 """Detects a nearly full file system. A takeover does not help, so a person must know early."""
 
-import contextlib
 import os
 import shlex
 from collections.abc import Iterator
 
 from opensvc_hb.agent.resource import Finding, FindingKind, ResourceContext, Severity
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking.data_paths import is_disk_type
+from opensvc_hb.node.state_file import StateFile
 
 FULL_PERCENT = 90
 USED_UP_PERCENT = 98  # an application that fails for lack of space may free a little as it ends
@@ -28,22 +26,20 @@ class FullDiskNote:
 
     def __init__(self, context: ResourceContext, rid: str) -> None:
         self._svcname = context.svcname
-        self._path = f"{context.runtime}/{context.svcname}.{rid}.full"
+        self._file = StateFile(f"{context.runtime}/{context.svcname}.{rid}.full", str)
 
     def renew(self, mount: Mount) -> None:
         resource = _lacking(mount, USED_UP_PERCENT)
         if resource is None:
             self.forget()
-            return
-        with contextlib.suppress(OSError):
-            run_file.put(self._path, resource.encode())
+        else:
+            self._file.try_write(resource)
 
     def forget(self) -> None:
-        with contextlib.suppress(OSError):
-            run_file.remove(self._path)
+        self._file.try_remove()
 
     def findings(self, mount_point: str) -> Iterator[Finding]:
-        resource = text_of(self._path)
+        resource = self._file.read("")
         if resource:
             cause = (
                 f"{mount_point} had no {resource} left at its unmount. Mount it on one node, and delete files"

@@ -6,13 +6,11 @@ route again.
 """
 
 import zlib
-from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.agent.resource import ResourceContext
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network.addresses import Address, NetState, in_subnet
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import os_errors_as, require_ok
 
@@ -73,23 +71,24 @@ class KeptRoute:
 
     def __init__(self, context: ResourceContext, rid: str) -> None:
         self._context = context
-        self._path = Path(context.runtime, f"{context.svcname}.{rid}.gateway")
+        path = f"{context.runtime}/{context.svcname}.{rid}.gateway"
+        self._file = StateFile(path, tuple[str, str, str], as_words=True)
 
     def set(self, route: GatewayRoute) -> None:
-        if text_of(self._path).split() != list(route):
+        if self._file.read(None) != route:
             self.remove()
         self._context.info(f"route the replies of {route.address} via {route.gateway}")
-        with os_errors_as(f"cannot write {self._path}"):
-            run_file.put(str(self._path), " ".join(route).encode())
+        with os_errors_as(f"cannot write {self._file.path}"):
+            self._file.write(route)
         route.add(self._context)
 
     def restore(self) -> None:
-        fields = text_of(self._path).split()
+        fields = self._file.read(None)
         if fields:
             GatewayRoute(*fields).add(self._context)
 
     def remove(self) -> None:
-        fields = text_of(self._path).split()
+        fields = self._file.read(None)
         if fields:
-            self._path.unlink(missing_ok=True)
+            self._file.remove()
             GatewayRoute(*fields).remove(self._context)

@@ -7,13 +7,13 @@ set aside, stay in their place there, and are listed here.
 Runs in: a child process of a sync action; a status.
 """
 
-import json
-import os
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from opensvc_hb.agent.resource import CopyNote, ResourceContext, synchronize
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
+from opensvc_hb.node.json_records import to_json
+from opensvc_hb.node.state_file import StateFile
 
 LISTED_NEWLINE = rb"\#012"  # stands for a newline in a list with one name on each line
 _ACTIVE_STATES = ("STARTING", "STARTED", "STOPPING", "FROZEN_START")
@@ -105,23 +105,13 @@ class PeerWrites:
                 path.unlink(missing_ok=True)
 
     def notes(self, kind: str) -> list[CopyNote]:
-        try:
-            return [CopyNote(*fields) for fields in json.loads(text_of(self.path(kind)) or "[]")]
-        except (ValueError, TypeError):  # the next copy writes the file again
-            return []
+        return StateFile(self.path(kind), list[CopyNote]).read([])
 
     def store_notes(self, kind: str, notes: Sequence[CopyNote]) -> None:
         if list(notes) != self.notes(kind):
-            replace_record(self.path(kind), json.dumps(notes).encode())
+            replace_record(self.path(kind), to_json(notes).encode())
 
 
 def replace_record(path: Path, content: bytes) -> None:
     """Write a record whole: a list that a power cut has emptied would count as a consent."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    new_path = path.with_name(f".{path.name}.new")
-    with new_path.open("wb") as file:
-        os.fchmod(file.fileno(), 0o600)
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    new_path.replace(path)
+    StateFile(path, bytes, mode=0o600, durable=True).write(content)

@@ -39,6 +39,7 @@ from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below, written_files
 from opensvc_hb.node.atomic_file import remove_file, replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.node.stored_plans import plans_folder
 from opensvc_hb.parsing.printable import size_text
 
@@ -145,11 +146,11 @@ class DataDisk:
             raise StepFailed(
                 f"{problem}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self.device}"
             )
-        done_copies = json.loads(text_of(self._finished_copies_file) or "{}")
+        done_copies = self._finished_copies()
         unchanged = [
             directory
             for directory in done_copies
-            if directory in dir_stats and DirStats(*done_copies[directory]) == dir_stats[directory]
+            if directory in dir_stats and done_copies[directory] == dir_stats[directory]
         ]
         for directory in copy_note.get("directories", ()):
             if dir_stats.get(directory, DirStats()).files and not self._is_unmoved(directory):
@@ -158,13 +159,16 @@ class DataDisk:
                 )
         return list(dict.fromkeys((*copy_note.get("directories", ()), *filter(self._is_unmoved, unchanged))))
 
+    def _finished_copies(self) -> dict[str, DirStats]:
+        return StateFile(self._finished_copies_file, dict[str, DirStats]).read({})
+
     def written_since_copy(self, contents: Mapping[str, DirStats]) -> list[str]:
         """Return this node's directories that have other files than their finished copies got."""
-        done_copies = json.loads(text_of(self._finished_copies_file) or "{}")
+        done_copies = self._finished_copies()
         changed = []
         for directory, stats in contents.items():
             if stats.files and directory in done_copies:
-                copied = DirStats(*done_copies[directory])
+                copied = done_copies[directory]
                 if copied._replace(needs_bytes=stats.needs_bytes) != stats:  # that depends on the file system
                     changed.append(directory)
         return changed

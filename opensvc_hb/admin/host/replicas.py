@@ -6,8 +6,6 @@ it ends when the node gets the service's file. Without a claim, no request here 
 it up to date.
 """
 
-import contextlib
-import json
 import re
 import shutil
 import socket
@@ -40,8 +38,8 @@ from opensvc_hb.linux.storage.drbd import (
 )
 from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
 from opensvc_hb.node.atomic_file import remove_file, replace_file
-from opensvc_hb.node.json_records import read_record, to_json_value
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.node.stored_plans import plans_folder
 from opensvc_hb.parsing.printable import escape_document
 from opensvc_hb.parsing.text_file import split_columns
@@ -101,34 +99,28 @@ def status_of(resource: str) -> DrbdStatus | None:
     return parse(run(status_argv(resource), QUERY_TIMEOUT_S).stdout)
 
 
-def _claim_path(root: Root, service: str) -> Path:
-    return plans_folder(root) / f"{service}.replica"
+def _claim_file(root: Root, service: str) -> StateFile[Claim]:
+    return StateFile(plans_folder(root) / f"{service}.replica", Claim, mode=0o600, durable=True)
 
 
 def end_claim(root: Root, service: str) -> None:
     """From now on the service may write to the replica."""
-    remove_file(_claim_path(root, service))
+    _claim_file(root, service).remove()
 
 
 def _claim_of(root: Root, service: str) -> Claim | None:
     """A claim is void if the node has the service, or if somebody has replaced the resource's file."""
-    with contextlib.suppress(ValueError):
-        claim = read_record(Claim, json.loads(text_of(_claim_path(root, service))))
-        path = resource_path(root, claim.resource)
-        if not service_files(root, service) and (not path.exists() or path.read_text() == claim.text):
-            return claim
-    return None
+    claim = _claim_file(root, service).read(None)
+    if claim is None or service_files(root, service):
+        return None
+    path = resource_path(root, claim.resource)
+    return claim if not path.exists() or text_of(path) == claim.text.rstrip("\n") else None
 
 
 def is_being_made(root: Root, resource: str) -> bool:
     """Tell whether `hbmgr add` has begun this resource, and no service can have used it yet."""
     claims = (_claim_of(root, path.stem) for path in plans_folder(root).glob("*.replica"))
     return any(claim is not None and claim.resource == resource for claim in claims)
-
-
-def _write_claim(root: Root, service: str, claim: Claim) -> None:
-    plans_folder(root).mkdir(parents=True, exist_ok=True)
-    replace_file(_claim_path(root, service), json.dumps(claim, default=to_json_value).encode(), 0o600)
 
 
 @dataclass(frozen=True)
@@ -325,7 +317,7 @@ def make_replica(
         remedy = "if the nodes share its group, use --disk; if it is blank, name it with --replicate"
         raise StepFailed(f"{backing.path} exists already: {remedy}")
     if not is_replacement:
-        _write_claim(root, service, claim)
+        _claim_file(root, service).write(claim)
     if backing.group is not None:
         size = ("--size", f"{backing.size_bytes // blank_devices.MIB}m")
         run_ok("lvcreate", "--yes", *size, "--name", resource, "--addtag", _tag(claim), backing.group)
@@ -381,7 +373,7 @@ def _erase(claim: Claim) -> None:
 def renew_claim(root: Root, node: str, service: str, claim: Claim) -> None:
     """Restore the claim of this run, after the service's file was written and taken back without a start."""
     if text_of(resource_path(root, claim.resource)) == claim.text.strip():
-        _write_claim(root, service, claim)
+        _claim_file(root, service).write(claim)
 
 
 @request("replica begin")

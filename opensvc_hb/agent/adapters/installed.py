@@ -8,7 +8,6 @@ Runs in: the runner process and the workers it forks; commands.
 """
 
 import contextlib
-import json
 import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -49,13 +48,13 @@ from opensvc_hb.core.model.states import Avail, Status
 from opensvc_hb.core.model.status import ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.tracking import former_holdings, started_flag, stop_notes
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import Holding, HoldingKind, identity_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.parsing.ini import DEFAULT
 
 KILLED_STATUS = 128  # a higher exit status means that a signal has ended the agent
@@ -135,7 +134,7 @@ class InstalledAdapter(Agent):
             if service.file and (service.name in history or not service.obstacle):
                 for holding in _exclusive(service.holds):
                     claims.append([service.name, service.svcname, holding.kind.name, holding.name])
-        run_file.put(f"{self._root.run}/{CLAIMS_FILE}", json.dumps(claims).encode())
+        StateFile(self._root.run / CLAIMS_FILE, list[list[str]]).write(claims)
 
     # -- start and stop ------------------------------------------------------------------
 
@@ -164,7 +163,7 @@ class InstalledAdapter(Agent):
             self._forget_start(svcname)
             with contextlib.suppress(HbError):  # the agent reports a missing file
                 saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
-        run_file.remove(self._urgent_stop_flag(svcname))
+        self._urgent_stop_flag(svcname).remove()
         service = self._readable_service(svcname)
         if service is not None:
             self._pin_reservation_key(service)
@@ -186,8 +185,7 @@ class InstalledAdapter(Agent):
     ) -> int:
         """Stop the service as with --cluster, even if the agent has frozen it."""
         if at_once:
-            with contextlib.suppress(OSError):  # best effort: self-fencing does not depend on this flag
-                run_file.add(self._urgent_stop_flag(svcname), b"")
+            self._urgent_stop_flag(svcname).try_write("")  # self-fencing does not depend on this flag
         times = self._calls.stop_times(svcname, grace_s)
         return self._stop(svcname, times._replace(stop_by=None) if at_once else times)
 
@@ -237,7 +235,7 @@ class InstalledAdapter(Agent):
             return 1
         if exit_code == 0:
             started_flag.clear_started(self._root, svcname)
-            run_file.remove(self._urgent_stop_flag(svcname))
+            self._urgent_stop_flag(svcname).remove()
         return exit_code
 
     def _stop_all(self, svcname: str, times: StopTimes) -> int:
@@ -279,9 +277,9 @@ class InstalledAdapter(Agent):
         saved_config.discard_config(self._root, svcname)
         CopyOutcome(self._root, svcname).forget()
 
-    def _urgent_stop_flag(self, svcname: str) -> str:
+    def _urgent_stop_flag(self, svcname: str) -> StateFile[str]:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
-        return f"{self._root.run}/{svcname}.unproven"
+        return StateFile(f"{self._root.run}/{svcname}.unproven", str)
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
@@ -391,7 +389,7 @@ class InstalledAdapter(Agent):
         if result.avail is Avail.UP:
             started_flag.set_started(self._root, svcname)
         elif result.avail is Avail.DOWN:
-            if os.access(self._urgent_stop_flag(svcname), os.F_OK):
+            if self._urgent_stop_flag(svcname).exists():
                 return ProbeResult(
                     Avail.MIXED, "no stop through the agent has succeeded since the lease ended"
                 )

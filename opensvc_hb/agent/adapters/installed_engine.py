@@ -23,7 +23,6 @@ from opensvc_hb.agent.resource import Occasion, Resource, Severity
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.containers.private_engine import PrivateEngine
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
@@ -32,6 +31,7 @@ from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, Holding, HoldingKind, container_notes
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
@@ -189,8 +189,7 @@ class OwnEngineContainer(AgentContainer):
         running_ids = self.private_engine.container_ids()
         noted_ids = set(names_in(folder))
         for container_id in running_ids - noted_ids:
-            folder.mkdir(parents=True, exist_ok=True)
-            run_file.put(str(folder / container_id), OWN_ENGINE_NOTE)
+            StateFile(folder / container_id, bytes).write(OWN_ENGINE_NOTE)
 
     def named_by(self, keyword: Keyword) -> Iterator[Named]:
         if keyword.names is not Names.IMAGE:

@@ -7,23 +7,21 @@ file system is mounted, may be reading another node's stale pid file, so it is s
 `actions/executor`, under the service's lock, and by `status`.
 """
 
-import contextlib
 import functools
 import os
 from collections.abc import Sequence
-from pathlib import Path
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, is_builtin
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.tagging import set_resource_tag
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import GRACE_S, pid_list
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
 from opensvc_hb.node.ownership import HoldingKind, names_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 DATA_GROUPS = ("disk", "fs")
 WORKLOAD_GROUPS = ("container", "app")  # the groups that use the data
@@ -196,20 +194,16 @@ def mark_resources_idle(resources: Sequence[ServiceResource]) -> None:
 
 def is_probe_due(root: Root, svcname: str) -> bool:
     """Tell whether the start scripts of a service that does not run here should be checked now."""
-    try:
-        status, probed_at = Path(_probe_file(root, svcname)).read_text(encoding="ascii").split()
-        return status == _UP or not 0.0 <= boottime() - float(probed_at) < PROBE_INTERVAL_S
-    except (OSError, ValueError):
-        return True
+    status, probed_at = _last_probe(root, svcname).read((_UP, 0))
+    return status == _UP or not 0.0 <= boottime() - probed_at < PROBE_INTERVAL_S
 
 
 def record_probe(root: Root, svcname: str, is_up: bool) -> None:
-    with contextlib.suppress(OSError):  # if this write fails, the next probe only comes sooner
-        run_file.put(_probe_file(root, svcname), f"{_UP if is_up else 'down'} {int(boottime())}\n".encode())
+    _last_probe(root, svcname).try_write((_UP if is_up else "down", int(boottime())))
 
 
-def _probe_file(root: Root, svcname: str) -> str:
-    return f"{root.run}/{svcname}.asked"
+def _last_probe(root: Root, svcname: str) -> StateFile[tuple[str, int]]:
+    return StateFile(f"{root.run}/{svcname}.asked", tuple[str, int], as_words=True)
 
 
 def _is_storage(member: ServiceResource) -> bool:

@@ -11,13 +11,12 @@ any time.
 """
 
 import contextlib
-import json
 import os
 import shlex
 import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 import opensvc_hb
@@ -35,6 +34,7 @@ from opensvc_hb.node import installed_agent
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, last_agent_name
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 LEGACY_DIR = Path(opensvc_hb.__file__).parent / "drivers/legacy"
 DICTIONARY = "svcDict"  # the module of agent 1.8 that has its keywords
@@ -89,7 +89,7 @@ def install(root: Root) -> str:
 
 
 def _install_driver(root: Root, agent: InstalledAgent | None) -> str:
-    old_changes = _read_driver_changes(root)
+    old_changes = _changes_file(root).read(None)
     if agent is None:
         remove(root)
         return "no OpenSVC agent is installed: there is nothing to put the driver into"
@@ -98,8 +98,7 @@ def _install_driver(root: Root, agent: InstalledAgent | None) -> str:
     changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
     if old_changes is not None and old_changes.path != changes.path:  # the previous agent used another path
         _undo_changes(old_changes, agent)
-    root.var.mkdir(parents=True, exist_ok=True)
-    replace_file(root.var / CHANGES_FILE_NAME, json.dumps(asdict(changes)).encode() + b"\n", 0o644)
+    _changes_file(root).write(changes)
     problem = check(agent)
     if problem:
         remove(root)
@@ -137,11 +136,11 @@ def remove(root: Root) -> str:
     if agent is not None:
         renew_unit_scripts(agent)
     _remove_up_command(root)
-    driver_changes = _read_driver_changes(root) or _find_installed_driver(root)
+    driver_changes = _changes_file(root).read(None) or _find_installed_driver(root)
     if driver_changes is None:
         return "our driver is in no OpenSVC agent"
     _undo_changes(driver_changes, agent)
-    (root.var / CHANGES_FILE_NAME).unlink(missing_ok=True)
+    _changes_file(root).remove()
     return f"{driver_changes.path}: our driver is gone, and the agent is as it was"
 
 
@@ -188,7 +187,7 @@ def has_our_driver(agent: InstalledAgent, root: Root) -> bool:
     """Tell whether the file that `install` made is still there; the agent may not load it."""
     if agent.family is Family.V1:
         return (agent.library / DRIVER_PY).is_symlink()
-    changes = _read_driver_changes(root)
+    changes = _changes_file(root).read(None)
     return changes is not None and changes.path.endswith(PTH_FILE_NAME) and Path(changes.path).exists()
 
 
@@ -330,11 +329,8 @@ def _run(
     return process_result
 
 
-def _read_driver_changes(root: Root) -> DriverChanges | None:
-    try:
-        return DriverChanges(**json.loads((root.var / CHANGES_FILE_NAME).read_text(encoding="utf-8")))
-    except (OSError, ValueError, TypeError):
-        return None
+def _changes_file(root: Root) -> StateFile[DriverChanges]:
+    return StateFile(root.var / CHANGES_FILE_NAME, DriverChanges, durable=True)
 
 
 def _find_installed_driver(root: Root) -> DriverChanges | None:

@@ -13,10 +13,10 @@ from pathlib import Path
 
 from opensvc_hb.daemon.notifications.changes import Inherited
 from opensvc_hb.daemon.workers.file_writer import FileWriter
-from opensvc_hb.linux import run_file
 from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 FILE_NAME = "hb.notified"
 
@@ -40,8 +40,7 @@ class NotifiedFile(FileWriter):
 
     def hand_over(self, command: Path, findings: Sequence[Finding]) -> None:
         """Tell the next daemon of this boot that these findings were delivered."""
-        with contextlib.suppress(OSError):
-            run_file.put(str(self._handover_path), _encode(command, findings), 0o600)
+        StateFile(self._handover_path, bytes, mode=0o600).try_write(_encode(command, findings))
 
     def keep_open(self, command: Path | None, findings: Sequence[Finding]) -> None:
         """Have the findings written whose ends this command still has to get. Never blocks."""

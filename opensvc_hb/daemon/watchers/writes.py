@@ -22,7 +22,6 @@ from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, may_be_data, sources_without_data
 from opensvc_hb.linux.tracking.process_tags import TagReader
 from opensvc_hb.linux.tracking.recent_writes import Write
-from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
@@ -94,7 +93,7 @@ class WriteWatch(Worker):
             return
         self._next_save_at = boottime() + SAVE_INTERVAL_S
         for svcname in sorted(self._unsaved):
-            with contextlib.suppress(OSError, WriteError):  # it is tried again
+            with contextlib.suppress(OSError):  # it is tried again
                 recent_writes.save(self._root, svcname)
                 self._unsaved.remove(svcname)
 

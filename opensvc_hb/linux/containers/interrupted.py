@@ -6,24 +6,19 @@ containers of a dead one stops them, and records that as a person's stop, so `un
 directory therefore remembers each container that ran.
 """
 
-import contextlib
-import json
 import math
 from collections.abc import Sequence
-from pathlib import Path
 
 from opensvc_hb.linux.containers.stored_containers import StoredContainer
-from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.node.state_file import StateFile
 
 
 class Interrupted:
     """The containers that the end of the engine has stopped."""
 
     def __init__(self, data_dir: str) -> None:
-        self._path = Path(data_dir, "opensvc-hb.interrupted")
-        self._started_at: dict[str, float] = {}  # by ID; a later start makes the entry void
-        with contextlib.suppress(ValueError, TypeError):
-            self._started_at = dict(json.loads(bytes_of(self._path)))
+        self._file = StateFile(f"{data_dir}/opensvc-hb.interrupted", dict[str, float])
+        self._started_at: dict[str, float] = self._file.read({})  # by ID; a later start makes the entry void
 
     def __contains__(self, stored: StoredContainer) -> bool:
         return self._started_at.get(stored.container.id) == stored.container.started_at
@@ -43,7 +38,7 @@ class Interrupted:
                 started_at[container.id] = container.started_at
         if started_at != self._started_at:
             self._started_at = started_at
-            self._path.write_text(json.dumps(started_at), encoding="utf-8")
+            self._file.write(started_at)
 
     def forget_running(self, containers: Sequence[StoredContainer]) -> None:
         """Drop those that have outlived a dead engine: they may still finish their work. Raises OSError."""

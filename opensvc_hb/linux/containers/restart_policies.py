@@ -5,12 +5,9 @@ file is lost, a failed container is restarted only with its whole resource.
 Runs in: the process of an action or a query.
 """
 
-import contextlib
-
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_engine import Container
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.state_file import StateFile
 
 # Docker's rules: after each short run of a container, the pause before its next start doubles.
 STABLE_S = 10.0
@@ -34,15 +31,19 @@ class RestartPolicies:
     def _path(self, container: Container) -> str:
         return f"{self._var_dir}/hb.restart-policies/{container.engine}:{container.name}"
 
+    def _policy_file(self, container: Container) -> StateFile[tuple[str, str]]:
+        return StateFile(self._path(container), tuple[str, str], as_words=True)
+
+    def _pause_file(self, container: Container) -> StateFile[tuple[float, float]]:
+        return StateFile(f"{self._path(container)}:pause", tuple[float, float], as_words=True)
+
     def of(self, container: Container) -> str:
-        text = text_of(self._path(container)) if self._var_dir else ""
-        container_id, _, policy = text.partition(" ")
+        container_id, policy = self._policy_file(container).read(("", "no")) if self._var_dir else ("", "no")
         return policy if container_id == container.id else "no"
 
     def record(self, container: Container, policy: str) -> None:
         if self._var_dir and policy != self.of(container):
-            with contextlib.suppress(OSError):  # a full disk must not prevent a start
-                run_file.put(self._path(container), f"{container.id} {policy}".encode())
+            self._policy_file(container).try_write((container.id, policy))
 
     def would_restart(self, container: Container) -> bool:
         """Tell whether a container has exited, and its engine would have started it again."""
@@ -54,8 +55,7 @@ class RestartPolicies:
         was_short = container.finished_at - container.started_at < STABLE_S
         pause_s = min(max(2 * former_pause_s if was_short else 0.0, _PAUSE_MIN_S), _PAUSE_MAX_S)
         if self._var_dir:
-            with contextlib.suppress(OSError):
-                run_file.put(f"{self._path(container)}:pause", f"{boottime()} {pause_s}".encode())
+            self._pause_file(container).try_write((boottime(), pause_s))
 
     def is_paused(self, container: Container) -> bool:
         """Tell whether the engine would still wait before it starts a container that keeps exiting."""
@@ -65,9 +65,4 @@ class RestartPolicies:
 
     def _last_restart(self, container: Container) -> tuple[float, float]:
         """Return the time of a container's last restart, and the pause that follows if it exits soon."""
-        text = text_of(f"{self._path(container)}:pause") if self._var_dir else ""
-        try:
-            restarted_at, pause_s = map(float, text.split())
-        except ValueError:
-            return 0.0, 0.0
-        return restarted_at, pause_s
+        return self._pause_file(container).read((0.0, 0.0)) if self._var_dir else (0.0, 0.0)

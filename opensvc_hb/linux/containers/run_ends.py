@@ -9,17 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import json
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers.docker_engine import Container, Engine, EngineEvent
-from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.managers import unit_ends
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
+from opensvc_hb.node.state_file import StateFile
 
 _FILTERS = {"type": ["container"], "event": ["start", "die", "stop"]}  # `stop` follows `die`
 
@@ -49,18 +47,16 @@ class RunEnds(NamedTuple):
     def read(self, engine: Engine, is_own: Callable[[str, Mapping[str, str]], bool]) -> dict[str, RunEnd]:
         """Return the last end of each container that `is_own` chooses by name and labels, by its name."""
         path = f"{self.runtime_dir}/{self.name.replace('/', '-')}.container-ends"
-        since, rows = json.loads(bytes_of(path) or "[0, {}]")
-        known = {
-            name: RunEnd(End(end), labels) for name, (end, labels) in rows.items() if since == self.since
-        }
+        file = StateFile(path, tuple[float, dict[str, RunEnd]], mode=0o600)
+        record = file.read(None)
+        known = record[1] if record is not None and record[0] == self.since else {}
         ends = dict(known)
         with contextlib.suppress(ActionError):  # the status reports an engine that does not answer
             for event in engine.events(self.since, _FILTERS):
                 if is_own(event.attributes.get("name", ""), event.attributes):
                     _apply(ends, event)
         if ends != known:
-            with contextlib.suppress(OSError):  # the next status tries again
-                run_file.put(path, json.dumps([self.since, ends]).encode(), 0o600)
+            file.try_write((self.since, ends))
         return ends
 
     def of_container(self, engine: Engine, name: str, container: Container | None) -> End | None:

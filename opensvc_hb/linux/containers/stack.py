@@ -15,7 +15,7 @@ from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.docker_networks import Network
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
-from opensvc_hb.node.json_records import read_record, to_json_value
+from opensvc_hb.node.json_records import from_json, to_json_value
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ def encode_stack(stack: Stack) -> str:
 def decode_stack(text: str) -> Stack | None:
     """Return None for a text that is no description."""
     try:
-        return read_record(Stack, json.loads(text))
+        return from_json(Stack, text)
     except ValueError:
         return None
 

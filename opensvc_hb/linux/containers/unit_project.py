@@ -15,16 +15,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers import compose
 from opensvc_hb.linux.containers.commands import ComposeCall
 from opensvc_hb.linux.containers.compose_errors import refusal_cause
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.transient_unit import run_in_unit
 from opensvc_hb.linux.managers.unit_settings import UnitSettings
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.state_file import StateFile
 
 
 class ProjectAnswer(NamedTuple):
@@ -49,13 +49,6 @@ class _Cached(NamedTuple):
     problem: str = ""
 
 
-def _read_cache(path: str) -> _Cached:
-    try:
-        return _Cached(*json.loads(text_of(path)))
-    except (ValueError, TypeError):
-        return _Cached()
-
-
 class ProjectQuery:
     """The question for one compose command of a unit."""
 
@@ -75,8 +68,8 @@ class ProjectQuery:
         """Return the project; `runs_here` means that the unit has all the files that it is meant to have."""
         if "$" in "".join((*self._call.files, self._call.directory, self._call.project)):
             return ProjectAnswer(problem="the options of compose have a variable")
-        cache_path = f"{self._runtime_dir}/{unit}.{_digest(self._call)}.project"
-        cached = _read_cache(cache_path)
+        cache = StateFile(f"{self._runtime_dir}/{unit}.{_digest(self._call)}.project", _Cached, mode=0o600)
+        cached = cache.read(_Cached())
         invocation = self._settings.invocation
         settings = self._settings._replace(invocation="", start_began_us=0, start_ended_us=0)
         version = _digest((settings, self._file_stamps()))
@@ -95,8 +88,7 @@ class ProjectQuery:
             return answer
         if answer.problem and is_known:
             answer = ProjectAnswer(cached.name)
-        with contextlib.suppress(OSError):  # compose is then asked again
-            run_file.put(cache_path, json.dumps(_Cached(version, invocation, *answer)).encode(), 0o600)
+        cache.try_write(_Cached(version, invocation, *answer))  # compose is then asked again
         return answer
 
     def _missing_file(self) -> ProjectAnswer | None:

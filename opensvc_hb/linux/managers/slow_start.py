@@ -4,25 +4,19 @@ That wait is systemd's to end, so the runner counts the action's time limit from
 Runs in: the process of a start; the runner.
 """
 
-import contextlib
 import math
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.state_file import StateFile
 
 
 def note_wait(runtime_dir: str, svcname: str) -> None:
-    with contextlib.suppress(OSError):  # without the note, the start has its ordinary time limit
-        run_file.put(_path(runtime_dir, svcname), str(boottime()).encode())
+    _note(runtime_dir, svcname).try_write(boottime())  # without it, the start has its ordinary time limit
 
 
 def last_wait_at(runtime_dir: str, svcname: str) -> float:
-    try:
-        return float(text_of(_path(runtime_dir, svcname)))
-    except ValueError:
-        return -math.inf
+    return _note(runtime_dir, svcname).read(-math.inf)
 
 
-def _path(runtime_dir: str, svcname: str) -> str:
-    return f"{runtime_dir}/{svcname}.slow-start"
+def _note(runtime_dir: str, svcname: str) -> StateFile[float]:
+    return StateFile(f"{runtime_dir}/{svcname}.slow-start", float)

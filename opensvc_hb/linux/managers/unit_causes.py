@@ -5,15 +5,14 @@ Runs in: the process of an action or a query.
 
 from __future__ import annotations
 
-import contextlib
 import re
 import time
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import has_replaced_unit
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit, paths_of_unit, timespan_s
 from opensvc_hb.linux.managers.unit_ends import End, time_us
+from opensvc_hb.node.state_file import StateFile
 
 _RENEWING_POLICIES = ("always", "on-success")  # the values of `Restart=` that follow a clean end
 _RESTART_SETTING = re.compile(r"^\s*Restart\s*=\s*(\S*)", re.MULTILINE)
@@ -71,8 +70,8 @@ def failure_restarts(unit: Unit, runtime_dir: str) -> int | None:
     total = unit.restart_count
     if total is None or unit.last_properties.get("Restart") not in _RENEWING_POLICIES:
         return total
-    path = f"{runtime_dir}/{unit.name}.restarts"
-    known, failures = map(int, text_of(path).split() or (0, 0))
+    counts = StateFile(f"{runtime_dir}/{unit.name}.restarts", tuple[int, int], as_words=True)
+    known, failures = counts.read((0, 0))
     if total == known:
         return failures
     if total < known:  # a start on request has reset the count
@@ -80,6 +79,5 @@ def failure_restarts(unit: Unit, runtime_dir: str) -> int | None:
     if total > known:
         ends = unit.journal_values("MESSAGE_ID", (_SUCCESS_ID, _FAILURE_ID), count=total - known)
         failures += ends.count(_FAILURE_ID) if ends else total - known
-    with contextlib.suppress(OSError):  # the next status looks them up again
-        run_file.put(path, f"{total} {failures}".encode())
+    counts.try_write((total, failures))  # the next status looks them up again
     return failures

@@ -7,14 +7,13 @@ A unit with our drop-in starts only while it has a permit, which is a file (`lin
 Runs in: the guardian process, and any process that drives a unit.
 """
 
-import contextlib
 import os
 from collections.abc import Iterable, Mapping
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import names_in, raise_unless_gone, strict_names_in, strict_text_of
 from opensvc_hb.linux.process.table import Process, read_pid
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding
+from opensvc_hb.node.state_file import StateFile
 
 CGROUP_ROOT = "/sys/fs/cgroup"  # the cgroup mount point; in cgroup v1, systemd's tree is a subdirectory
 _PROCS_FILE = "cgroup.procs"
@@ -31,8 +30,8 @@ def permit_path(runtime_dir: str, unit: str) -> str:
 
 def permit(runtime_dir: str, unit: str, svcname: str) -> None:
     """Permit a unit to start; raises OSError."""
-    with contextlib.suppress(FileExistsError):
-        run_file.add(permit_path(runtime_dir, unit), f"{svcname}\n".encode())
+    if not is_permitted(runtime_dir, unit):
+        StateFile(permit_path(runtime_dir, unit), str).write(f"{svcname}\n")
 
 
 def is_permitted(runtime_dir: str, unit: str) -> bool:
@@ -41,8 +40,7 @@ def is_permitted(runtime_dir: str, unit: str) -> bool:
 
 def withdraw(runtime_dir: str, units: Iterable[str]) -> None:
     for unit in units:
-        with contextlib.suppress(OSError):  # go on: the stop will notice if the unit restarts
-            run_file.remove(permit_path(runtime_dir, unit))
+        StateFile(permit_path(runtime_dir, unit), str).try_remove()  # the stop notices a unit that restarts
 
 
 def units_of(holdings: Iterable[Holding]) -> tuple[str, ...]:

@@ -5,17 +5,14 @@ failure is therefore recorded until the unit has started again, or an operator h
 Runs in: the process of an action or a query.
 """
 
-import contextlib
 import signal
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from opensvc_hb.errors import ActionError, ExitCode
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_units
 from opensvc_hb.linux.managers.unit_settings import STOP_KEYS, shown_commands
+from opensvc_hb.node.state_file import StateFile
 
 _PROPERTIES = ("Id", "ActiveState", "Result", "ExecMainStatus", "KillSignal", *STOP_KEYS)
 _SIGNAL_STATUS_BASE = 128  # a shell or Java exits with this plus the number of the signal that ended it
@@ -59,24 +56,9 @@ def is_stop_ordered(ask_daemon: Callable[[Mapping[str, Any]], Mapping[str, Any]]
     return is_unmanaged or bool(reply.get("by_operator"))
 
 
-class StopRecord:
-    """The record of a stop that has begun and has not succeeded; it lasts until the node boots."""
+def stop_record(runtime_dir: str, unit: str) -> StateFile[str]:
+    """The record of a stop that has begun and has not succeeded; it lasts until the node boots.
 
-    def __init__(self, runtime_dir: str, unit: str) -> None:
-        self._path = f"{runtime_dir}/{unit}.unstopped"
-
-    @property
-    def exists(self) -> bool:
-        return Path(self._path).exists()
-
-    @property
-    def failure(self) -> str:
-        """Why the stop has failed; "" if it has no result, for example because its process was killed."""
-        return text_of(self._path)
-
-    def write(self, failure: str = "") -> None:
-        with contextlib.suppress(OSError):  # a full /run must not prevent a stop
-            run_file.put(self._path, failure.encode())
-
-    def remove(self) -> None:
-        run_file.remove(self._path)
+    It says why the stop has failed, and is empty without a result, as after a kill of the stop's process.
+    """
+    return StateFile(f"{runtime_dir}/{unit}.unstopped", str)

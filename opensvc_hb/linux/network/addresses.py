@@ -14,6 +14,7 @@ from pathlib import Path
 
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.network import netlink
+from opensvc_hb.node.state_file import StateFile
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
@@ -185,12 +186,9 @@ def read_record(path: Path) -> IpRecord | None:
 
 def write_record(path: Path, record: IpRecord) -> None:
     """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.new")
     presence = "here" if record.is_active else "gone"
     line = f"{record.name} {record.address} {record.interface} {presence} {record.sent_at}\n"
-    temporary.write_text(line, encoding="utf-8")
-    temporary.rename(path)
+    StateFile(path, str).write(line)
 
 
 def remove_record(path: Path) -> None:

@@ -17,12 +17,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError, HbError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime, wait_until
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.locks import open_existing, open_lock_in_new_folder, pid_in, try_lock
 from opensvc_hb.linux.process.child import HOME
 from opensvc_hb.linux.process.programs import DEVNULL, Program, disown, start_detached
+from opensvc_hb.node.state_file import StateFile
 
 FIRST_PAUSE_S = 1.0  # each further pause is twice as long
 PAUSE_MAX_S = 60.0
@@ -47,21 +46,21 @@ class RetriedCommand(NamedTuple):
         return Path(self.runtime, f"{self.svcname}.{self.rid}.retrying")
 
     @property
-    def _result_path(self) -> str:
-        return f"{self.runtime}/{self.svcname}.{self.rid}.result"
+    def _result(self) -> StateFile[str]:
+        return StateFile(f"{self.runtime}/{self.svcname}.{self.rid}.result", str)
 
     @property
     def was_started(self) -> bool:
-        return Path(self._result_path).exists()
+        return self._result.exists()
 
     @property
     def has_succeeded(self) -> bool:
-        return text_of(self._result_path) == _DONE
+        return self._result.read("") == _DONE
 
     @property
     def failure(self) -> str | None:
         """How the last try has failed; None if none has, or if a later one has succeeded."""
-        result = text_of(self._result_path)
+        result = self._result.read("")
         return None if result in ("", _DONE) else result
 
     @property
@@ -80,7 +79,7 @@ class RetriedCommand(NamedTuple):
         lock_fd = open_lock_in_new_folder(self._lock_path)
         try:
             fcntl.flock(lock_fd, fcntl.LOCK_EX)
-            run_file.put(self._result_path, b"")
+            self._result.write("")
             order = json.dumps([self, argv, limit_s])
             process = start_detached(
                 [sys.executable, "-I", "-S", "-c", _BOOTSTRAP_CODE, HOME],
@@ -99,7 +98,7 @@ class RetriedCommand(NamedTuple):
                 os.killpg(pid, signal.SIGKILL)
         if not wait_until(lambda: not self.is_running, _END_LIMIT_S, poll_s=0.005):
             raise ActionError(f"process {pid}, which repeats the command, does not end")
-        run_file.remove(self._result_path)
+        self._result.remove()
         self._lock_path.unlink(missing_ok=True)
 
     def repeat(self, argv: Sequence[str], limit_s: float) -> None:
@@ -122,7 +121,7 @@ class RetriedCommand(NamedTuple):
         former_failure = self.failure
         if result == former_failure:
             return
-        run_file.put(self._result_path, result.encode())
+        self._result.write(result)
         if former_failure is not None or result != _DONE:
             with contextlib.suppress(HbError):  # without a daemon, nobody waits for it
                 request(f"{self.runtime}/hb.sock", {"request": "changed", "service": self.svcname})

@@ -33,14 +33,13 @@ from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import wait_until
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.drbd import DrbdStatus, parse, status_argv
 from opensvc_hb.linux.storage.drbd_devices import is_version_9
 from opensvc_hb.linux.storage.drbd_stamp import Parting, parse_parting
 from opensvc_hb.linux.storage.log_stamp import Stamp, parse_stamp, read_stamp
-from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
+from opensvc_hb.node.state_file import StateFile
 
 COMMAND_TIMEOUT_S = 60.0
 _ANY_ATTACHMENT = "*"  # stands for the attachment that `attach` is about to make
@@ -94,13 +93,13 @@ class ReplicaHistory:
         self.folder = Path(var, "hb/replicas", name)  # missing until this release first sees the replica
         self._run = run
         self.top = Path(top)
-        self._examined = Path(runtime, f"{name}.examined")  # the attachment, and its doubt
-        self._due = self.folder / "due"  # carries a doubt that DRBD may not know to the next attachment
-        self._parted = self.folder / "parted"  # the generations in which the replica was idle and apart
-        self._reached = self.folder / "reached"  # a stamp that the replica has reached
-        self._parting = self.folder / "parting"
-        self.unverified = self.folder / "unverified"  # exists from a proof by stamps until a verification
-        self.unreadable = self.folder / "unreadable"  # what `get-gi` printed, if we did not understand it
+        self._examined = StateFile(f"{runtime}/{name}.examined", str)  # the attachment, and its doubt
+        self._due = self._file("due")  # carries a doubt that DRBD may not know to the next attachment
+        self._parted = self._file("parted")  # the generations in which the replica was idle and apart
+        self._reached = self._file("reached")  # a stamp that the replica has reached
+        self._parting = self._file("parting")
+        self.unverified = self._file("unverified")  # exists from a proof by stamps until a verification
+        self.unreadable = self._file("unreadable")  # what `get-gi` printed, if we did not understand it
 
     @property
     def is_version_9(self) -> bool:
@@ -123,19 +122,13 @@ class ReplicaHistory:
             raise ActionError(f"{' '.join(argv)}: {reason}")
         return result.stdout
 
-    def keep(self, path: Path, text: str) -> None:
-        """Write a file of `folder`. A full root disk must not keep a replica from working."""
-        with contextlib.suppress(OSError, WriteError):
-            self.folder.mkdir(parents=True, exist_ok=True)
-            replace_file(path, text.encode(), 0o644)
-
-    def _drop(self, path: Path) -> None:
-        with contextlib.suppress(OSError):
-            remove_file(path)
+    def _file(self, name: str) -> StateFile[str]:
+        """A full root disk must not keep a replica from working, so a failed write is ignored."""
+        return StateFile(self.folder / name, str, durable=True)
 
     def forget(self) -> None:
         """A new replica has no past, and DRBD fills it anyway."""
-        self._examined.unlink(missing_ok=True)
+        self._examined.remove()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     # -- the doubt --------------------------------------------------------------------------------
@@ -162,13 +155,13 @@ class ReplicaHistory:
         output = "\n".join(self.run_ok([*drbdmeta, "get-gi"]) for drbdmeta in drbdmetas)
         volumes = _parse_metadata(output, is_version_9)
         if not volumes or len(volumes) != len(drbdmetas):
-            self.keep(self.unreadable, " ".join(output.split()) or "nothing")
+            self.unreadable.try_write(" ".join(output.split()) or "nothing")
             return Doubt.UNMARKED
-        self._drop(self.unreadable)
+        self.unreadable.try_remove()
         was_in_use = any(volume.flags[name] == "1" for volume in volumes for name in _SIGNS_OF_USE)
-        self.keep(self._parted, f"{_generations(volumes)} {_ANY_GENERATION}")
+        self._parted.try_write(f"{_generations(volumes)} {_ANY_GENERATION}")
         stamp = self.read_stamp()
-        noted_text, _, remark = text_of(self._reached).partition(" ")
+        noted_text, _, remark = self._reached.read("").partition(" ")
         noted = parse_stamp(noted_text)
         has_gone_back = stamp is not None and noted is not None and stamp.is_behind(noted)
         has_parting = self._renew_parting(volumes[0], None if has_gone_back else stamp)
@@ -181,14 +174,14 @@ class ReplicaHistory:
             setting = volume.setting(_MARK_UNUSABLE if has_gone_back else _MARK)
             self.run_ok([*drbdmeta, "set-gi", setting, "--force"])
         if has_gone_back:
-            self._drop(self._reached)  # a person may now force this replica into use
+            self._reached.try_remove()  # a person may now force this replica into use
         return Doubt.UNCONFIRMED if is_version_9 else Doubt.MARKED
 
     def _defer(self) -> bool:
         """Tell whether the root disk keeps the doubt from now on, and has no graver one."""
         if not self._due.exists():
-            self.keep(self._due, Doubt.UNPROVEN.value)
-        return text_of(self._due) == Doubt.UNPROVEN.value
+            self._due.try_write(Doubt.UNPROVEN.value)
+        return self._due.read("") == Doubt.UNPROVEN.value
 
     def _attachment(self, status: DrbdStatus | None) -> str:
         """Identify an attachment: the kernel makes a new link to the backing device for each one."""
@@ -201,7 +194,7 @@ class ReplicaHistory:
 
     def doubt(self, status: DrbdStatus) -> Doubt:
         """Return the doubt about an attached replica. Changes nothing."""
-        attachment, _, word = text_of(self._examined).partition(" ")
+        attachment, _, word = self._examined.read("").partition(" ")
         if not word and not self.folder.exists():
             return Doubt.NONE  # the replica has been attached since before the upgrade
         if attachment not in (_ANY_ATTACHMENT, self._attachment(status)):
@@ -218,18 +211,17 @@ class ReplicaHistory:
 
     def _note(self, attachment: str, doubt: Doubt) -> None:
         text = f"{attachment} {doubt.value}"
-        if text == text_of(self._examined):
+        if text == self._examined.read(""):
             return
         with contextlib.suppress(OSError):
             self.folder.mkdir(parents=True, exist_ok=True)
             if doubt in (Doubt.UNMARKED, Doubt.UNCONFIRMED):
-                self.keep(self._due, "")
+                self._due.try_write("")
             elif doubt is not Doubt.UNPROVEN:
-                remove_file(self._due)
+                self._due.remove()
             if doubt is Doubt.MARKED:
-                remove_file(self.unverified)
-        self._examined.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(self._examined, text.encode(), 0o644)
+                self.unverified.remove()
+        self._examined.write(text)
 
     def compare(self, status: DrbdStatus, is_source: bool) -> None:
         """Have DRBD compare all blocks of the replicas; it refuses while another resync begins."""
@@ -240,7 +232,7 @@ class ReplicaHistory:
 
     def acquit(self, status: DrbdStatus) -> None:
         """The stamps agree. They do not show the very last writes, so a verification follows."""
-        self.keep(self.unverified, "")
+        self.unverified.try_write("")
         self.note(status, Doubt.NONE)
 
     # -- the stamp --------------------------------------------------------------------------------
@@ -254,13 +246,13 @@ class ReplicaHistory:
         """A blind stamp stays blind until it moves, although a new daemon has not seen that yet."""
         text = f"{stamp} {_BLIND}" if is_blind else str(stamp)
         if stamp is None:
-            self._drop(self._reached)
-        elif text_of(self._reached) not in (text, f"{stamp.settled()} {_BLIND}"):
-            self.keep(self._reached, text)
+            self._reached.try_remove()
+        elif self._reached.read("") not in (text, f"{stamp.settled()} {_BLIND}"):
+            self._reached.try_write(text)
 
     @property
     def parting(self) -> Parting | None:
-        return parse_parting(text_of(self._parting))
+        return parse_parting(self._parting.read(""))
 
     def note_parting_stamp(self) -> None:
         for volume in self._metadata()[:1]:
@@ -275,13 +267,13 @@ class ReplicaHistory:
         if wanted is not None and volume.parent:
             wanted = known if known is not None and known.generation == volume.parent else None
         elif wanted != known and self._due.exists():
-            self.keep(self._due, "")  # a resync may have given a restored replica the newest stamp
-            if text_of(self._due):
+            self._due.try_write("")  # a resync may have given a restored replica the newest stamp
+            if self._due.read(""):
                 wanted = None
         if wanted != known:
-            self._drop(self._parting)
+            self._parting.try_remove()
         if wanted is not None and wanted != known:
-            self.keep(self._parting, str(wanted))
+            self._parting.try_write(str(wanted))
         return wanted is not None and self.parting == wanted
 
     def is_unchanged_since(self, parting: Parting) -> bool:
@@ -300,10 +292,10 @@ class ReplicaHistory:
         other node made in it, while alone, for the newer replica.
         """
         generations = _generations(self._metadata())
-        if is_long or _ANY_GENERATION in text_of(self._parted):
+        if is_long or _ANY_GENERATION in self._parted.read(""):
             generations += f" {_ANY_GENERATION}"
         if generations:
-            self.keep(self._parted, generations)
+            self._parted.try_write(generations)
 
     def end_generation(self, wait_s: float = 0.0) -> bool:
         """If the replicas have met again in the generation of their parting, begin a new one, and say so.
@@ -311,7 +303,7 @@ class ReplicaHistory:
         One node must be primary. During a resync DRBD would begin none, so the duty stays if it outlasts
         `wait_s`.
         """
-        parted = text_of(self._parted).split()
+        parted = self._parted.read("").split()
         status = self._status() if parted else None
         if status is None or not status.is_connected:
             return False
@@ -320,7 +312,7 @@ class ReplicaHistory:
         is_same = not set(parted).isdisjoint(_generations(self._metadata()).split())
         is_due = is_same or (_ANY_GENERATION in parted and not status.is_primary)
         try:
-            self._parted.unlink()
+            self._parted.remove()
         except OSError:  # the start and the watcher both get here, and one of them is enough
             return False
         if is_due:

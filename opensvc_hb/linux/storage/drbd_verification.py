@@ -8,19 +8,17 @@ for the time of a verification. Its file is not edited: DRBD refuses to connect 
 and one node may be away. Connected nodes pass a new algorithm to each other.
 """
 
-import json
 import re
 import time
 from typing import NamedTuple
 
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.drbd import DrbdStatus
 from opensvc_hb.linux.storage.drbd_doubt import ReplicaHistory
+from opensvc_hb.node.state_file import StateFile
 
 DAY_S = 86400
 LOW_RATE = "20M"  # bytes a second, of a regular verification
 DEFAULT_RATE = "100M"  # of DRBD 8.4, for a file that states none
-_FILE = "verified"
 _ALGORITHM = "sha256"
 
 
@@ -37,15 +35,15 @@ class Verified(NamedTuple):
 
 
 def last_verified(history: ReplicaHistory) -> Verified | None:
-    try:
-        stored = json.loads(text_of(history.folder / _FILE))
-        return Verified(int(stored["at"]), int(stored["repaired_kib"]))
-    except (ValueError, KeyError, TypeError):
-        return None
+    return _file(history).read(None)
 
 
 def note_verified(history: ReplicaHistory, repaired_kib: int) -> None:
-    history.keep(history.folder / _FILE, json.dumps(Verified(round(time.time()), repaired_kib)._asdict()))
+    _file(history).try_write(Verified(round(time.time()), repaired_kib))
+
+
+def _file(history: ReplicaHistory) -> StateFile[Verified]:
+    return StateFile(history.folder / "verified", Verified, durable=True)
 
 
 def begin_verification(history: ReplicaHistory, status: DrbdStatus, is_slow: bool) -> None:

@@ -4,8 +4,6 @@ Each node keeps what the running node has described, so the answer outlasts that
 refusal is an outage, so a device is refused only by facts: without a record, every device passes.
 """
 
-import contextlib
-import json
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -13,9 +11,10 @@ from typing import NamedTuple
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.disks import Disk, DiskKind, all_disks, through_multipath
-from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
 from opensvc_hb.node.ownership import UsedDisk
+from opensvc_hb.node.state_file import StateFile
 
+_FOLDER = "hb/last-disks"
 _BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
@@ -34,31 +33,20 @@ class OtherDisk(NamedTuple):
     right_path: str  # the path that the last disk has on this node; "" if it is not found
 
 
-def record_path(var: str, svcname: str, rid: str) -> Path:
-    return Path(var, "hb/last-disks", svcname, rid)
+def last_disk_file(var: str, svcname: str, rid: str) -> StateFile[LastDisk]:
+    return StateFile(Path(var, _FOLDER, svcname, rid), LastDisk, durable=True)
 
 
-def read_last_disk(path: Path) -> LastDisk | None:
-    try:
-        record = json.loads(text_of(path))
-        return LastDisk(UsedDisk(**record["disk"]), record["own_dev"], record.get("own_uuid", ""))
-    except (ValueError, LookupError, TypeError):
-        return None
-
-
-def write_last_disk(path: Path, last: LastDisk) -> None:
+def write_last_disk(file: StateFile[LastDisk], last: LastDisk) -> None:
     """Replace a record. If that fails, the old one goes, because it might refuse the right disk."""
-    record = {"disk": last.disk._asdict(), "own_dev": last.own_dev, "own_uuid": last.own_uuid}
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, json.dumps(record).encode(), 0o644)
-    except (OSError, WriteError):
-        with contextlib.suppress(OSError):  # a read-only disk has an alarm of its own
-            remove_file(path)
+        file.write(last)
+    except OSError:
+        file.try_remove()
 
 
 def forget_last_disks(var: str, svcname: str) -> None:
-    shutil.rmtree(record_path(var, svcname, ""), ignore_errors=True)
+    shutil.rmtree(Path(var, _FOLDER, svcname), ignore_errors=True)
 
 
 def attachment_of(disk: Disk) -> str:

@@ -4,15 +4,12 @@ The daemon answers that at the start. The answer is kept in a file, so a stop ne
 Another file tells the guardian which reservations also outlast a power cut of their array.
 """
 
-import contextlib
 import enum
 from collections.abc import Collection
-from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
+from opensvc_hb.node.state_file import StateFile
 
 
 class Lockout(enum.Enum):
@@ -31,31 +28,26 @@ class LockoutRecord(NamedTuple):
     svcname: str
     rid: str
 
-    def _path_in(self, directory: str) -> Path:
-        return Path(directory, "lockouts", f"{self.svcname}.{_file_name(self.rid)}")
+    def _file_in(self, directory: str) -> StateFile[Lockout]:
+        path = f"{directory}/lockouts/{self.svcname}.{_file_name(self.rid)}"
+        return StateFile(path, Lockout, durable=directory == self.var)
 
     def read(self) -> Lockout:
-        for directory in (self.runtime, self.var):
-            with contextlib.suppress(ValueError):
-                return Lockout(text_of(self._path_in(directory)))
-        return Lockout.NONE
+        return self._file_in(self.runtime).read(None) or self._file_in(self.var).read(Lockout.NONE)
 
     def write(self, lockout: Lockout) -> None:
         """Raises OSError if neither place takes the file."""
         if lockout is self.read():
             return
-        path = self._path_in(self.var)
-        spare_path = str(self._path_in(self.runtime))
         try:
             if lockout is Lockout.NONE:
-                remove_file(path)
+                self._file_in(self.var).remove()
             else:
-                path.parent.mkdir(parents=True, exist_ok=True)
-                replace_file(path, lockout.value.encode(), 0o644)
-        except (OSError, WriteError):
-            run_file.put(spare_path, lockout.value.encode())
+                self._file_in(self.var).write(lockout)
+        except OSError:
+            self._file_in(self.runtime).write(lockout)
         else:
-            run_file.remove(spare_path)
+            self._file_in(self.runtime).remove()
 
 
 class LastingDisks(NamedTuple):
@@ -79,9 +71,9 @@ class LastingDisks(NamedTuple):
         """Record one reservation's disks, and forget those of resources that are gone; raises OSError."""
         for old_rid in names_in(self._folder):
             if old_rid == _file_name(rid) or old_rid not in map(_file_name, all_rids):
-                run_file.remove(f"{self._folder}/{old_rid}")
+                StateFile(f"{self._folder}/{old_rid}", str).remove()
         if names:
-            run_file.put(f"{self._folder}/{_file_name(rid)}", " ".join(names).encode())
+            StateFile(f"{self._folder}/{_file_name(rid)}", str).write(" ".join(names))
 
 
 def _file_name(rid: str) -> str:

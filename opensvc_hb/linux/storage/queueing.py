@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -30,6 +29,7 @@ from opensvc_hb.linux.storage.disks import (
 )
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.state_file import StateFile
 
 TOOL_LIMIT_S = 10.0
 POLL_S = 0.5
@@ -105,14 +105,13 @@ class Queues(NamedTuple):
         for mapper_uuid in marked_ids:
             disk = maps.get(mapper_uuid)
             if disk is None or (disk.usable_paths() and self._tell_multipathd("restorequeueing", disk)):
-                run_file.remove(f"{self._folder}/{mapper_uuid}")
+                StateFile(f"{self._folder}/{mapper_uuid}", str).remove()
 
     def _fail_requests(self, disk: Disk) -> None:
         if not device_mapper.may_queue(disk.mapper_name):
             return
         self.warn(f"{disk.path} has no path: its queued requests fail now, so that the stop can end")
-        with contextlib.suppress(OSError):  # a full /run must not keep the service here
-            run_file.put(f"{self._folder}/{disk.mapper_uuid}", b"")
+        StateFile(f"{self._folder}/{disk.mapper_uuid}", str).try_write("")
         # A multipathd that runs would undo the kernel's own switch within seconds.
         is_done = self._tell_multipathd("disablequeueing", disk)
         if not is_done and not self._succeeds("dmsetup", "message", disk.mapper_name, "0", "fail_if_no_path"):

@@ -6,16 +6,13 @@ Runs in: the process of an action or a query.
 
 import contextlib
 import enum
-import json
 import math
-import os
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime, wait_until
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import Unit
@@ -23,7 +20,7 @@ from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT, TCP, Listener,
 from opensvc_hb.linux.process.table import Process, age_s, list_user_processes
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.process_tags import TagReader
-from opensvc_hb.node.json_records import read_record
+from opensvc_hb.node.state_file import StateFile
 
 # The wait for a start script whose processes have ended. They may have asked a manager that we do not know,
 # so the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).
@@ -75,13 +72,13 @@ class LaunchRecord:
         self._runtime = runtime
         self._svcname = svcname
         self._rid = rid
-        self._path = f"{runtime}/{svcname}.{rid}.launched"
-        self._ports_path = f"{runtime}/{svcname}.{rid}{_PORTS_SUFFIX}"
-        self._hung_stop_path = f"{runtime}/{svcname}.{rid}.stop-hung"
+        self._launched = StateFile(f"{runtime}/{svcname}.{rid}.launched", str)
+        self._ports = StateFile(f"{runtime}/{svcname}.{rid}{_PORTS_SUFFIX}", _Ports)
+        self.hung_stop = StateFile(f"{runtime}/{svcname}.{rid}.stop-hung", str)  # empty; it raises an alarm
 
     @property
     def has_launched(self) -> bool:
-        return os.access(self._path, os.F_OK)
+        return self._launched.exists()
 
     def note_return(self, script_pid: int) -> None:
         tags = TagReader(self._runtime)
@@ -91,14 +88,13 @@ class LaunchRecord:
         younger_pids = (pid for pid in pids if is_allocated_between(pid, script_pid, last_pid))
         with contextlib.suppress(OSError):  # a full /run must not fail a start
             if any(tags.belongs_to(pid, self._svcname, self._rid) for pid in younger_pids):
-                run_file.put(self._path, b"")
+                self._launched.write("")
 
     def remove(self, is_restart: bool = False) -> None:
         """After a restart, the program is still expected to open its former ports."""
-        with contextlib.suppress(OSError):  # the record only shortens a wait
-            run_file.remove(self._path)
-            if not is_restart:
-                run_file.remove(self._ports_path)
+        self._launched.try_remove()
+        if not is_restart:
+            self._ports.try_remove()
 
     def sign(self, processes: Sequence[Process], belongings: ManagedParts) -> Sign:
         """Judge a script without a check by the processes of its start.
@@ -108,17 +104,17 @@ class LaunchRecord:
         if processes:
             self.note_ports(lambda: processes, belongings)
             return Sign.RUNS
-        ports = self._read_ports()
+        ports = self._ports.read(_Ports())
         if not ports.listeners:
             return Sign.UNKNOWN
         closed_at = ports.closed_at or boottime()
         is_replaced = wait_until(self.is_replaced, closed_at + CLOSED_S - boottime(), poll_s=0.5)
-        self._keep_ports(ports._replace(closed_at=None if is_replaced else closed_at))
+        self._ports.try_write(ports._replace(closed_at=None if is_replaced else closed_at))
         return Sign.REPLACED if is_replaced else Sign.ENDED
 
     def note_ports(self, find_processes: Callable[[], Sequence[Process]], belongings: ManagedParts) -> None:
         """Call this while the program works. A short helper, or that of another manager, does not count."""
-        ports = self._read_ports()
+        ports = self._ports.read(_Ports())
         if boottime() < ports.read_again_at and ports.closed_at is None:
             return
         processes = find_processes()
@@ -132,11 +128,11 @@ class LaunchRecord:
                 commands = tuple(_command_of(each.pid) for each in held if each.parent not in pids)
                 ports = _Ports(tuple(set().union(*held.values())), commands)
         read_again_at = boottime() + min(oldest_s, PORTS_AGE_MAX_S)
-        self._keep_ports(ports._replace(read_again_at=read_again_at, closed_at=None))
+        self._ports.try_write(ports._replace(read_again_at=read_again_at, closed_at=None))
 
     def is_replaced(self) -> bool:
         """Tell whether another program has the ports, or has been started and may take long to open them."""
-        ports = self._read_ports()
+        ports = self._ports.read(_Ports())
         if _open_again(ports.listeners):
             return True
         alike = (each for each in _young_processes() if _command_of(each.pid) in ports.commands)
@@ -144,31 +140,9 @@ class LaunchRecord:
 
     def successors(self) -> list[Process]:
         """Return the processes that have the program's ports now, as after a restart by hand."""
-        names = _open_again(self._read_ports().listeners)
+        names = _open_again(self._ports.read(_Ports()).listeners)
         processes = list_user_processes().values() if names else ()
         return [each for each in processes if any(name in names for _link, name in open_files(each.pid))]
-
-    def _read_ports(self) -> _Ports:
-        try:
-            return read_record(_Ports, json.loads(text_of(self._ports_path)))
-        except ValueError:
-            return _Ports()
-
-    def _keep_ports(self, ports: _Ports) -> None:
-        with contextlib.suppress(OSError):  # a user may ask for a status, and /run may be full
-            run_file.put(self._ports_path, json.dumps(ports).encode())
-
-    @property
-    def has_hung_stop(self) -> bool:
-        return os.access(self._hung_stop_path, os.F_OK)
-
-    def note_hung_stop(self) -> None:
-        with contextlib.suppress(OSError):  # a full /run must not fail a stop
-            run_file.put(self._hung_stop_path, b"")
-
-    def forget_hung_stop(self) -> None:
-        with contextlib.suppress(OSError):  # the record only raises an alarm
-            run_file.remove(self._hung_stop_path)
 
 
 def successors_of(runtime: str, svcname: str) -> Iterator[Process]:

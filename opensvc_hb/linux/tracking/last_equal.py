@@ -10,7 +10,6 @@ the copy of a service's own files.
 import contextlib
 import enum
 import hashlib
-import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +20,7 @@ from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
-from opensvc_hb.node.json_records import read_record, to_json_value
+from opensvc_hb.node.json_records import from_json, to_json
 from opensvc_hb.node.paths import Root
 
 MISSING = ""  # the version of a file or an image that does not exist
@@ -125,7 +124,7 @@ def read_last_equal(root: Root, peer: str) -> LastEqual:
 
 def decode_last_equal(content: bytes) -> LastEqual:
     try:
-        return read_record(LastEqual, json.loads(content))
+        return from_json(LastEqual, content)
     except ValueError:
         return _DAMAGED
 
@@ -145,7 +144,7 @@ def remember(root: Root, peer: str, equal: LastEqual) -> None:
         record = LastEqual(versions, tuple(sorted({*former.trees, *equal.trees})))
         if record != former:
             path.parent.mkdir(0o700, parents=True, exist_ok=True)
-            replace_file(path, json.dumps(record, default=to_json_value).encode())
+            replace_file(path, to_json(record).encode())
 
 
 def compare_with_peer(

@@ -22,7 +22,7 @@ from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
-from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
+from opensvc_hb.linux.managers.unit_stop import UnprovenStopError, stop_failure, stop_record
 from opensvc_hb.linux.managers.unit_triggers import IDLE_SUFFIXES, Trigger, binding_line, loose_triggers
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import former_holdings
@@ -32,6 +32,7 @@ from opensvc_hb.linux.tracking.escaped import escaped_from, wait_for_escaped
 from opensvc_hb.linux.tracking.started_flag import started_at
 from opensvc_hb.linux.tracking.undeclared_work import ServiceHoldings, UndeclaredWork
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.node.state_file import StateFile
 
 _END_BY_HAND = "which no further stop ends: end it by hand"  # systemd runs ExecStop= only once
 
@@ -251,21 +252,21 @@ class ManagedParts(DeclaredHoldings):
             unit_groups.withdraw(self._runtime_dir, units)
 
     @property
-    def stop_record(self) -> StopRecord:
-        return StopRecord(self._runtime_dir, self.units[0])
+    def stop_record(self) -> StateFile[str]:
+        return stop_record(self._runtime_dir, self.units[0])
 
     def begin_stop(self, is_up: bool) -> None:
         """Forbid any further start of the application's unit, and note what `check_stop` needs."""
         self._was_permitted = any(map(self.is_permitted, self.units))
-        self._was_up = is_up or self.stop_record.exists
+        self._was_up = is_up or self.stop_record.exists()
         self._withdraw(self.units)
         if is_up:
-            self.stop_record.write(self.stop_record.failure)
+            self.stop_record.try_write(self.stop_record.read(""))
 
     def held(self) -> tuple[str, ...]:
         """Return the containers, the pulled-in units and the escaped processes that still run."""
         # The embedded agent knows by itself whether a stop has succeeded.
-        failure = self.stop_record.failure if self.units and not self.application.has_section else ""
+        failure = self.stop_record.read("") if self.units and not self.application.has_section else ""
         units = self._exclusive_units()
         containers = (*self.own_containers, *self.containers_of(units))
         escaped = [str(process) for process in escaped_from((*self.units, *units))]
@@ -321,7 +322,7 @@ class ManagedParts(DeclaredHoldings):
 
         `is_ordered` tells whether an operator has ordered this stop, which ends an earlier failure.
         """
-        failure = self.stop_record.failure
+        failure = self.stop_record.read("")
         if failure and not at_once and is_ordered():
             self.stop_record.remove()
             return
@@ -330,7 +331,7 @@ class ManagedParts(DeclaredHoldings):
         if unseen_work and not failure:
             failure = self._stop_failure(at_once, holdings)
         if failure:
-            self.stop_record.write(failure)
+            self.stop_record.try_write(failure)
             work = unseen_work[0] if unseen_work else "untracked work"
             remedy = "end it, then stop the service again"
             raise UnprovenStopError(f"{failure}, so the {work} may still run; {remedy}")

@@ -10,11 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import data_folder
-from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 FILES_MAX = 200
 FILES_OF_A_FOLDER_MAX = 8
@@ -30,7 +28,7 @@ class Write(NamedTuple):
 def read(root: Root, svcname: str) -> list[Write]:
     """Return the writes, the oldest first; raises OSError if the copy on the disk is unreadable."""
     try:
-        text = text_of(_path(root, svcname)) or os.fsdecode(_copy_path(root, svcname).read_bytes())
+        text = _file(root, svcname).read("") or os.fsdecode(Path(_copy(root, svcname).path).read_bytes())
     except FileNotFoundError:
         return []
     return [Write(*line.split("\t")) for line in text.splitlines() if line.count("\t") == 1]
@@ -48,25 +46,24 @@ def add(root: Root, svcname: str, writes: Sequence[Write]) -> None:
     for folder_writes in by_folder.values():
         kept += folder_writes[-FILES_OF_A_FOLDER_MAX:]
     text = "\n".join("\t".join(write) for write in kept[-FILES_MAX:])
-    run_file.put(_path(root, svcname), os.fsencode(text), 0o600)
+    _file(root, svcname).write(text)
 
 
 def save(root: Root, svcname: str) -> None:
-    """Bring the copy up to date; raises OSError and WriteError."""
-    text = text_of(_path(root, svcname))
-    if text and text != text_of(_copy_path(root, svcname)):
-        root.local_data.mkdir(parents=True, exist_ok=True)
-        replace_file(_copy_path(root, svcname), os.fsencode(text))
+    """Bring the copy up to date; raises OSError."""
+    text = _file(root, svcname).read("")
+    if text and text != _copy(root, svcname).read(""):
+        _copy(root, svcname).write(text)
 
 
 def forget(root: Root, svcname: str) -> None:
-    run_file.remove(_path(root, svcname))
-    _copy_path(root, svcname).unlink(missing_ok=True)
+    _file(root, svcname).remove()
+    _copy(root, svcname).remove()
 
 
-def _path(root: Root, svcname: str) -> str:
-    return f"{root.run}/{svcname}.written"
+def _file(root: Root, svcname: str) -> StateFile[str]:
+    return StateFile(f"{root.run}/{svcname}.written", str, mode=0o600)
 
 
-def _copy_path(root: Root, svcname: str) -> Path:
-    return root.local_data / f"{svcname}.written"
+def _copy(root: Root, svcname: str) -> StateFile[str]:
+    return StateFile(root.local_data / f"{svcname}.written", str, mode=0o600, durable=True)

@@ -8,19 +8,18 @@ seen unmounted after that. So a mount counts even if it was made just before a t
 restarted. Only the kernel's lists are read, never the disk.
 """
 
-import contextlib
-import json
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.storage.device_use import is_on
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.storage.disks import SYS, disk_at
 from opensvc_hb.linux.storage.mounts import Mount, read_mounts
 from opensvc_hb.linux.tracking.started_flag import boot_identity
+from opensvc_hb.node.state_file import StateFile
 
 RESET_COMMAND = ("reboot", "-nf")  # without a sync and without an unmount
 
@@ -48,6 +47,13 @@ class StaleMount(NamedTuple):
         return f"{self.cause}. An unmount would damage the data. Reset its node: {' '.join(RESET_COMMAND)}"
 
 
+@dataclass(frozen=True)
+class _Note:
+    boot: str
+    node: str
+    mounts: Sequence[tuple[str, str]]  # the `dev` and `mnt` of each disk
+
+
 class StaleMounts(NamedTuple):
     """The notes of one node."""
 
@@ -57,29 +63,25 @@ class StaleMounts(NamedTuple):
 
     def note(self, svcname: str, node: str, shared_mounts: Sequence[tuple[str, str]]) -> None:
         """Record that `node` has the service, with the `dev` and `mnt` of each disk; raises OSError."""
-        text = json.dumps({"boot": boot_identity(), "node": node, "mounts": shared_mounts})
-        if text_of(self._path(svcname)) != text:
-            run_file.put(self._path(svcname), text.encode())
+        note = _Note(boot_identity(), node, tuple(shared_mounts))
+        if self._file(svcname).read(None) != note:
+            self._file(svcname).write(note)
 
     def noted_services(self) -> list[str]:
-        return list(names_in(self._path("")))
+        return [name for name in names_in(self._file("").path) if not name.startswith(".")]
 
     def forget(self, svcname: str) -> None:
-        with contextlib.suppress(OSError):  # a read-only /run must prevent no start
-            run_file.remove(self._path(svcname))
+        self._file(svcname).try_remove()  # a read-only /run must prevent no start
 
     def find(self, svcname: str) -> StaleMount | None:
         """Return a stale mount of a service, a writable one first; None if it has none."""
-        try:
-            note = json.loads(text_of(self._path(svcname)))
-        except ValueError:
-            return None
-        if note["boot"] != boot_identity():
+        note = self._file(svcname).read(None)
+        if note is None or note.boot != boot_identity():
             return None
         table = read_mounts(self.proc_path)
         found: list[StaleMount] = []
-        for dev, mnt in note["mounts"]:
-            found += self._mounts_of(note["node"], dev, mnt, table)
+        for dev, mnt in note.mounts:
+            found += self._mounts_of(note.node, dev, mnt, table)
         return max(found, key=lambda mount: mount.is_writable, default=None)
 
     def admit_start(self, svcname: str) -> str:
@@ -95,8 +97,8 @@ class StaleMounts(NamedTuple):
         stale = self.find(svcname)
         return f"not stopped: {stale.text}" if stale is not None and stale.is_writable else ""
 
-    def _path(self, svcname: str) -> str:
-        return f"{self.runtime}/ran-elsewhere/{svcname}"
+    def _file(self, svcname: str) -> StateFile[_Note]:
+        return StateFile(f"{self.runtime}/ran-elsewhere/{svcname}", _Note)
 
     def _mounts_of(self, node: str, dev: str, mnt: str, table: Sequence[Mount]) -> list[StaleMount]:
         name = disk_name(dev)

@@ -15,10 +15,9 @@ import math
 import os
 from pathlib import Path
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 FIRST_PROCESS = Path("/proc/1/stat")
@@ -40,23 +39,17 @@ def uptime_s() -> float:
 
 
 def flag_path(root: Root, svcname: str) -> Path:
-    return Path(_flag_file(root, svcname))
+    return Path(_flag(root.run, svcname).path)
 
 
-def _flag_file(root: Root, svcname: str) -> str:
-    return f"{root.run}/{svcname}.started"
+def _flag(runtime_dir: str | Path, svcname: str) -> StateFile[str]:
+    return StateFile(f"{runtime_dir}/{svcname}.started", str)
 
 
 def set_started(root: Root, svcname: str) -> None:
     """Record until the next boot that the whole service was started; a failure to write is ignored."""
-    path = _flag_file(root, svcname)
-    flag_bytes = f"{boot_identity()}\n".encode("ascii")
-    with contextlib.suppress(OSError):
-        try:
-            run_file.add(path, flag_bytes)
-        except FileExistsError:
-            if not is_started(root, svcname):
-                run_file.put(path, flag_bytes)
+    if not is_started(root, svcname):  # the time of the file is that of the run's first start
+        _flag(root.run, svcname).try_write(f"{boot_identity()}\n")
 
 
 def started_at(runtime_dir: str, svcname: str) -> float:
@@ -68,15 +61,16 @@ def started_at(runtime_dir: str, svcname: str) -> float:
 
 
 def clear_started(root: Root, svcname: str) -> None:
-    run_file.remove(_flag_file(root, svcname))
+    _flag(root.run, svcname).remove()
 
 
 def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
     """Record that the guardian has shown the service gone, and whether a stop has succeeded."""
     state_prefix = _STOPPED_PREFIX if was_stopped else _ENDED_PREFIX
-    clear_started(root, svcname)
-    with contextlib.suppress(OSError):  # without the flag, the service's own status checks decide
-        run_file.add(_flag_file(root, svcname), f"{state_prefix}{boot_identity()}\n".encode("ascii"))
+    try:
+        _flag(root.run, svcname).write(f"{state_prefix}{boot_identity()}\n")
+    except OSError:  # without the flag, the service's own status checks decide
+        clear_started(root, svcname)
 
 
 def was_killed_by_guardian(root: Root, svcname: str) -> bool:
@@ -110,35 +104,34 @@ def started_services(root: Root) -> list[str]:
 def issue_ticket(runtime_dir: str, svcname: str) -> None:
     """Record that a start waits; a failure to write is ignored."""
     with contextlib.suppress(OSError):
-        run_file.remove(_revoked_file(runtime_dir, svcname))
-        run_file.add(_ticket_file(runtime_dir, svcname), b"")
+        _revoked(runtime_dir, svcname).remove()
+        _ticket(runtime_dir, svcname).write("")
 
 
 def use_ticket(runtime_dir: str, svcname: str) -> bool:
     """Tell whether a start may begin. If so, the guardian can no longer revoke it."""
-    ticket_file = _ticket_file(runtime_dir, svcname)
-    with contextlib.suppress(OSError):
-        run_file.remove(ticket_file)
-    return not os.path.lexists(ticket_file) and not os.path.lexists(_revoked_file(runtime_dir, svcname))
+    ticket = _ticket(runtime_dir, svcname)
+    ticket.try_remove()
+    return not ticket.exists() and not _revoked(runtime_dir, svcname).exists()
 
 
 def revoke_ticket(runtime_dir: str, svcname: str) -> bool:
     """Tell whether a start was still waiting. If so, it never begins."""
     try:
-        Path(_ticket_file(runtime_dir, svcname)).rename(_revoked_file(runtime_dir, svcname))
+        Path(_ticket(runtime_dir, svcname).path).rename(_revoked(runtime_dir, svcname).path)
     except OSError:
         return False
     return True
 
 
-def _ticket_file(runtime_dir: str, svcname: str) -> str:
-    return f"{runtime_dir}/{svcname}.start-waits"
+def _ticket(runtime_dir: str, svcname: str) -> StateFile[str]:
+    return StateFile(f"{runtime_dir}/{svcname}.start-waits", str)
 
 
-def _revoked_file(runtime_dir: str, svcname: str) -> str:
-    return f"{runtime_dir}/{svcname}.start-revoked"
+def _revoked(runtime_dir: str, svcname: str) -> StateFile[str]:
+    return StateFile(f"{runtime_dir}/{svcname}.start-revoked", str)
 
 
 def _has_flag(runtime_dir: str, svcname: str, state_prefix: str) -> bool:
-    flag_bytes = bytes_of(f"{runtime_dir}/{svcname}.started").strip()
-    return bool(flag_bytes) and flag_bytes == f"{state_prefix}{boot_identity()}".encode("ascii")
+    flag = _flag(runtime_dir, svcname).read("").strip()
+    return bool(flag) and flag == f"{state_prefix}{boot_identity()}"

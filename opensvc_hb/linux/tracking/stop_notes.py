@@ -11,9 +11,9 @@ import contextlib
 from collections.abc import Iterable
 from pathlib import Path
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.tracking.started_flag import started_at
+from opensvc_hb.node.state_file import StateFile
 
 
 def _folder(runtime_dir: str, svcname: str) -> str:
@@ -23,15 +23,14 @@ def _folder(runtime_dir: str, svcname: str) -> str:
 def note(runtime_dir: str, svcname: str, names: Iterable[str], pid: int | None = None) -> None:
     """Raises OSError."""
     for name in names:
-        run_file.put(f"{_folder(runtime_dir, svcname)}/{name}", b"" if pid is None else str(pid).encode())
+        StateFile(f"{_folder(runtime_dir, svcname)}/{name}", str).write("" if pid is None else str(pid))
 
 
 def forget(runtime_dir: str, svcname: str, names: Iterable[str]) -> None:
     folder = _folder(runtime_dir, svcname)
     present = set(names_in(folder))
     for name in present.intersection(names) if present else ():  # `names` may be costly, and each start asks
-        with contextlib.suppress(OSError):  # the next status that finds the resource up tries again
-            run_file.remove(f"{folder}/{name}")
+        StateFile(f"{folder}/{name}", str).try_remove()  # each status that finds the resource up tries
 
 
 def noted(runtime_dir: str, svcname: str) -> set[str]:

@@ -9,13 +9,11 @@ A script that somebody else has run, such as OpenHA before a migration, leaves p
 Nothing shows that its stop would leave such an adopted process, so no warning may say that.
 """
 
-import contextlib
 import functools
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import command_line, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import is_linked_to_target
 from opensvc_hb.linux.managers.unit_drop_ins import UNIT_FOLDER
@@ -31,6 +29,7 @@ from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.process_tags import has_tag
 from opensvc_hb.linux.tracking.started_flag import started_at
 from opensvc_hb.node.ownership import Holding, HoldingKind, addresses_of, names_of
+from opensvc_hb.node.state_file import StateFile
 
 _CONTAINER_GROUP = re.compile(r"/(docker|libpod)[-/](?:conmon-|payload-)?([0-9a-f]{64})")
 _JOB_RUNNER = re.compile(r"(crond?|anacron|atd|sshd?|rsyncd?)\.service")
@@ -161,14 +160,12 @@ def note_adoption(runtime: str, svcname: str, holdings: Sequence[Holding]) -> in
     """Return the clock tick at which this run was first observed; None if no script of it is adopted."""
     if all(has_tag(runtime, svcname, rid) for rid in names_of(holdings, HoldingKind.LAUNCHER)):
         return None
-    path = f"{runtime}/{svcname}.adopted"
-    this_run = str(started_at(runtime, svcname))
-    noted_run, _, noted_ticks = text_of(path).partition(" ")
-    if noted_run == this_run and noted_ticks.isdigit():
-        return int(noted_ticks)
-    ticks = ticks_now()
-    with contextlib.suppress(OSError):  # the next observation tries again
-        run_file.put(path, f"{this_run} {ticks}".encode())
+    file = StateFile(f"{runtime}/{svcname}.adopted", tuple[float, int], as_words=True)
+    this_run = started_at(runtime, svcname)
+    noted_run, ticks = file.read((None, 0))
+    if noted_run != this_run:
+        ticks = ticks_now()
+        file.try_write((this_run, ticks))
     return ticks
 
 

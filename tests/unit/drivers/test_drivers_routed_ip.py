@@ -4,6 +4,7 @@ import pytest
 
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.linux.process import retried
+from opensvc_hb.node.state_file import StateFile
 from tests.unit.driver_loader import Recorder, alarms_of, context, converted, driver, module
 from tests.unit.drivers.fake_network import FakeNetwork, at, ip
 from tests.waiting import wait_for
@@ -56,7 +57,7 @@ def test_each_try_has_a_time_limit():
 
 def test_retries_that_somebody_has_killed_are_an_alarm(tmp_path):
     resource, _ = provider(tmp_path, "/bin/true")
-    retried.run_file.put(f"{resource.context.runtime}/svc1.ip#provider.result", b"")
+    StateFile(f"{resource.context.runtime}/svc1.ip#provider.result", str).write("")
     (alarm,) = alarms_of(resource)
     assert alarm.endswith("svcmgr -s svc1 start --rid ip#provider")
 

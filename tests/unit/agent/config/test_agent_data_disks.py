@@ -12,7 +12,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.storage.last_disks import LastDisk, record_path, write_last_disk
+from opensvc_hb.linux.storage.last_disks import LastDisk, last_disk_file, write_last_disk
 from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
@@ -93,7 +93,7 @@ def test_node_starts_on_its_own_disk_if_the_file_names_the_section_and_no_copy_s
     sysfs.numbers["/dev/sdx"] = sysfs.numbers["/dev/mapper/mpatha"]
     loader = loader_with(tmp_path, lines + DISK)
     running_disk = UsedDisk("/dev/sdx", OTHER_WWID, "bbbb", "")
-    write_last_disk(record_path(str(loader.root.var), "db", "fs#1"), LastDisk(running_disk, "/dev/sdx"))
+    write_last_disk(last_disk_file(str(loader.root.var), "db", "fs#1"), LastDisk(running_disk, "/dev/sdx"))
     (member,) = loader.service("db").of_group("fs")
     member.resource.sys_path = sysfs.top
     member.resource.context = member.resource.context._replace(

@@ -208,7 +208,7 @@ def test_replica_behind_its_nodes_note_is_marked_as_unusable(node, found, doubt,
 
 
 def test_note_of_the_last_release_is_neither_a_proof_nor_a_restore(node):
-    node.disk.history.keep(node.disk.history.folder / "reached", "900")
+    (node.disk.history.folder / "reached").write_text("900")
     node.stamp = at(150)
     assert node.boot("1:1:1:1:0:0:0") is Doubt.MARKED
     assert node.changes() == [MARK]
