@@ -214,10 +214,6 @@ def _store(session: Session, plan: Plan, subject: str) -> None:
             raise
         # The operator may need just this command to free a full disk.
         session.report(f"warning: if this command is killed, no finding will name it: {plain_text(error)}")
-        return
-    for earlier in stored_plans(session.root):
-        if (earlier.verb, earlier.subject) == (verb, subject) and earlier.path != path:  # of release 0.5.0
-            remove_file(earlier.path)
 
 
 def _delete(root: Root, plan: Plan) -> None:

@@ -23,7 +23,7 @@ from opensvc_hb.linux.storage.drbd_verification import (
 )
 
 # Before a repair, `hbmgr replica verify` gets time to see the differences. The secondary repairs only what
-# the primary has left, as one of an older release does.
+# the primary has left.
 PRIMARY_REPAIRS_AFTER_S = 3.0
 SECONDARY_REPAIRS_AFTER_S = 15.0
 VERIFY_RETRY_S = 3600.0

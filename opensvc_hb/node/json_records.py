@@ -5,7 +5,7 @@
 | dataclass | object |
 | named tuple, tuple, sequence, set | list; a named tuple is also read from an object |
 | mapping with texts as keys | object |
-| enum | the member's name; the value for a StrEnum or an IntEnum |
+| enum | the member's name, or the value of a StrEnum or an IntEnum; both are read |
 | `X | None` | X, or null |
 
 The reader may be of another release: it ignores an unknown field, a missing field has its default, and any
@@ -154,11 +154,11 @@ def _as(field_type: type, json_value: Any, type_description: str) -> Any:
 
 
 def _enum_reader(cls: Any) -> _Reader:
-    members = {member.value: member for member in cls} if issubclass(cls, (str, int)) else cls.__members__
+    members = {**{member.value: member for member in cls}, **cls.__members__}
 
     def read_member(json_value: Any) -> Any:
         if not isinstance(json_value, (str, int)) or json_value not in members:
-            raise ValueError(f"{json_value!r} is none of {', '.join(map(str, members))}")
+            raise ValueError(f"{json_value!r} is none of {', '.join(cls.__members__)}")
         return members[json_value]
 
     return read_member

@@ -6,7 +6,6 @@ While it runs, it holds the plan's lock. So a plan whose lock is free is an unfi
 Runs in: the thread file-check, or the process of a command.
 """
 
-import json
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any, NamedTuple
 from opensvc_hb.client import is_locked
 from opensvc_hb.node.finding.record import WARNING, Finding, Fix, command
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 
 class StoredPlan(NamedTuple):
@@ -32,7 +32,7 @@ class StoredPlan(NamedTuple):
 
     @property
     def is_way_back(self) -> bool:
-        """Whether this `remove` gives the node an application back. Release 0.6.0 did not note that."""
+        """Whether this `remove` gives the node an application back."""
         return self.verb == "remove" and "kind" in self.decisions
 
 
@@ -58,40 +58,14 @@ def stored_plans(root: Root) -> list[StoredPlan]:
         paths = sorted(plans_folder(root).iterdir())
     except OSError:  # no command has made the folder yet, or this user may not read it
         return []
-    plans = []
-    for path in paths:
-        if path.suffix == ".json":
-            plans.append(_read_plan(path))
-        elif path.suffix in (".plan", ".stacks"):
-            plans.append(_read_released_plan(path))
-    return plans
+    return [_read_plan(path) for path in paths if path.suffix == ".json"]
 
 
 def _read_plan(path: Path) -> StoredPlan:
     subject, _, verb = path.stem.rpartition(".")
-    document = _read_document(path)
+    document: dict[str, Any] = StateFile(path, dict[str, Any]).read({})  # only root may read it
     words = tuple(document.get("command", (verb, subject)))
     return StoredPlan(path, verb, subject, words, document.get("decisions") or {})
-
-
-def _read_released_plan(path: Path) -> StoredPlan:
-    """Up to release 0.5.0, only `add` and `remove --compose` stored a plan, and only its decisions."""
-    decisions = _read_document(path)
-    verb = decisions.get("verb", "add")
-    words = [verb, path.stem]
-    for file in decisions.get("files", ()):
-        words += ["--compose", file]
-    if decisions.get("verb") == "add":
-        words.append("--start")
-    return StoredPlan(path, verb, path.stem, tuple(words), decisions)
-
-
-def _read_document(path: Path) -> Mapping[str, Any]:
-    try:
-        document = json.loads(path.read_bytes())
-    except (OSError, ValueError):  # only root may read it, because a service's file may have passwords
-        return {}
-    return document if isinstance(document, dict) else {}
 
 
 def unfinished_commands(root: Root) -> Iterator[Finding]:

@@ -117,7 +117,6 @@ def beats(draw):
         longest_timeout_s=draw(seconds),
         restarting_for_s=draw(seconds),
         left=draw(st.booleans()),
-        knows_targets=draw(st.booleans()),
         node_degraded=draw(st.booleans()),
         macs=draw(st.binary(max_size=96)),
         run_time_s=draw(numbers),

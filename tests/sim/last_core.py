@@ -11,7 +11,8 @@ import importlib
 import sys
 from functools import cache
 
-from opensvc_hb.core.model import events, node_state
+from opensvc_hb.core.model import events, messages, node_state
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.sim.cluster import inboxes, reservations
 
 TODAY = "opensvc_hb"
@@ -58,7 +59,20 @@ def _translate(thing, package):
         return partner(*(_translate(part, package) for part in thing))
     names = _common_fields(kind, partner)
     fields = {name: _translate(getattr(thing, name), package) for name in names}
+    if package == PACKAGE:
+        fields |= _fixed_flags(thing)
     return partner(**fields)
+
+
+def _fixed_flags(record):
+    """Return the flags that today's nodes always send, and that only the last release reads."""
+    if isinstance(record, messages.Beat):
+        return {"heeds_waived_acks": True}
+    if isinstance(record, events.SlotView):
+        return {"heeds_waivers": True, "heeds_promises": True}
+    if isinstance(record, events.BeatReceived):
+        return {"heeds_promises": LinkType(record.link_id.partition(":")[0]).is_slot}
+    return {}
 
 
 class _ReleasedState:
@@ -74,26 +88,6 @@ class _ReleasedState:
             value = getattr(node_state.NodeState, name)
         self.__dict__[name] = value
         return value
-
-
-def _without_flags(event):
-    if isinstance(event, events.BeatReceived):
-        beat = dataclasses.replace(event.beat, heeds_waived_acks=False)
-        return dataclasses.replace(event, beat=beat, heeds_promises=False)
-    if isinstance(event, events.LinkDrained) and event.slot is not None:
-        return dataclasses.replace(event, slot=dataclasses.replace(event.slot, heeds_promises=False))
-    return event
-
-
-@contextlib.contextmanager
-def peers_are_too_old():
-    """Have each node miss the flags by which its peers say that they obey promises and waivers."""
-    steps = inboxes.steps
-    inboxes.steps = lambda core, happened, now: steps(core, list(map(_without_flags, happened)), now)
-    try:
-        yield
-    finally:
-        inboxes.steps = steps
 
 
 @contextlib.contextmanager

@@ -10,7 +10,6 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.absent_peer import AWAY, CLAIM_IS_NOT_IN_THE_SLOT, CONFIRMED
-from tests.sim.last_core import peers_are_too_old
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed, owners, play
 
@@ -278,12 +277,6 @@ def test_last_release_waits_for_a_daemon_that_was_killed_as_it_stopped(released_
 @pytest.mark.nightly
 def test_crash_is_announced_to_the_last_release(released_cores):
     assert is_undisturbed(owners(CRASH, scene=SUPERVISED, **LAST_SPARE))
-
-
-@pytest.mark.slow
-def test_nothing_is_promised_to_a_peer_that_is_too_old():
-    with peers_are_too_old():
-        assert is_taken_over(owners(CRASH, scene=SUPERVISED))
 
 
 # -- a stall of the machine ----------------------------------------------------------------------

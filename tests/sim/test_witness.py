@@ -8,7 +8,6 @@ from opensvc_hb.sim import trial
 from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim import schedules
-from tests.sim.last_core import peers_are_too_old
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.schedules import is_taken_over, is_undisturbed
 
@@ -207,10 +206,3 @@ def test_outdated_replica_alone_is_no_proof():
 def test_outdated_spare_of_the_last_release_obeys_its_waiver(released_cores):
     assert is_undisturbed(owners(SHUT_DOWN, released=("deb2",), scene=REPLICATED))
     assert not runs_twice(owners(UPDATED_UNHEARD, released=("deb2",), scene=REPLICATED))
-
-
-@pytest.mark.slow
-def test_spare_that_is_too_old_gets_a_waiver_only_after_its_exit():
-    with peers_are_too_old():
-        assert is_undisturbed(owners(SHUT_DOWN, scene=REPLICATED))
-        assert not is_undisturbed(owners(CRASHED, scene=REPLICATED))

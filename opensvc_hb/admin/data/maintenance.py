@@ -72,7 +72,7 @@ def release_disks(
 
 
 def require_whole_layout(root: Root, node: str, name: str) -> None:
-    for plan, change in interrupted_changes(root, node, name):
+    for plan, change in interrupted_changes(root, name):
         if change.layout is not None and change.layout.is_in(own_file_text(root, name)):
             remedy = f"repeat the interrupted command on {node}: {plan.fix.line}"
             raise StepFailed(f"the disk's files are being moved: {remedy}")

@@ -2,9 +2,9 @@
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from opensvc_hb.admin.change import Difference, ServiceChange
 from opensvc_hb.admin.errors import Refused, StepFailed
@@ -24,28 +24,15 @@ class Interrupted(NamedTuple):
     change: ServiceChange
 
 
-def interrupted_changes(root: Root, node: str, service: str) -> Iterator[Interrupted]:
+def interrupted_changes(root: Root, service: str) -> Iterator[Interrupted]:
     for plan in stored_plans(root):
         if plan.subject != service or not plan.decisions.get("text"):
             continue
-        decisions = {**plan.decisions, "service": service}
-        if plan.path.suffix == ".stacks":
-            decisions.update(_of_released_stack_plan(plan.decisions, node))
         try:
-            change = read_record(ServiceChange, {**decisions, "source": decisions.get("source") or None})
+            change = read_record(ServiceChange, {**plan.decisions, "service": service})
         except ValueError as error:
             raise StepFailed(f"{plan.path} cannot be read ({error}): repair it, or delete it") from None
         yield Interrupted(plan, change)
-
-
-def _of_released_stack_plan(decisions: Mapping[str, Any], node: str) -> dict[str, object]:
-    """Return the fields that release 0.5.0 stored otherwise for a stack."""
-    was_stopped = decisions.get("restarts") and decisions.get("directories")
-    return {
-        "called": ", ".join(decisions.get("projects", ())),
-        "stacks": decisions.get("descriptions", []),
-        "restarts": {node: decisions["restarts"]} if was_stopped else {},
-    }
 
 
 def is_under_way(change: ServiceChange, own_text: str) -> bool:
@@ -76,7 +63,7 @@ def continued_change(
     """Return the decisions that this command continues; refuse if another command has to finish first."""
     own_text = own_file_text(session.root, service)
     continued = None
-    for plan, change in interrupted_changes(session.root, session.node, service):
+    for plan, change in interrupted_changes(session.root, service):
         if not _is_current(change, own_text):
             continue
         if plan.verb == verb and is_meant(change):

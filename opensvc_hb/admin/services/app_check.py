@@ -49,10 +49,7 @@ def with_check(config_text: str, line: str) -> str:
 
 
 def has_check(config_text: str, line: str) -> bool:
-    """Tell whether a file has this check, also in the form that release 0.5.0 wrote."""
-    former_line = line.removesuffix(_IS_BELOW_500).replace(_PRINTS_CODE, "", 1)
-    section = _last_application(config_text)
-    return any(set_value(config_text, section, "check", form) == config_text for form in (line, former_line))
+    return with_check(config_text, line) == config_text
 
 
 def _last_application(config_text: str) -> str:

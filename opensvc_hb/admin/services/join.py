@@ -61,7 +61,7 @@ def _may_join(session: Session, wanted: WantedService) -> bool:
         return False
     if not all(APPLICATION_KINDS[option].is_stack for option in wanted.programs):
         return False
-    for plan, change in interrupted_changes(root, session.node, name):
+    for plan, change in interrupted_changes(root, name):
         if plan.verb == "add":  # the service's own `add` has to come to its end first
             return not change.is_new_service
     files = map(os.path.abspath, chain.from_iterable(wanted.programs.values()))

@@ -58,7 +58,7 @@ def remove_stacks(session: Session, service: str, words: Sequence[str]) -> None:
 def _forget_outdated_plan(existing: ExistingService) -> None:
     """If the file was edited after an interrupted leave, no command can continue that."""
     session = existing.session
-    for plan, change in interrupted_changes(session.root, session.node, existing.name):
+    for plan, change in interrupted_changes(session.root, existing.name):
         if plan.verb == "remove" and not change.applies_to(existing.own_text):
             mark_finished(session, "remove", existing.name)
 

@@ -78,7 +78,7 @@ def _wanted_directories(existing: ExistingService, disk: DataDisk, names: Sequen
     sources = [member.resource.options.get("dev") for member in existing.service.enabled]
     wanted = []
     for path in paths:
-        if bind_source(disk.mount, path) in sources:  # release 0.5.0 stored no plan, and may have come so far
+        if bind_source(disk.mount, path) in sources:  # an interrupted command has come so far
             wanted.append(path)
         elif is_below(path, mount_points):
             session.report(f"{path} moves with {existing.name} already")

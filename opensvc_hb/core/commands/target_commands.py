@@ -399,7 +399,7 @@ def _failures_text(turn: Turn, instance: Instance, node: str) -> str:
 
 
 def _retry_advice(turn: Turn, name: str) -> str:
-    """Return the command that retries a failed start; an older peer needs its own command, typed there."""
+    """Return the command that retries a failed start; OpenHA needs its own command, typed there."""
     for peer in turn.peers.values():
         if not peer.follows_targets and peer.state_of(name) in FAILED:
             return f", there: {command_for_peer(peer, name)}"

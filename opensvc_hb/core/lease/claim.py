@@ -136,9 +136,6 @@ def on_link_drained(turn: Turn, node: str, event: LinkDrained) -> None:
     lease_link = turn.config.lease_links.get(node)
     if lease_link is not None and lease_link.id == event.link_id:
         peer = replace(peer, slot=backdate_slot(peer, lease_link.id, event.slot))
-        if event.slot is not None and not event.slot.problem:
-            heeds_promises = event.slot.heeds_promises and not slot_problem(peer)
-            peer = replace(peer, heeds_waivers=event.slot.heeds_waivers, heeds_promises=heeds_promises)
     claim = peer.claim
     if claim is not None and claim.pending_read is not None and claim.pending_read.token == event.token:
         drain_request = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})

@@ -17,7 +17,6 @@ Called by `instance_commands` (the command), `step` (every turn), `claim` (the n
 
 from collections.abc import Iterator
 
-from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.messages import node_tag
 from opensvc_hb.core.model.node_state import Confirmation, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
@@ -35,8 +34,6 @@ def begin(turn: Turn, peer: Peer, command_id: int) -> Peer:
     """Record an operator's confirmation; `answer_operators` answers it."""
     earlier = peer.confirmation
     due_at = turn.now + WRITE_WAIT_SHARE * turn.config.longest_timeout_s
-    if turn.config.lease_links and not peer.heeds_waivers:
-        turn.effects.append(fx.DrainLinks(turn.new_id()))  # the peer's slot may not have been read yet
     return replace(peer, confirmation=Confirmation(due_at, (*earlier.command_ids, command_id)))
 
 
@@ -47,11 +44,8 @@ def update_waivers(turn: Turn) -> None:
         if is_needed == (peer.waiver_sequence is not None):
             continue
         turn.put_peer(replace(peer, waiver_sequence=turn.next_sequence if is_needed else None))
-        if peer.confirmed_dead:
-            continue  # `declare_dead` has sent the beat
-        turn.send()
-        if is_needed and not peer.heeds_waivers:
-            turn.effects.append(fx.DrainLinks(turn.new_id()))  # the peer's slot may not have been read yet
+        if not peer.confirmed_dead:  # otherwise `declare_dead` has sent the beat
+            turn.send()
 
 
 def answer_operators(turn: Turn) -> None:
@@ -104,8 +98,6 @@ def risk(state: NodeState, peer: Peer) -> str:
         cause = f"this cluster has no heartbeat disk or etcd that could tell {peer.node} of the confirmation"
     elif is_unwritten(state, peer):
         cause = f"the confirmation could not be written to {own_link.device}"
-    elif not peer.heeds_waivers:
-        cause = f"{peer.node} is not known to read the confirmation at its boot, which 0.3.0 and older do not"
     else:
         return ""
     consequence = f"If {peer.node} boots and does not hear this node, the services may run twice"

@@ -32,7 +32,7 @@ from opensvc_hb.core.writers.next_start import postpone_undo, with_last_error
 
 VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
 
-# The reason recorded for the freeze of a new service; release 0.1.0 stored the same text.
+# The reason recorded for the freeze of a new service. Stores have this text, so it stays.
 NEW_SERVICE_REASON = "a new service is frozen"
 
 

@@ -5,7 +5,6 @@ The core gives the facts with each entry. Entries of earlier releases have none:
 """
 
 import enum
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,7 +23,6 @@ SILENT = "unknown"  # a node that is silent on every link for the timeout
 FIRST_COPY = "copy"  # the kind of the entry at the end of a planned stop's first copy
 HANG = "hang"  # the kind of the entry about a server that hangs; its clients have waited for up to `seconds`
 OUTCOME = "outcome"  # the kind of the entry about the end of an order; `after` is an `OrderOutcome`
-_STRING_FIELDS = ("node", "part", "before", "after", "who", "order")
 
 
 class OrderOutcome(enum.StrEnum):
@@ -59,18 +57,6 @@ class Facts:
 
 NO_FACTS = Facts()
 DONE_AT_ONCE = Facts(after=OrderOutcome.DONE.value)  # for an order that needs no entry about its end
-
-
-def _optional_number(value: float | None) -> float | None:
-    return None if value is None else float(value)
-
-
-def parse_facts(json_fields: Mapping[str, Any]) -> Facts:
-    """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
-    seconds = _optional_number(json_fields.get("seconds"))
-    sent_at_s = _optional_number(json_fields.get("sent_at_s"))
-    text_fields = {name: str(json_fields.get(name, "")) for name in _STRING_FIELDS}
-    return Facts(**text_fields, seconds=seconds, sent_at_s=sent_at_s, life=int(json_fields.get("life", 0)))
 
 
 # The keys of a journal entry that have string values, in the order in which they are written.

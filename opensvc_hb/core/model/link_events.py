@@ -29,8 +29,6 @@ class BeatReceived(LinkEvent):
     beat: Beat
     # when the heartbeat arrived, by this node's clock; None if unknown
     at: float | None = field(default=None, compare=False)
-    # `SlotView.heeds_promises` of the slot that had the heartbeat; False for a network
-    heeds_promises: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)
@@ -91,9 +89,7 @@ class SlotView:
     sequence: int = 0  # the sequence of the slot's heartbeat, whose creation began the lease; 0 if unknown
     is_blank: bool = False  # the slot has never been written
     dead_node_tags: frozenset[int] = frozenset()  # the nodes that must not claim the writer's lease
-    heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
     maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in FROZEN_START
-    heeds_promises: bool = False  # whether the writer's release obeys each restart promise in our slot
     has_lease_level: bool = False  # whether the writer's lease may stand in for its fence devices
     replicas_in_step: bool = False  # whether each replica of the writer equalled the other node's
     has_lost_slot: bool = False  # `Beat.has_lost_slot` of the slot's heartbeat

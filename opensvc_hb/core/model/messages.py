@@ -32,7 +32,7 @@ UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 # A value of `Entry.problem`: the result of the target is not known yet. The running service is being probed
 # after `on`, or its action must end before `off` or `hold` is obeyed.
 PROBING = "?"
-# Prefix in `Entry.switch_request`: the rest is the reason why a move was given up. Older releases ignore it.
+# Prefix in `Entry.switch_request`: the rest is the reason why a move was given up.
 STAYED = "- "
 
 
@@ -60,7 +60,7 @@ class Entry:
     switch_request: str = ""  # asks a peer to move the service: `EPOCH NODE WHO`; bumps `state_sequence`
     monitor_moves: int = 0  # how many automatic moves the sender began recently; bumps `state_sequence`
     start_failed: bool = False  # whether the last start on the sender failed; bumps `state_sequence`
-    # The following fields are not part of the digest either, and older releases do not send them.
+    # The following fields are not part of the digest either.
     unproven_check: str = ""  # the check that cannot run or has no result; bumps `state_sequence`
     check_request: int = 0  # the sender's last request that all nodes check again; bumps `state_sequence`
     check_answer: int = 0  # the highest request that the sender's checks have answered; bumps it too
@@ -69,23 +69,23 @@ class Entry:
     # Whether one of `failed_resources` is down, and not merely unknown.
     # In STARTING: whether a program has ended during the start.
     has_down_resource: bool = False
-    # `Service.file_unsent_to`, separated by blanks. Older releases do not send it; it is part of the digest.
+    # `Service.file_unsent_to`, separated by blanks. It is part of the digest.
     file_unsent_to: str = ""
     # Whether another node can read the disk that hangs on the sender: the number of that question, and of the
-    # one that the sender has answered. Both bump `state_sequence`, and older releases do not send them.
+    # one that the sender has answered. Both bump `state_sequence`.
     disk_question: int = 0
     disk_answer: int = 0
-    # The `SwitchRefusal` that the sender announces. It bumps `state_sequence`; older releases do not send it.
+    # The `SwitchRefusal` that the sender announces. It bumps `state_sequence`.
     refused_node: str = ""
     refused_sequence: int = 0
     why_refused: str = ""
-    has_copies: bool = False  # whether data are copied, and each switch is announced; never in older releases
+    has_copies: bool = False  # whether data are copied, and each switch is announced
     # `NODE=SECONDS` for each node that gets no copies, with the sender's run time at the beginning of that
-    # gap, separated by blanks. It bumps `state_sequence`; older releases do not send it.
+    # gap, separated by blanks. It bumps `state_sequence`.
     copy_gaps: str = ""
-    # Whether the sender reserves the disks, and keeps them while a node is silent; 0.8.0 needs a lease.
+    # Whether the sender reserves the disks, and keeps them while a node is silent.
     locks_out: bool = False
-    replica_stamps: str = ""  # `ReplicaReported.stamps`, or `PROBING`; in the digest, never in older releases
+    replica_stamps: str = ""  # `ReplicaReported.stamps`, or `PROBING`; in the digest
 
     def copy_gap_since_s(self, node: str) -> int | None:
         """Return the sender's run time since which a node has had no copy; None if it lacks none."""
@@ -137,7 +137,7 @@ class Ack:
     lease_acquired: bool = False
     # the sender cannot read the peer's slot, so the peer's lease may still be valid
     slot_unreadable: bool = False
-    is_waived: bool = False  # whether the sender has a waiver for the peer; 0.6.0 and older do not say
+    is_waived: bool = False  # whether the sender has a waiver for the peer
     pledge: Pledge | None = None
     run_time_s: int = 0  # the highest run time that the peer has announced; 0 if that is no news
 
@@ -174,8 +174,6 @@ class Beat:
     has_lease_level: bool = False  # `Config.has_lease_level` of the sender; in the lease block only, too
     replicas_in_step: bool = False  # in the lease block only, too
     has_lost_slot: bool = False  # whether the sender cannot write its slot, and may rely on a pledge
-    heeds_waived_acks: bool = False  # whether the sender's release reads `Ack.is_waived`
-    knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
     is_name_query: bool = False
@@ -185,8 +183,7 @@ class Beat:
     # whether the sender may run services that the table omits: the agent has not probed them yet, or an
     # operator removed them from the configuration while they ran
     partial: bool = False
-    # the sender's clock when the beat was made, in seconds; 0 from an older release. Used only to merge the
-    # journals of several nodes.
+    # the sender's clock when the beat was made, in seconds; it only merges the journals of several nodes
     sent_at: float = field(default=0.0, compare=False)
     # fingerprints of the keys with which the sender can decode heartbeats, concatenated; b"" if unknown. The
     # codec fills this field when it encodes the heartbeat.
@@ -195,8 +192,8 @@ class Beat:
     # these addresses to recognise its ARP replies.
     macs: bytes = b""
     standby: StandbyOrders = ()  # the nodes' standby orders; sent with `table`, and part of its digest
-    fence_turn: FenceTurn | None = None  # None if the sender powers nobody off, or is of an older release
-    run_time_s: int = 0  # `RunTime.announced_s` of the sender; 0 from an older release
+    fence_turn: FenceTurn | None = None  # None if the sender powers nobody off
+    run_time_s: int = 0  # `RunTime.announced_s` of the sender
     is_restored: bool = False  # whether the sender has gone back in time, and has not rejoined yet
     crash_promise_s: float = 0.0  # the promise for a crash after this beat (`crash_notice`); never sent
     table_error: str | None = None  # why the table that came with this beat is unreadable; never sent
@@ -216,17 +213,11 @@ class LeaseBlock:
     write_count: int  # grows with each write of this incarnation: no two writes are alike
     longest_timeout_s: float  # the writer's longest timeout; a claiming node uses its own if that is larger
     claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
-    # whether the lease began before the heartbeat was sent on any link, and not only at this write
-    counts_from_beat: bool = False
     # the `node_tag` of each node that has a waiver. The writer's services need no
     # lease against such a node, so that node must not claim it.
     dead_node_tags: frozenset[int] = frozenset()
-    heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
     # the `service_tag` of each service in FROZEN_START. Such a service outlives the writer's lease.
     maintenance_tags: frozenset[int] = frozenset()
-    # whether the writer's release obeys each restart promise in a slot. 0.5.0 overlooks a promise if it still
-    # has an older one of that node.
-    heeds_promises: bool = False
     # whether the writer has a waiver for each node that it has powered off, so that its lease is a proof too
     has_lease_level: bool = False
     # whether each replica of the writer equals the other node's; see `storage/last_owner`

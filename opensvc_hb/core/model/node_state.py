@@ -290,7 +290,7 @@ class Peer:
     # When we made the last beat that the peer acknowledged; None if it has never acknowledged this daemon.
     # Unlike `ack`, it outlasts a restart of the peer. It is kept only if this node has fence devices.
     contact_at: float | None = None
-    fence_turn: FenceTurn | None = None  # the turn that the peer announces; None from an older release
+    fence_turn: FenceTurn | None = None  # the turn that the peer announces
     may_fence_us_until: float = 0.0  # until when an order from the last gap in the contact may be under way
     promise: RestartPromise = RestartPromise()  # the peer's restart grace period; stored before we ack it
     left_until: float | None = None  # until when the peer's clean exit permits starts; None if not left
@@ -302,9 +302,6 @@ class Peer:
     confirmation: Confirmation = Confirmation()  # the operator's last `confirm-dead` for the peer
     waiver_sequence: int | None = None  # our first beat with the present waiver for it; None for no waiver
     last_writes_read: frozenset[str] = frozenset()  # the slots that gave a beat since its confirmed death
-    heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
-    heeds_promises: bool = False  # whether the peer's newest daemon obeys each restart promise in a slot
-    heeds_waived_acks: bool = False  # `Beat.heeds_waived_acks` of the newest beat
     has_lost_slot: bool = False  # `Beat.has_lost_slot` of the newest beat
     pledged_until: float | None = None  # until when the peer's pledge to us renews our lease
     pledge: GivenPledge | None = None  # our pledge to the peer; stored before it is sent
@@ -316,7 +313,6 @@ class Peer:
     claim: Claim | None = None  # our claim of the peer's lease; a beat clears it
     fence: Attempt | None = None  # our request to the peer's fencing device
     openha: OpenHaPeer | None = None  # the peer's OpenHA beats; None if it sends only native beats
-    knows_targets: bool = True  # whether the peer's release obeys the targets on, off and held
     name_queries: NameQueries = NameQueries()  # queries by a booting machine that has the peer's name
     duplicate_at: float | None = None  # the time of the last sign that two machines use the peer's name
     node_degraded: bool = False  # whether the newest beat says that a start may fail on the peer
@@ -345,8 +341,8 @@ class Peer:
 
     @property
     def follows_targets(self) -> bool:
-        """Tell whether the peer obeys targets, which release 0.1.0 and the C program do not."""
-        return self.knows_targets and not self.is_openha
+        """Tell whether the peer obeys targets, which OpenHA does not."""
+        return not self.is_openha
 
     @property
     def is_openha(self) -> bool:

@@ -1,8 +1,7 @@
 """Defines the orders of standby. Every node stores and announces the newest order for each node."""
 
 import enum
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 
 class Stage(enum.IntEnum):
@@ -49,8 +48,3 @@ StandbyOrders = tuple[StandbyOrder, ...]  # at most one for each node, sorted
 
 def order_for(orders: StandbyOrders, node: str) -> StandbyOrder:
     return next((order for order in orders if order.node == node), None) or StandbyOrder(node)
-
-
-def orders_from_json(rows: Iterable[Any]) -> StandbyOrders:
-    """Return the orders in a store or a beat; raises LookupError, ValueError or TypeError."""
-    return tuple(StandbyOrder(str(row[0]), int(row[1]), Stage(row[2]), *map(str, row[3:7])) for row in rows)

@@ -86,8 +86,6 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
         interrupted_run.note_own_runs(turn, peer)
         peer = duplicate_node.check_after_name_query(turn, peer)
     peer = _update_link(turn, peer, event)
-    if event.heeds_promises and not peer.heeds_promises:
-        peer = replace(peer, heeds_promises=True)
     is_newest_beat = beat.sequence > peer.sequence
     has_table = beat.table is not None or beat.table_error is not None
     adds_table = beat.sequence == peer.sequence and has_table and not peer.table_current
@@ -143,7 +141,6 @@ def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         incarnation=beat.incarnation,
         heard=True,
         pledge=None if beat.incarnation > peer.incarnation else peer.pledge,  # only the old daemon had it
-        heeds_promises=False,  # a new daemon may be of an older release
         is_replaying=False,
         heard_since=turn.now,
         table_current=False,
@@ -186,7 +183,6 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         table_current=is_current,
         table_error=None if is_current else beat.table_error or peer.table_error,
         longest_timeout_s=beat.longest_timeout_s,
-        knows_targets=beat.knows_targets,
         node_degraded=beat.node_degraded,
         services=services,
         key_prints=beat.key_fingerprints,
@@ -194,7 +190,6 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         fence_turn=beat.fence_turn,
         has_left=beat.left,
         has_lost_slot=beat.has_lost_slot,
-        heeds_waived_acks=beat.heeds_waived_acks,
         beat_run_time_s=beat.run_time_s,
         is_restored=beat.is_restored,
     )
@@ -232,9 +227,6 @@ def _note_table_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: B
         if entry.state is State.START_READY:
             # If this node goes first, its own offer must be in the beat that acknowledges the peer's.
             turn.admit(name, is_urgent=True)
-        if entry.failed_check and entry.state is State.STARTED and not entry.check_answer:
-            # An older release makes no request, and expects this node to check at once.
-            turn.effects.append(fx.ProbeService(name, turn.config.services[name].svcname))
         epoch = max(entry.epoch, entry.highest_epoch)
         if epoch > instance.highest_epoch:
             turn.put(replace(instance, highest_epoch=epoch))
@@ -290,8 +282,7 @@ def _apply_ack(turn: Turn, peer: Peer, peer_ack: Ack) -> Peer:
     for link_ack in peer_ack.links:
         at = sent_at(state, link_ack.sequence)
         if link_ack.tag in timeouts and at is not None:
-            # Use the shorter of both nodes' timeouts: a peer of release 0.1.0 goes only by its own monitor
-            # file.
+            # The nodes' timeouts differ while only one of them has reloaded its file.
             timeout_s = min(timeouts[link_ack.tag], peer.longest_timeout_s or timeouts[link_ack.tag])
             trusted = max(trusted, at + PERMISSION_SHARE * timeout_s)
         acks[link_ack.tag] = turn.now

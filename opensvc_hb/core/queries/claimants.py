@@ -1,8 +1,8 @@
 """Finds the peers that could claim this node's lease. Only such a peer is a reason to stop the services.
 
 A peer reads our slot before each claim. So one write that was read back can hold it off without any
-acknowledgement: a waiver until we take it back, and a restart promise for the promised time. The peer's own
-slot shows whether its release obeys them. If we cannot write, only its pledge holds it off.
+acknowledgement: a waiver until we take it back, and a restart promise for the promised time. If we cannot
+write, only its pledge holds it off.
 
 Pure. Called by `renewal`, `waiver`, `shutdown` and `snapshot`.
 """
@@ -36,9 +36,7 @@ def _is_dead_or_away(state: NodeState, peer: Peer) -> bool:
     is_away = peer.has_left or not (peer.heard or peer.is_replaying)
     if is_away and state.in_standby(peer.node):
         return has_leased_services(state)
-    # A daemon of 0.6.0 that we have acknowledged takes each beat that is newer than our slot for the waiver's
-    # end. So its silence is not enough: that daemon must have exited.
-    is_silent = peer.liveness in OVERDUE and peer.heeds_waived_acks
+    is_silent = peer.liveness in OVERDUE
     return (is_away or is_silent) and _has_only_old_replicas(state, peer) and has_leased_services(state)
 
 
@@ -58,7 +56,7 @@ def is_waiver_written(state: NodeState, peer: Peer) -> bool:
 
 
 def obeys_waiver(state: NodeState, peer: Peer) -> bool:
-    return peer.heeds_waivers and is_waiver_written(state, peer) and _is_dead_or_away(state, peer)
+    return is_waiver_written(state, peer) and _is_dead_or_away(state, peer)
 
 
 def can_claim(state: NodeState, peer: Peer) -> bool:
@@ -79,18 +77,17 @@ def awaits_restart(state: NodeState, peer: Peer) -> bool:
     final_sequence = state.last_seq
     if final_sequence is None:
         return False
-    if peer.ack.sequence >= final_sequence or obeys_waiver(state, peer):
-        return True
-    return peer.heeds_promises and is_in_slot(state, final_sequence)
+    return (
+        peer.ack.sequence >= final_sequence or obeys_waiver(state, peer) or is_in_slot(state, final_sequence)
+    )
 
 
 def crash_promise_s(state: NodeState) -> float:
-    """Return the time that the guardian may promise if this daemon crashes; 0 if a peer would not wait."""
+    """Return the time that the guardian may promise if this daemon crashes; 0 for no promise."""
     # A daemon that restarts may be killed before its exit has extended the lease.
     is_leaving = is_stopping(state.phase) and state.phase is not Phase.RESTARTING
     if is_leaving or state.lease.is_expired or not has_leased_services(state):
         return 0.0
     if state.last_write is None:
         return 0.0  # the guardian writes only to a slot that this daemon has written
-    is_awaited = all(peer.heeds_promises or obeys_waiver(state, peer) for peer in state.peers.values())
-    return state.config.policies.restart_within_s if is_awaited else 0.0
+    return state.config.policies.restart_within_s

@@ -45,7 +45,7 @@ def has_newest_data(state: NodeState, name: str) -> bool:
 def peer_with_newest_data(state: NodeState, name: str) -> Peer | None:
     """Return the live peer that ran a service last, unless that peer is handing the service over."""
     instance = state.instances[name]
-    # Only for these services does an older release announce a switch. Any other switch would wait here.
+    # Only for these services does a peer without copies announce a switch. Any other switch would wait here.
     is_announced = state.config.services[name].has_start_order or name in state.config.relations.tied
     for peer in listed_peers(state, name):
         entry = peer.table.get(name)

@@ -55,7 +55,6 @@ def make_beat(state: NodeState) -> Beat:
         has_lease_level=state.config.has_lease_level,
         replicas_in_step=_are_replicas_in_step(state),
         has_lost_slot=state.slot_lost_from is not None,
-        heeds_waived_acks=True,
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),
         partial=len(table) < len(state.instances) or _may_have_unmanaged_services(state),

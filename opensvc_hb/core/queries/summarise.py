@@ -58,9 +58,9 @@ def is_shared(state: NodeState, name: str) -> bool:
 
 
 def peer_may_ignore_targets(state: NodeState) -> bool:
-    """Tell whether a peer may be an older program that ignores targets and starts stopped services."""
-    # Heartbeats then report FORCE_STOP for a service that must stay stopped, because in that state neither
-    # release 0.1.0 nor OpenHA starts the service.
+    """Tell whether a peer may be OpenHA, which ignores targets and starts stopped services."""
+    # Heartbeats then report FORCE_STOP for a service that must stay stopped, because in that state OpenHA
+    # does not start it.
     may_be_legacy = state.config.protocol is not Protocol.NATIVE
     for peer in state.peers.values():  # noqa: SIM110  # a dozen times in a turn, a generator takes too long
         if not peer.follows_targets or (may_be_legacy and not peer.heard):

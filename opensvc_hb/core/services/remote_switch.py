@@ -2,8 +2,7 @@
 
 The request travels in the table, and names the epoch that is to end. So it cannot move a later run of the
 service. The node that runs the service checks the request like a `switch` typed there, and decides once. It
-announces a refusal in its own table. A node of an older release ignores the request, or refuses it silently;
-the operator is then told what to run there.
+announces a refusal in its own table. If no answer comes, the operator is told what to run there.
 """
 
 from opensvc_hb.core.model.edge import with_writer_named

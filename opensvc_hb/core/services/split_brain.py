@@ -64,8 +64,7 @@ def precedence(
 
 def _has_owner_stayed(service: Service, own: Instance, entry: Entry) -> bool:
     """Tell whether a peer has seen the start that runs here, and still runs the service."""
-    # An older release yields as soon as it sees the start, and a start may have taken the reserved disks
-    # already. If this node gave up in those cases, both nodes would stop.
+    # A start may have taken the reserved disks already. If this node gave up then, both nodes would stop.
     if own.state is not State.STARTING or service.reserves:
         return False
     return entry.state in UP and entry.resources_up and entry.highest_epoch >= own.epoch

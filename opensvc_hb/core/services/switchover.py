@@ -51,7 +51,6 @@ def is_up_on_peer(peer: Peer, service: str) -> bool:
 
 def is_clean_on_peer(peer: Peer, service: str) -> bool:
     """Tell whether a peer reports that no resource of a service is active there, even after a failure."""
-    # Release 0.1.0 reports the resources as down even if their status is unknown, so it is not believed.
     entry = peer.table.get(service)
     return entry is not None and not entry.resources_up and peer.follows_targets
 

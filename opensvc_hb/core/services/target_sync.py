@@ -2,7 +2,7 @@
 
 The target travels with the instance's entry in every table. The decision table (rows D1 to D11) obeys it by
 freezes: `off` is FROZEN_STOP on all nodes, `held` is FROZEN_STOP or FROZEN_START. So all rules for frozen
-instances apply, on nodes of older releases as well.
+instances apply.
 """
 
 from opensvc_hb.core.lease import renewal

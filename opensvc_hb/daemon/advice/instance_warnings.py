@@ -35,5 +35,5 @@ def peers_with_resources(state: NodeState, service_name: str) -> Iterator[str]:
         entry = peer.table.get(service_name)
         if entry is None or peer.is_gone or not entry.resources_up:
             continue
-        if entry.state in RUNNING or peer.follows_targets:  # older peers always report their resources as up
+        if entry.state in RUNNING or peer.follows_targets:  # OpenHA always reports its resources as up
             yield peer.node

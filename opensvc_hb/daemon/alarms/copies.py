@@ -42,7 +42,7 @@ def _all_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[Find
         finding = Finding.of(
             "data-not-copied", WARNING, fix, service=name, subject=copy.rid, reason=copy.detail, since=""
         )
-        # A driver's note has better words. Programs that read 0.6.0's JSON still need the key `reason`.
+        # A driver's note has better words. Users' programs read the key `reason`.
         shown = findings.get(finding.key, finding)
         findings[finding.key] = shown.with_facts(reason=copy.detail)
     for finding in findings.values():

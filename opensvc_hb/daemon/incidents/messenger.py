@@ -11,6 +11,7 @@ import json
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from opensvc_hb.daemon.incidents.announcer import Announcer, Attempt, Intent, Word
@@ -26,9 +27,10 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.record import WARNING, Finding, command
-from opensvc_hb.node.json_records import read_record, to_json_value
+from opensvc_hb.node.json_records import read_record, to_json
 from opensvc_hb.node.notify_url import read_url, targets_of, url_path
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.node.stored_plans import is_plan_running, stored_plans
 
@@ -190,22 +192,20 @@ class Messenger(Worker):
             [(peer["incarnation"], peer["liveness"]) for peer in status["peers"].values()],
             [link["status"] for link in status["links"]],
         ]
-        self.documents.publish({**json.loads(json.dumps(word, default=to_json_value)), "to": listeners})
+        self.documents.publish({**json.loads(to_json(word)), "to": listeners})
 
     def _read_memory(self, url: str) -> Memory:
         """Return what the last daemon has stored. A new target gets no outage from before its time."""
         set_at_s = url_path(self._root).stat().st_mtime
-        path = self._root.var / MEMORY_NAME
-        with contextlib.suppress(OSError, ValueError):
-            document = json.loads(path.read_bytes())
-            is_known = isinstance(document, dict) and (_key(url) in document or "notice" in document)
-            if path.stat().st_mtime >= set_at_s and not self._stored and is_known:
-                return read_record(Memory, document.get(_key(url), document))  # 0.7.0 has one for all targets
+        file = StateFile(self._root.var / MEMORY_NAME, dict[str, Memory])
+        memory = file.read({}).get(_key(url))
+        if memory is not None and not self._stored and Path(file.path).stat().st_mtime >= set_at_s:
+            return memory
         return Memory(reported_until_s=set_at_s, closed_until_s=set_at_s)
 
     def _store(self) -> None:
         memories = {_key(url): announcer.course.memory for url, announcer in self._announcers.items()}
-        content = json.dumps(memories, default=to_json_value).encode()
+        content = to_json(memories).encode()
         if content != self._stored:
             with contextlib.suppress(WriteError):  # a disk that cannot be written has its own alarm
                 replace_file(self._root.var / MEMORY_NAME, content, 0o600)

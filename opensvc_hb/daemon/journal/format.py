@@ -6,9 +6,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from opensvc_hb.core.model.journal_entry import TEXT_KEYS, JournalRecord, parse_facts
+from opensvc_hb.core.model.journal_entry import TEXT_KEYS, Facts, JournalRecord
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.node.json_records import read_record
 
 JOURNAL_NAME = "hb.journal"
 # The most bytes read from one journal file. An earlier release may have exceeded `writer.ROTATE_AT_BYTES`.
@@ -42,7 +43,9 @@ def decode_record(line: bytes) -> JournalRecord | None:
         text_fields: dict[str, Any] = {name: str(record_json[name]) for name in TEXT_KEYS}
         decision_inputs = tuple((name, str(value)) for name, value in record_json["inputs"].items())
         record = JournalRecord(float(record_json["at"]), inputs=decision_inputs, **text_fields)
-        facts = parse_facts(record_json["facts"]) if "facts" in record_json else facts_from_text(record)
+        facts = (
+            read_record(Facts, record_json["facts"]) if "facts" in record_json else facts_from_text(record)
+        )
         has_valid_times = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
         return replace(record, facts=facts) if has_valid_times else None
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, OverflowError):

@@ -9,18 +9,17 @@ give a value or a reason. No file is touched here; `daemon/store/store_file.py` 
 import hashlib
 import json
 import struct
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import astuple, dataclass
 from itertools import compress
 from operator import is_not
 from typing import Any
 
 from opensvc_hb.core.model.messages import Pledge
-from opensvc_hb.core.model.standby import orders_from_json
-from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.errors import plain_text
+from opensvc_hb.node.json_records import read_record
 
 FILE_MAGIC = b"OSVCHBst"
 FORMAT_VERSION = 1
@@ -35,7 +34,20 @@ CAPACITY_MIN_SERVICES = 64
 # If the states do not fit, informative texts (who froze a service or set its target, and why) are first cut
 # to 80 characters, then omitted. None means no limit.
 TEXT_LENGTH_LIMITS = (None, 80, 0)
-_TARGET_STATES = {target.value: target for target in TargetState}
+_TARGET_WORDS = {target.value for target in TargetState}
+_INFORMATIVE_FIELDS = ("frozen_by", "frozen_reason", "frozen_wall", "start_error", "early_death")
+# The keys of the format that differ from the names of their fields.
+_KEY_BY_FIELD = {
+    "state_sequence": "sequence",
+    "lease_exempt": "excused",
+    "target": "wish",
+    "uninformed_peers": "unaware",
+    "runs_on_good_replica": "good_replica",
+    "early_death": "died",
+    "acquired_incarnation": "taken_life",
+    "failed_to_stop": "unended",
+}
+_MANDATORY_OF_PEER = ("incarnation", "restarting_for_s", "maintenance")
 
 
 @dataclass(frozen=True)
@@ -61,69 +73,67 @@ def copy_size_for(service_count: int) -> int:
     return -(-needed_size // BLOCK_BYTES) * BLOCK_BYTES
 
 
+def _stated_fields(record: object, mandatory: Container[str] = ()) -> dict[str, Any]:
+    """Return the fields that differ from their defaults, which a dataclass has as attributes of its class."""
+    cls = type(record)
+    values = vars(record).items()
+    return {name: value for name, value in values if value != getattr(cls, name, ...) or name in mandatory}
+
+
+def _by_key(by_field: Mapping[str, Any]) -> dict[str, Any]:
+    return {_KEY_BY_FIELD.get(name, name): value for name, value in by_field.items()}
+
+
+def _by_field(by_key: Mapping[str, Any]) -> dict[str, Any]:
+    return {**by_key, **{name: by_key[key] for name, key in _KEY_BY_FIELD.items() if key in by_key}}
+
+
 def _instance_as_json(instance: StoredInstance, max_chars: int | None) -> dict[str, Any]:
-    json_fields: dict[str, Any] = {
-        "state": instance.state.name,
-        "sequence": instance.state_sequence,
-        "epoch": instance.epoch,
-        "highest_epoch": instance.highest_epoch,
-    }
-    json_fields.update(_truncated_fields(instance, ("frozen_by", "frozen_reason", "frozen_wall"), max_chars))
+    values = _stated_fields(instance)
+    values["state"] = instance.state.name
+    for name in values.keys() & _INFORMATIVE_FIELDS:
+        values[name] = values[name][:max_chars]
+        if values[name] == getattr(StoredInstance, name):
+            del values[name]
     if instance.frozen_taken:  # decisions depend on this being non-empty, so it is never cut to ""
-        json_fields["frozen_taken"] = instance.frozen_taken[:max_chars] or "taken"
-    if instance.lease_exempt:
-        json_fields["excused"] = True
-    if instance.until_on:
-        json_fields["until_on"] = True
+        values["frozen_taken"] = instance.frozen_taken[:max_chars] or "taken"
     if instance.ends_as is not None:
-        json_fields["ends_as"] = instance.ends_as.name
-    if instance.uninformed_peers:
-        json_fields["unaware"] = list(instance.uninformed_peers)
-    if instance.owed_to:
-        json_fields["owed_to"] = list(instance.owed_to)
-    if instance.moves:
-        json_fields["moves"] = list(instance.moves)
-    if instance.failbacks:
-        json_fields["failbacks"] = list(instance.failbacks)
-    if instance.moving_to:
-        json_fields["moving_to"] = instance.moving_to
-    if instance.runs_on_good_replica:
-        json_fields["good_replica"] = True
-    if instance.stops_children:
-        json_fields["stops_children"] = True
+        values["ends_as"] = instance.ends_as.name
     if instance.copy_gaps:
-        json_fields["copy_gaps"] = dict(instance.copy_gaps)
-    if instance.start_error is not None:
-        json_fields["start_error"] = instance.start_error[:max_chars]
-    if instance.seen_up:
-        json_fields["seen_up"] = list(instance.seen_up)
-    if instance.stop_s is not None:
-        json_fields["stop_s"] = instance.stop_s
-    if instance.start_s is not None:
-        json_fields["start_s"] = instance.start_s
-    if instance.early_death is not None:
-        json_fields["died"] = instance.early_death[:max_chars]
+        values["copy_gaps"] = dict(instance.copy_gaps)
     if instance.target is not None:
-        json_fields["wish"] = _target_as_json(instance.target, max_chars)
-    return json_fields
+        values["target"] = _target_as_json(instance.target, max_chars)
+    return _by_key(values)
 
 
-def _target_as_json(target_order: TargetOrder, max_chars: int | None) -> dict[str, Any]:
-    texts = _truncated_fields(target_order, ("who", "reason", "wall"), max_chars)
-    return {"word": target_order.state.value, "count": target_order.count, "node": target_order.node, **texts}
+def _target_as_json(order: TargetOrder, max_chars: int | None) -> dict[str, Any]:
+    texts = {name: getattr(order, name)[:max_chars] for name in ("who", "reason", "wall")}
+    stated_texts = {name: text for name, text in texts.items() if text}
+    return {"word": order.state.value, "count": order.count, "node": order.node, **stated_texts}
 
 
-def _truncated_fields(record: object, field_names: Iterable[str], max_chars: int | None) -> dict[str, str]:
-    texts = {name: getattr(record, name)[:max_chars] for name in field_names}
-    return {name: text for name, text in texts.items() if text}
+def _peer_as_json(peer: StoredPeer) -> dict[str, Any]:
+    values = _stated_fields(peer, _MANDATORY_OF_PEER)
+    if peer.pledge is not None:
+        values["pledge"] = astuple(peer.pledge)
+    return _by_key(values)
 
 
-def _target_from_json(json_fields: Mapping[str, Any] | None) -> TargetOrder | None:
-    """Return a stored target; None if there is none, or only a later release knows its value."""
-    if json_fields is None or json_fields["word"] not in _TARGET_STATES:
-        return None
-    texts = [json_fields.get(name, "") for name in ("who", "reason", "wall")]
-    return TargetOrder(_TARGET_STATES[json_fields["word"]], json_fields["count"], json_fields["node"], *texts)
+def _instance_fields(by_key: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what the codec reads. A target that only a later release knows is left out."""
+    values = _by_field(by_key)
+    values["copy_gaps"] = list(map(list, by_key.get("copy_gaps", {}).items()))
+    target = values.pop("target", None)
+    if target is not None and target["word"] in _TARGET_WORDS:
+        values["target"] = {**target, "state": target["word"]}
+    return values
+
+
+def _peer_fields(by_key: Mapping[str, Any]) -> dict[str, Any]:
+    values = _by_field(by_key)
+    if "pledge" in values:
+        values["pledge"] = vars(Pledge(*values["pledge"]))
+    return values
 
 
 class RecordCache:
@@ -168,24 +178,7 @@ def _encode_payload(stored: Stored, max_chars: int | None, record_cache: RecordC
     else:
         entries = [_instance_entry(name, instance, max_chars) for name, instance in stored.instances.items()]
         instances = "{" + ",".join(entries) + "}"
-    peers = _to_json(
-        {
-            name: {
-                "incarnation": peer.incarnation,
-                "restarting_for_s": peer.restarting_for_s,
-                "maintenance": list(peer.maintenance),
-                "confirmed_dead": peer.confirmed_dead,
-                "longest_timeout_s": peer.longest_timeout_s,
-                "sequence": peer.sequence,
-                **({} if peer.acquired_incarnation is None else {"taken_life": peer.acquired_incarnation}),
-                **({"has_reset_us": True} if peer.has_reset_us else {}),
-                **({"unended": list(peer.failed_to_stop)} if peer.failed_to_stop else {}),
-                **({"pledge": [peer.pledge.sequence, peer.pledge.within_s]} if peer.pledge else {}),
-                **({"run_time_s": peer.run_time_s} if peer.run_time_s else {}),
-            }
-            for name, peer in stored.peers.items()
-        }
-    )
+    peers = _to_json({name: _peer_as_json(peer) for name, peer in stored.peers.items()})
     standby_orders = [order._replace(reason=order.reason[:max_chars]) for order in stored.standby]
     optional_keys = f',"standby":{_to_json(standby_orders)}' if standby_orders else ""
     if stored.suspects_duplicate:
@@ -199,59 +192,10 @@ def _encode_payload(stored: Stored, max_chars: int | None, record_cache: RecordC
 
 def _decode_payload(payload: bytes) -> Stored:
     """Decode a payload; raises LookupError, TypeError, ValueError or AttributeError."""
-    payload_json = json.loads(payload.decode("utf-8", "surrogatepass"))
-    return Stored(
-        incarnation=payload_json["incarnation"],
-        standby=orders_from_json(payload_json.get("standby", ())),
-        suspects_duplicate=bool(payload_json.get("suspects_duplicate", False)),
-        remembered_run_time_s=int(payload_json.get("remembered_run_time_s", 0)),
-        instances={
-            name: StoredInstance(
-                state=State[json_fields["state"]],
-                state_sequence=json_fields["sequence"],
-                epoch=json_fields["epoch"],
-                highest_epoch=json_fields["highest_epoch"],
-                frozen_by=json_fields.get("frozen_by", ""),
-                frozen_reason=json_fields.get("frozen_reason", ""),
-                frozen_wall=json_fields.get("frozen_wall", ""),
-                frozen_taken=json_fields.get("frozen_taken", ""),
-                lease_exempt=bool(json_fields.get("excused", False)),
-                until_on=bool(json_fields.get("until_on", False)),
-                target=_target_from_json(json_fields.get("wish")),
-                ends_as=State[json_fields["ends_as"]] if "ends_as" in json_fields else None,
-                uninformed_peers=tuple(json_fields.get("unaware", ())),
-                moves=tuple(map(float, json_fields.get("moves", ()))),
-                owed_to=tuple(json_fields.get("owed_to", ())),
-                start_error=json_fields.get("start_error"),
-                seen_up=tuple(json_fields.get("seen_up", ())),
-                early_death=json_fields.get("died"),
-                stop_s=float(json_fields["stop_s"]) if "stop_s" in json_fields else None,
-                start_s=float(json_fields["start_s"]) if "start_s" in json_fields else None,
-                failbacks=tuple(map(float, json_fields.get("failbacks", ()))),
-                moving_to=json_fields.get("moving_to", ""),
-                stops_children=bool(json_fields.get("stops_children", False)),
-                runs_on_good_replica=bool(json_fields.get("good_replica", False)),
-                copy_gaps=tuple(json_fields.get("copy_gaps", {}).items()),
-            )
-            for name, json_fields in payload_json["instances"].items()
-        },
-        peers={
-            name: StoredPeer(
-                incarnation=json_fields["incarnation"],
-                restarting_for_s=json_fields["restarting_for_s"],
-                maintenance=tuple(json_fields["maintenance"]),
-                confirmed_dead=bool(json_fields.get("confirmed_dead", False)),
-                longest_timeout_s=float(json_fields.get("longest_timeout_s", 0.0)),
-                sequence=int(json_fields.get("sequence", 0)),
-                acquired_incarnation=json_fields.get("taken_life"),
-                has_reset_us=bool(json_fields.get("has_reset_us", False)),
-                failed_to_stop=tuple(json_fields.get("unended", ())),
-                pledge=Pledge(*map(int, json_fields["pledge"])) if "pledge" in json_fields else None,
-                run_time_s=int(json_fields.get("run_time_s", 0)),
-            )
-            for name, json_fields in payload_json["peers"].items()
-        },
-    )
+    values = json.loads(payload.decode("utf-8", "surrogatepass"))
+    values["instances"] = {name: _instance_fields(each) for name, each in values["instances"].items()}
+    values["peers"] = {name: _peer_fields(each) for name, each in values["peers"].items()}
+    return read_record(Stored, values)
 
 
 def encode_copy(

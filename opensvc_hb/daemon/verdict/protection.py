@@ -171,7 +171,7 @@ class ServiceJudge:
         reported = report.services.get(name) if report is not None else None
         if reported is not None:
             yield reported.answer
-        # A heartbeat may be newer than the report, and an older release sends nothing else.
+        # A heartbeat may be newer than the report.
         yield self._by_heartbeat(name, node)
         if report is None or reported is None:
             yield unknown(why_no_report(self.state, node))

@@ -2,15 +2,16 @@
 
 import enum
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from opensvc_hb.core.model.target import TargetState
-from opensvc_hb.core.takeover_forecast import Answer, Readiness
+from opensvc_hb.core.takeover_forecast import Answer
 from opensvc_hb.node.comparison_records import Remark
 from opensvc_hb.node.finding.encoding import decode_reported, encode_reported
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.findings import HealthScope
+from opensvc_hb.node.json_records import read_record
 
 
 @dataclass(frozen=True)
@@ -95,28 +96,7 @@ def decode_report(node: str, document: Any) -> NodeReport | None:
     """Return a peer's report; None if this release cannot read it. Unknown keys are ignored."""
     try:
         findings = [decode_reported(fields, node) for fields in document["findings"]]
-        services = {name: _decode_service(fields) for name, fields in document["services"].items()}
-        unplugged = {name: list(map(str, users)) for name, users in document.get("unplugged", {}).items()}
+        report = read_record(NodeReport, {**document, "findings": []})
     except (LookupError, TypeError, ValueError, AttributeError):
         return None
-    return NodeReport(findings, services, unplugged, str(document.get("page_url", "")))
-
-
-def _decode_service(fields: Any) -> ServiceReport:
-    answer = fields["answer"]
-    return ServiceReport(
-        svcname=str(fields["svcname"]),
-        nodes=tuple(map(str, fields["nodes"])),
-        target=TargetState(fields["target"]) if fields["target"] else None,
-        answer=Answer(
-            readiness=Readiness(answer["readiness"]),
-            cause=str(answer["cause"]),
-            fix=str(answer["fix"]),
-            is_chosen=bool(answer["is_chosen"]),
-            needs=tuple(map(str, answer["needs"])),
-        ),
-        is_accepted=bool(fields["is_accepted"]),
-        unfreeze=str(fields.get("unfreeze", "")),
-        compared=None if fields.get("compared") is None else dict(fields["compared"]),
-        failure_count=int(fields.get("failure_count", 0)),
-    )
+    return replace(report, findings=findings)

@@ -18,12 +18,12 @@ from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.core.model.replica_condition import ReplicaCondition
 from opensvc_hb.core.model.states import HAS_DISKS, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.good_copy import may_yield, peer_stamps
 from opensvc_hb.core.storage.reservations import lost_disks
 from opensvc_hb.daemon.workers.child import Child
+from opensvc_hb.node.json_records import read_record
 
 log = logging.getLogger("disks")
 
@@ -178,10 +178,8 @@ class ReservationWatch(Child):
         epoch = int(str(result_json["epoch"]))
         if result_json["how"] in _REPLICA_MODES and detail.startswith("{"):
             wall_time = time.strftime("%Y-%m-%d %H:%M")
-            fields = json.loads(detail)
-            if "condition" in fields:  # after a downgrade, the watcher may be older than this daemon
-                fields["condition"] = ReplicaCondition(fields["condition"])
-            self._put_event(ReplicaReported(name, wall=wall_time, **fields))
+            report = {"service": name, "wall": wall_time, **json.loads(detail)}
+            self._put_event(read_record(ReplicaReported, report))
             return  # an unreadable replica keeps its last known state: DRBD is queried before each use
         if result_json["is_news"]:
             is_release = result_json["how"] == "away"

@@ -187,9 +187,7 @@ class Listener(LinkThread):
                     key_id = sealing_key_id(native_part(arrival.datagram))
                     self._count(last_at=self._clock(), key_id=key_id, message_error=None)
                     self._on_beat(result)
-                    slot = self._slot_view()
-                    heeds_promises = slot is not None and slot.heeds_promises
-                    self._put(ev.BeatReceived(self.link.id, result, arrived_at, heeds_promises))
+                    self._put(ev.BeatReceived(self.link.id, result, arrived_at))
         return read_results
 
     def _count_rejection(self, rejection: Rejected) -> None:

@@ -181,8 +181,8 @@ class Sealer:
         room_bytes = limit_bytes - self._overhead_bytes
         free_bytes = room_bytes - _PIECE.size - len(encoded_head)
         chunks = chain(*(docs.pieces(self._link_tag, beat, free_bytes) for docs in self._documents))
-        # An older release rejects a document's piece as a replay unless it seems to begin a new table, so
-        # each claims a different table length. No pieces are sent if the table has changed: it goes first.
+        # A document's piece must seem to begin a new table, or it would count as a replay. So each
+        # claims a different table length. No pieces are sent if the table has changed: it goes first.
         frames = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + part for part in chunks)
         doc_piece_count = 0 if is_new_table or beat.is_name_query else most
         datagrams = [self._seal_datagram(encoded_head, piece) for piece in islice(frames, doc_piece_count)]

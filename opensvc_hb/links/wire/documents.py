@@ -1,6 +1,5 @@
 """A node publishes a JSON document on each topic, which travels in pieces after the heads of heartbeats.
 
-An older release takes such a piece for the beginning of a table that never completes, and ignores it.
 Runs in: the threads of the links, and the thread that publishes and reads.
 """
 

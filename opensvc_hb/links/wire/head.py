@@ -30,26 +30,27 @@ _LINK_ACK_STRUCT = struct.Struct("!IQ")
 # The bit in the header's flags byte for each boolean field of `Beat`.
 _FLAG_BY_FIELD = {
     "left": 0x01,
-    "knows_targets": 0x02,
     "node_degraded": 0x04,
     "is_name_query": 0x08,
     "sees_duplicate": 0x10,
     "partial": 0x80,
 }
+# These two are always set. They tell release 0.9.0 that we obey targets, and read `Ack.is_waived`.
+_FIXED_FLAG = 0x02
+_FIXED_EXTRA_FLAG = 0x04
 _LEASE_ACQUIRED_FLAG = 0x20
 _SLOT_UNREADABLE_FLAG = 0x40  # set if true for any listed peer; the flag above needs all peers
 # An impossible node name that marks a pseudo acknowledgement. It is sent if the two flags above differ
 # between the peers, and has one bit per peer (the first peer lowest): `lease_acquired` in its incarnation
-# field, `slot_unreadable` in its sequence field. Older releases read only the flags, which is safe.
+# field, `slot_unreadable` in its sequence field.
 _LEASE_BITS_PSEUDO_NODE = "  "
 # Another impossible name. Its pseudo acknowledgement carries `Beat.key_fingerprints` (zero-padded) as
 # incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its first link.
 _EXTRAS_NODE = " "
-# The flags byte is full. Further flags are in the tag of that first link, which older releases ignore.
+# The flags byte is full. Further flags are in the tag of that first link.
 _EXTRA_FLAG_BY_FIELD = {
     "hears_nobody": 0x01,
     "has_lost_slot": 0x02,
-    "heeds_waived_acks": 0x04,
     "is_restored": 0x08,
 }
 # A further link with this tag carries `Beat.fence_turn` as its sequence: the length in milliseconds, followed
@@ -73,15 +74,14 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
     """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
     lease_bits = _encode_lease_bits(beat)
     extra_links = _extra_links(beat)
-    has_extras_ack = bool(keys or beat.macs or extra_links)
-    flags = sum(bit for name, bit in _FLAG_BY_FIELD.items() if getattr(beat, name))
+    flags = _FIXED_FLAG | sum(bit for name, bit in _FLAG_BY_FIELD.items() if getattr(beat, name))
     flags |= _LEASE_ACQUIRED_FLAG if beat.acks and all(ack.lease_acquired for ack in beat.acks) else 0
     flags |= _SLOT_UNREADABLE_FLAG if any(ack.slot_unreadable for ack in beat.acks) else 0
     chunks = [
         _HEAD_FMT.pack(beat.incarnation, beat.sequence, beat.longest_timeout_s, beat.restarting_for_s, flags),
         _with_len(beat.table_digest),
         _with_len(beat.config_digest),
-        bytes([len(beat.acks) + bool(lease_bits) + has_extras_ack]),
+        bytes([len(beat.acks) + bool(lease_bits) + 1]),
     ]
     for ack in beat.acks:
         chunks.append(_with_len(ack.node.encode()))
@@ -91,16 +91,15 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
         chunks.extend(_LINK_ACK_STRUCT.pack(link.tag, link.sequence) for link in ack.links)
     if lease_bits:
         chunks += [_with_len(_LEASE_BITS_PSEUDO_NODE.encode()), lease_bits, _with_len(b""), b"\0"]
-    if has_extras_ack:
-        chunks += [_with_len(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _with_len(beat.macs)]
-        chunks.append(bytes([len(extra_links)]))
-        chunks.extend(_LINK_ACK_STRUCT.pack(link.tag, link.sequence) for link in extra_links)
+    chunks += [_with_len(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _with_len(beat.macs)]
+    chunks.append(bytes([len(extra_links)]))
+    chunks.extend(_LINK_ACK_STRUCT.pack(link.tag, link.sequence) for link in extra_links)
     return b"".join(chunks)
 
 
 def _extra_links(beat: Beat) -> list[LinkAck]:
-    """Return the links of the pseudo acknowledgement; an older release reads only the first."""
-    flags = sum(bit for name, bit in _EXTRA_FLAG_BY_FIELD.items() if getattr(beat, name))
+    """Return the links of the pseudo acknowledgement."""
+    flags = _FIXED_EXTRA_FLAG | sum(bit for name, bit in _EXTRA_FLAG_BY_FIELD.items() if getattr(beat, name))
     further = []
     if beat.fence_turn is not None:
         length_ms = round(beat.fence_turn.length_s * 1000)
@@ -109,8 +108,6 @@ def _extra_links(beat: Beat) -> list[LinkAck]:
         further.append(LinkAck(_RUN_TIME_TAG, beat.run_time_s))
     for index, ack in enumerate(beat.acks):
         further += _notes_on(ack, index)
-    if not (flags or beat.sent_at or further):
-        return []
     return [LinkAck(flags, round(beat.sent_at * 1000)), *further]
 
 

@@ -9,10 +9,9 @@ Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), 
 link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
 lengths of the node's name (1) and of the claimed node's name (1), both names, the number of nodes that the
 writer has a waiver for (1), the tag of each (2), zeros, the run time in seconds (8, if the tags leave room),
-one bit for each tag of a service in maintenance mode (56), and the seal (last 16). Flag 1 is
-`LeaseBlock.counts_from_beat`, flag 2 is `heeds_waivers`, flag 4 is `heeds_promises`, flag 8 is
-`has_lease_level`, flag 16 is `has_lost_slot`, and flag 32 is `replicas_in_step`. Older releases write zeros
-for the flags and fields that they do not know, and ignore them.
+one bit for each tag of a service in maintenance mode (56), and the seal (last 16). Flags 1, 2 and 4
+are always set, flag 8 is `LeaseBlock.has_lease_level`, flag 16 is `has_lost_slot`, and flag 32 is
+`replicas_in_step`. A release writes zeros for the flags and fields that it does not know, and ignores them.
 
 The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
 verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
@@ -38,9 +37,9 @@ LEASE_VERSION = 1
 _FIXED_FIELDS = struct.Struct("!8sBBH8sIQQQdBB")
 # The two tags and the incarnation are the same in all writes of one daemon. The flags and the key are not.
 WRITER_FIELDS = slice(struct.calcsize("!8sBBH"), struct.calcsize("!8sBBH8sIQ"))
-_FLAG_COUNTS_FROM_BEAT = 1
-_FLAG_HEEDS_WAIVERS = 2
-_FLAG_HEEDS_PROMISES = 4
+_FIXED_FLAGS = (
+    7  # tell release 0.9.0 that our lease counts from its beat, and that we obey waivers and promises
+)
 _FLAG_HAS_LEASE_LEVEL = 8
 _FLAG_HAS_LOST_SLOT = 16
 _FLAG_REPLICAS_IN_STEP = 32
@@ -89,9 +88,7 @@ class LeaseSeal:
         assert block.node == self._node, "a node writes its own slot only"
         assert all(len(name) <= NODE_NAME_MAX_BYTES for name in node_names), "names of nodes are short"
         key = self._keyring.sealing_key
-        flags = _FLAG_COUNTS_FROM_BEAT if block.counts_from_beat else 0
-        flags |= _FLAG_HEEDS_WAIVERS if block.heeds_waivers else 0
-        flags |= _FLAG_HEEDS_PROMISES if block.heeds_promises else 0
+        flags = _FIXED_FLAGS
         flags |= _FLAG_HAS_LEASE_LEVEL if block.has_lease_level else 0
         flags |= _FLAG_REPLICAS_IN_STEP if block.replicas_in_step else 0
         flags |= _FLAG_HAS_LOST_SLOT if block.has_lost_slot else 0
@@ -187,10 +184,7 @@ def parse_unverified(block_bytes: bytes) -> UnverifiedLease | NoLease:
         write_count,
         longest_timeout_s,
         claimed_node,
-        counts_from_beat=bool(flags & _FLAG_COUNTS_FROM_BEAT),
         dead_node_tags=frozenset(tag for (tag,) in _TAG.iter_unpack(block_bytes[tags_start:tags_end])),
-        heeds_waivers=bool(flags & _FLAG_HEEDS_WAIVERS),
-        heeds_promises=bool(flags & _FLAG_HEEDS_PROMISES),
         has_lease_level=bool(flags & _FLAG_HAS_LEASE_LEVEL),
         replicas_in_step=bool(flags & _FLAG_REPLICAS_IN_STEP),
         has_lost_slot=bool(flags & _FLAG_HAS_LOST_SLOT),

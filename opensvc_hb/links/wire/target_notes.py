@@ -5,8 +5,7 @@ entry with a special flag: its name is a piece of text that is no service's name
 are its service's position in the table and the target's count. The positions after the last service
 carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
 position), when the files were written, where services were switched to, requests for a switch, the
-monitor's moves, failed starts, and the rest of `_LINE_FIELDS`. Release 0.1.0 ignores notes as unknown
-services; later releases ignore unknown positions.
+monitor's moves, failed starts, and the rest of `_LINE_FIELDS`. A release ignores unknown positions.
 
 Notes rarely change: encoder and decoder cache the last ones. Called by `table`, under its locks.
 """
@@ -19,11 +18,12 @@ from operator import attrgetter
 from typing import Any
 
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS, Table
-from opensvc_hb.core.model.standby import StandbyOrders, orders_from_json
+from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.links.wire.head import MalformedError
 from opensvc_hb.links.wire.varint import decode_varint, varint
+from opensvc_hb.node.json_records import from_json
 
 NOTE_FLAG = 0x80  # marks a table entry as a note (extra data) rather than a service
 STANDBY_POSITION = 1 << 20  # the position of the note with the standby orders; beyond any real table
@@ -103,7 +103,7 @@ def decode_target(note: bytes) -> TargetOrder | None:
 
 def parse_standby(note: bytes) -> StandbyOrders:
     try:
-        return orders_from_json(json.loads(note[1:] or b"[]"))
+        return from_json(StandbyOrders, note[1:] or b"[]")
     except (LookupError, ValueError, TypeError, OverflowError, RecursionError):
         raise MalformedError("a note has no valid standby orders") from None
 

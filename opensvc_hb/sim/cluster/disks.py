@@ -375,7 +375,7 @@ class SlotReader:
             if is_known_write:
                 pass  # as for the real listener, content from before a failed read is no new beat
             elif not is_first_read:
-                self.port.put(ev.BeatReceived(self.link.id, beat, now, heeds_promises=True))
+                self.port.put(ev.BeatReceived(self.link.id, beat, now))
             else:
                 for event in baseline_events(self.link.id, beat):
                     self.port.put(event)
@@ -388,8 +388,6 @@ class SlotReader:
             sequence=beat.sequence,
             dead_node_tags=beat.dead_node_tags,
             maintenance_tags=beat.maintenance_tags,
-            heeds_waivers=True,
-            heeds_promises=True,
             has_lease_level=beat.has_lease_level,
             replicas_in_step=beat.replicas_in_step,
             has_lost_slot=beat.has_lost_slot,

@@ -1,6 +1,5 @@
 """`hbmgr add`: a service's file comes to all nodes, or to none."""
 
-import re
 import shlex
 import socket
 import sys
@@ -125,11 +124,6 @@ def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster,
     cluster.add(*words)
     (application,) = Loader(cluster.roots["n2"], "n2").service("web").of_group("app")
     assert url in shlex.split(application.resource.options["check"][-1])
-    assert "nothing to do" in cluster.add(*words)[1]
-    former_line = f"check = /bin/false -fsSm 8 -o /dev/null {shlex.quote(url)}"
-    for root in cluster.roots.values():  # as release 0.5.0 wrote it
-        path = root.etc / "web.env"
-        path.write_text(re.sub("(?m)^check = .*", former_line, path.read_text()))
     assert "nothing to do" in cluster.add(*words)[1]
 
 

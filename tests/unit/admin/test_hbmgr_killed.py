@@ -6,9 +6,6 @@ The data are whole, the daemon's findings name the command, and the words of tha
 import contextlib
 import dataclasses
 import itertools
-import json
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -18,7 +15,6 @@ from opensvc_hb.daemon.configuration.self_check import SelfCheck
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
-from tests import released
 from tests.core_builders import make_config
 from tests.unit.admin import data_cluster as data
 from tests.unit.admin import drill_daemon as drills
@@ -26,7 +22,7 @@ from tests.unit.admin import running_service as moves
 from tests.unit.admin import setup_pair as setups
 from tests.unit.admin import stacks_cluster as stacks
 from tests.unit.admin import sync_cluster as syncs
-from tests.unit.admin.data_cluster import ROWS, Killed, files_in, fill
+from tests.unit.admin.data_cluster import ROWS, Killed, files_in
 from tests.unit.admin.page_pair import PagePair
 from tests.unit.admin.stacks_cluster import PAGES
 
@@ -250,43 +246,3 @@ def test_dry_run_does_no_step_and_stores_no_plan(tmp_path, name):
         case.words.append("--dry-run")
         assert not is_killed(case, 0)
         assert not findings_of_daemon(case.root)
-
-
-STORE_AS_RELEASED = """
-import dataclasses, json, sys
-from opensvc_hb.cli.hbmgr.add.command import AddPlan
-from opensvc_hb.cli.hbmgr.add.stack_change import StackPlan
-
-values = json.load(sys.stdin)
-record = StackPlan if "verb" in values else AddPlan
-own_values = {it.name: values[it.name] for it in dataclasses.fields(record)}
-json.dump(dataclasses.asdict(record(**own_values)), sys.stdout)
-"""
-
-
-@pytest.mark.parametrize(
-    ("name", "step_number"), [("add", 2), ("add", 4), ("join", 2), ("join", 3), ("leave", 1)]
-)
-def test_plan_that_release_0_5_has_stored_is_finished(tmp_path, source_of, name, step_number):
-    """The release's own records write the file."""
-    with made(name, tmp_path / "case") as case:
-        assert is_killed(case, step_number)
-        (path,) = case.root.var.glob("hb/adding/*.json")
-        values = {**json.loads(path.read_text())["decisions"], "source": ""}
-        if name != "add":
-            values.update(
-                verb=case.words[0], restarts=values["restarts"].get("n1", []), descriptions=values["stacks"]
-            )
-        argv = [
-            "env",
-            f"PYTHONPATH={source_of(released.VERSION_0_5)}",
-            sys.executable,
-            "-c",
-            STORE_AS_RELEASED,
-        ]
-        stored = subprocess.run(
-            argv, input=json.dumps(values), capture_output=True, text=True, check=True, timeout=60
-        )
-        path.unlink()
-        fill(path.parent, {"web.plan" if name == "add" else "web.stacks": stored.stdout})
-        finish(case)

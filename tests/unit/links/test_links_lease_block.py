@@ -37,7 +37,7 @@ def test_lease_block_survives_encode_and_decode(claims):
 def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_names():
     name = "n" * 127
     tags = frozenset(range(2**16 - 63, 2**16))
-    block = make_lease(5, node=name, claimed_node=name, dead_node_tags=tags, heeds_waivers=True)
+    block = make_lease(5, node=name, claimed_node=name, dead_node_tags=tags)
     block = replace(block, maintenance_tags=frozenset({0, 9, SERVICE_TAGS - 1}))
     seal = make_seal(LINK, node=name)
     assert seal.decode(seal.encode(block, DATAGRAM), DATAGRAM) == block

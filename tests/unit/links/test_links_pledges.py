@@ -14,7 +14,7 @@ from tests.links_builders import make_beat, make_lease, make_link, make_seal
 PLEDGE = Pledge(70, 900)
 PLAIN_ACKS = (Ack("deb2", 1, 70, b""), Ack("deb3", 1, 5, b""))
 ACKS = (replace(PLAIN_ACKS[0], pledge=PLEDGE), replace(PLAIN_ACKS[1], is_waived=True))
-BEAT = make_beat(acks=ACKS, has_lost_slot=True, heeds_waived_acks=True, fence_turn=FenceTurn(1, 15.0))
+BEAT = make_beat(acks=ACKS, has_lost_slot=True, fence_turn=FenceTurn(1, 15.0))
 
 
 def test_each_peer_reads_only_its_own_pledge_and_waiver():

@@ -187,10 +187,9 @@ def test_lease_block_matches_heartbeat_written_with_it(ends):
     end.send(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1], replicas_in_step=True))
     end.written(2)
     first, second = end.lease(0), end.lease(1)
-    flags = {"counts_from_beat": True, "heeds_waivers": True, "heeds_promises": True}
-    assert first == make_lease(1, write_count=first.write_count, **flags)
+    assert first == make_lease(1, write_count=first.write_count)
     claimed = {"longest_timeout_s": 0.5, "claimed_node": NODES[1], "replicas_in_step": True}
-    assert second == make_lease(2, write_count=second.write_count, **flags, **claimed)
+    assert second == make_lease(2, write_count=second.write_count, **claimed)
     assert second.write_count > first.write_count
 
 

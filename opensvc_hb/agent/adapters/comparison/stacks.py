@@ -23,7 +23,7 @@ from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below
 from opensvc_hb.linux.tracking.outside_needs import ContainerPaths, comparable_parts
 from opensvc_hb.node.comparison_records import DescribedFact, Description
 
-_STACK_ORIGIN = "stack"  # older releases do not know this origin, and so skip its facts
+_STACK_ORIGIN = "stack"
 _INTERFACES = Path("/sys/class/net")
 
 

@@ -769,8 +769,8 @@ def test_taking_lease_needs_only_one_disk_read_after_regular_heartbeat_write():
 
 @pytest.mark.parametrize(
     ("sequence", "seen_s", "is_one"),
-    [(50, 0.005, True), (0, 0.005, False), (51, 0.005, False), (50, 0.5, False)],
-    ids=["the same beat", "of an earlier release", "a beat that no network brought", "much later"],
+    [(50, 0.005, True), (51, 0.005, False), (50, 0.5, False)],
+    ids=["the same beat", "a beat that no network brought", "much later"],
 )
 def test_peer_lease_expiry_is_counted_from_its_last_disk_heartbeat(sequence, seen_s, is_one):
     made = config()

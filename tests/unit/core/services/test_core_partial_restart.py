@@ -6,6 +6,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.instance import Freeze
 from opensvc_hb.core.model.messages import PROBING
+from opensvc_hb.core.model.node_state import OpenHaPeer
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
@@ -29,7 +30,7 @@ DEAD = "app#1 is down (exit 1)"
 def node(own, theirs=State.STOPPED, **rest):
     """A node with one instance, whose peer has no target to acknowledge."""
     config = make_config()
-    peer = make_peer(config, [make_entry(theirs)], knows_targets=theirs is not State.STOPPED)
+    peer = make_peer(config, [make_entry(theirs)], openha=OpenHaPeer(is_active=theirs is State.STOPPED))
     return make_node(config, [make_instance(own, epoch=3, **rest)], peer)
 
 

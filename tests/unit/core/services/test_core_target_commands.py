@@ -10,7 +10,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, StoredInstance
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Freeze
-from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.node_state import Lease, Liveness, OpenHaPeer
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE
@@ -107,9 +107,11 @@ def test_turning_on_starts_service_that_last_release_stored_as_new_and_frozen():
 
 
 @pytest.mark.parametrize(("knows", "expected"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
-def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, expected):
+def test_openha_peer_sees_service_that_is_turned_off_as_force_stopped(knows, expected):
     """It starts what is frozen here, and nothing that is FORCE_STOP."""
-    _, effects = command(node(State.STOPPED, peer_state=State.STOPPED, knows_targets=knows), Verb.OFF)
+    _, effects = command(
+        node(State.STOPPED, peer_state=State.STOPPED, openha=OpenHaPeer(is_active=not knows)), Verb.OFF
+    )
     assert announced(effects) is expected
 
 
@@ -258,8 +260,8 @@ def test_turning_service_on_reports_config_errors_that_prevent_its_start():
         (Verb.ON, State.STARTED, ExitCode.DONE, "on: STARTED on deb2"),
     ],
 )
-def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support(verb, there, code, message):
-    _, effects = command(node(State.STOPPED, peer_state=there, knows_targets=False), verb)
+def test_reply_suggests_manual_command_for_openha_node_without_on_and_off_support(verb, there, code, message):
+    _, effects = command(node(State.STOPPED, peer_state=there, openha=OpenHaPeer(is_active=True)), verb)
     assert reply_code(effects) is code
     assert message in text_of(effects)
 
