@@ -262,7 +262,7 @@ class NodeComparer(Worker):
         for node, document in self._live_node_documents(state).items():
             if node == state.config.node or document is _NO_DOCUMENT:
                 continue
-            if document.served.get(state.config.node) != self._request_id:
+            if document.answered_requests.get(state.config.node) != self._request_id:
                 return False
         return True
 
@@ -283,7 +283,7 @@ class NodeComparer(Worker):
         if not is_full_round and to_compare == self._last_compared:
             return
         former = self._own_document
-        if inputs.request != former.request or peer_requests != former.served:
+        if inputs.request != former.request or peer_requests != former.answered_requests:
             self._on_request()
 
         tasks = self._tasks(state, to_compare, is_full_round)
@@ -310,7 +310,7 @@ class NodeComparer(Worker):
         document = replace(
             former,
             request=inputs.request,
-            served=peer_requests,
+            answered_requests=peer_requests,
             key=key_id,
             results=differences,
             kept=kept,

@@ -16,7 +16,6 @@ from pathlib import Path
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
-from opensvc_hb.fencing.helpers import missing_helper_errors
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, Result, run, script_output
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
@@ -32,6 +31,18 @@ _NEEDED_ACTIONS = frozenset({"off", "status"})
 _TIMEOUT_OPTIONS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")
 _VALIDATE_ACTION = "validate-all"  # the agent action that checks the options without contacting the device
 _BOOLEAN_VALUES = frozenset({"0", "1", "true", "false", "yes", "no", "on", "off"})
+_TRUE_WORDS = frozenset({"1", "true", "yes", "on"})
+
+# The Debian package of each helper program, by the parameter that has the program's path.
+_HELPER_PACKAGES = {
+    "ipmitool_path": "ipmitool",
+    "amttool_path": "amtterm",
+    "powerman_path": "powerman",
+    **dict.fromkeys(("snmpget_path", "snmpset_path", "snmpwalk_path"), "snmp"),
+    "ssh_path": "openssh-client",
+    "telnet_path": "telnet",
+    "sudo_path": "sudo",
+}
 
 
 class AgentError(HbError):
@@ -243,3 +254,23 @@ def config_errors(device: Device) -> list[str]:
         return option_errors(device, description) or agent_errors(device, description) or off_errors(device)
     except AgentError as error:
         return [device.error_line(str(error), "agent")]
+
+
+# -- programs of other packages that a fence agent calls -------------------------------------------
+# `fence_ipmilan` calls ipmitool, for instance, which its package does not install. An agent has a parameter
+# for the path of each such program, and a device may use only one of several. Source: the metadata of
+# fence-agents 4.12.
+
+
+def missing_helper_errors(options: Mapping[str, str]) -> list[str]:
+    """Return one line with a remedy for each missing package whose programs the agent would call."""
+    # `values` has each parameter's configured value, or else its default.
+    enabled = {name for name in ("ssh", "secure", "use_sudo") if options.get(name, "").lower() in _TRUE_WORDS}
+    uses_ssh = "ssh" in enabled or "secure" in enabled
+    is_helper_used = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}
+    missing_programs: dict[str, str] = {}
+    for parameter, package in _HELPER_PACKAGES.items():
+        path = options.get(parameter, "")
+        if path.startswith("/") and is_helper_used.get(parameter, True) and not os.access(path, os.X_OK):
+            missing_programs.setdefault(package, f"it needs {path}: {install_command(package)}")
+    return list(missing_programs.values())

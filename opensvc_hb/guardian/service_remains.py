@@ -20,7 +20,7 @@ from opensvc_hb.guardian.release import storage_among
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.process.table import Process
-from opensvc_hb.linux.storage.lockouts import LastingDisks
+from opensvc_hb.linux.storage.lockouts import PersistentlyReservedDisks
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess, ServiceProcesses, ServiceProcs
@@ -208,7 +208,7 @@ class LeftoverScanner:
 
     def has_reserved_storage(self, svcname: str) -> bool:
         """Such a disk may hang, or only be slow. Its late writes are harmless either way."""
-        reserved_names = LastingDisks(self.processes.runtime, svcname).read()
+        reserved_names = PersistentlyReservedDisks(self.processes.runtime, svcname).read()
         return self.replicas.are_reserved(self.holdings_of(svcname), reserved_names)
 
     def holdings_of(self, svcname: str) -> tuple[Holding, ...]:

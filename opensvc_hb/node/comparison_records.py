@@ -121,7 +121,7 @@ class NodeDocument:
     """What a node tells its peers of its last round."""
 
     request: str  # an ID whose change makes all nodes do a round
-    served: Mapping[str, str] = field(default_factory=dict)  # each peer's request that the round has answered
+    answered_requests: Mapping[str, str] = field(default_factory=dict)  # by peer
     key: object = None  # the ID of the cluster key behind the digests; None before the first round
     descriptions: Mapping[str, Description] = field(default_factory=dict)
     observed: Sequence[Finding] = ()
@@ -216,7 +216,7 @@ def encode_document(document: NodeDocument) -> dict[str, object]:
         return {"request": document.request}
     return {
         "request": document.request,
-        "served": document.served,
+        "served": document.answered_requests,
         "key": document.key,
         "descriptions": _map_values(_encode_description, document.descriptions),
         **_encode_observations(document.observed, "observed"),
@@ -232,7 +232,7 @@ def decode_document(encoded: Any) -> NodeDocument | None:
     try:
         return NodeDocument(
             request=encoded["request"],
-            served=dict(encoded.get("served", {})),
+            answered_requests=dict(encoded.get("served", {})),
             key=encoded.get("key"),
             descriptions=_map_values(_decode_description, encoded.get("descriptions", {})),
             observed=_decode_observations(encoded, "observed"),

@@ -1,4 +1,4 @@
-"""What has the trial of a service's shared disks found? That decides if its file has no `scsireserv`.
+"""Records the outcome of the trial of a service's shared disks. It decides if the file lacks `scsireserv`.
 
 Each node keeps the outcome outside the file, which belongs to the operator. The running node gets it last,
 because a node without it could not take a reserved disk over.

@@ -10,7 +10,7 @@ import shutil
 
 import pytest
 
-from opensvc_hb.admin.sync import requests, users
+from opensvc_hb.admin.sync import changes, requests
 from opensvc_hb.admin.sync.steps import SendImage
 from opensvc_hb.agent.adapters.comparison import facts, probes
 from opensvc_hb.agent.resource import CommandResult, Fact
@@ -35,7 +35,7 @@ class History:
         self.write_count = 0
         self.sent_count = 0
         self.kept_count = 0
-        for module in (probes, users):
+        for module in (probes, changes):
             monkeypatch.setattr(module, "run", self._engine)
         monkeypatch.setattr(facts, "log_facts", lambda _uids: [Fact("podman image", IMAGE)])
         monkeypatch.setattr(requests, "_send_files", self._copy_files)

@@ -9,7 +9,7 @@ import pytest
 from opensvc_hb.core.rules.related import RELATION_RULES
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.core.writers import pending_stop
-from opensvc_hb.sim.conversation import format_replay_script
+from opensvc_hb.sim.campaign import format_replay_script
 from opensvc_hb.sim.invariants.allowed_holds import HOLDS, OUTAGES_WITHOUT_PEER
 from opensvc_hb.sim.invariants.checker import Violation
 from opensvc_hb.sim.invariants.liveness import NOT_UP_INVARIANT

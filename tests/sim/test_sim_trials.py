@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.sim.campaign import run
+from opensvc_hb.sim.campaign import format_replay_script, run
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.disks import Disk
-from opensvc_hb.sim.conversation import format_replay_script
 from opensvc_hb.sim.invariants.checker import ONE_INSTANCE, Checker, Violation
 from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.nodes import MACHINE_PAUSE_SHARE

@@ -34,11 +34,11 @@ from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.still_held import describe
 from opensvc_hb.node.state_file import StateFile
 
+from .._commands import run_ok
 from ._daemon import KILL_LIMIT_S, NODE_PID_FILE
 from ._layers import Layers
 from ._needs import missing_sources, without_empty_folders
 from ._processes import EngineProcesses, Role, kill_all
-from ._stale_rules import remove_stale_rules
 from ._storage import leftover_mounts
 from ._troubles import should_run
 
@@ -50,6 +50,11 @@ START_ROUNDS = 3  # a container may need the network of another one, whose start
 _RUN_FOLDERS = (*node_engine.STATE_FOLDERS, "/run/docker/netns", "/run/docker/containerd")
 _NETWORK_BRIDGE = re.compile(r"br-([0-9a-f]{12})")  # the digits begin the network's ID
 _UMOUNT_NOFOLLOW = 8
+LIMIT_S = 10.0
+_RULE = re.compile(
+    r"(?m)^-A (PREROUTING -d \S+/(?:32|128) ! -i (\S+) (?:-p \w+ -m \w+ --dport \d+ )?-j DROP)$"
+)
+_DOCKER_BRIDGE = re.compile(r"docker0|br-[0-9a-f]{12}")
 
 
 class NodeEngineProcesses(EngineProcesses):
@@ -315,3 +320,35 @@ class NodeEngine(external_manager.ExternallyManaged):
         for folder in _RUN_FOLDERS:
             if not any(is_below(path, [folder]) for path in mount_points):
                 shutil.rmtree(folder, ignore_errors=True)
+
+
+# -- firewall rules that a killed docker has left --------------------------------------------------
+# From version 28 on, docker drops each packet for a container's address unless it comes from that container's
+# bridge. Only the container's stop removes this rule. Later, another bridge may get the same address.
+
+
+def remove_stale_rules(context: ResourceContext) -> None:
+    """Call this only while no container runs. Docker writes the rules again when it starts one."""
+    for tool in ("iptables", "ip6tables"):
+        with contextlib.suppress(ActionError):  # without the tool, docker has written no such rule
+            listing = context.run([tool, "--wait", "-t", "raw", "-S", "PREROUTING"], LIMIT_S).stdout
+            rules = [rule for rule, interface in _RULE.findall(listing) if _is_dockers(interface)]
+            if rules:
+                _delete(context, tool, rules)
+
+
+def _is_dockers(interface: str) -> bool:
+    """A network may choose the name of its bridge, which has no port while no container runs."""
+    ports = Path("/sys/class/net", interface, "brif")
+    return _DOCKER_BRIDGE.fullmatch(interface) is not None or (ports.is_dir() and not names_in(ports))
+
+
+def _delete(context: ResourceContext, tool: str, rules: list[str]) -> None:
+    """One call for each of dozens of containers would delay a takeover."""
+    context.info(f"{tool}: remove {len(rules)} rules of containers that were killed")
+    path = f"{context.runtime}/{context.svcname}.stale-rules"
+    try:
+        StateFile(path, str).write("\n".join(["*raw", *(f"-D {rule}" for rule in rules), "COMMIT", ""]))
+        run_ok(context, [f"{tool}-restore", "--noflush", path], LIMIT_S)
+    except (ActionError, OSError) as error:
+        context.warning(f"old rules may cut a container off ({error}): {tool} -t raw -S")

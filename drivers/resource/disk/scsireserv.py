@@ -32,7 +32,7 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
-from opensvc_hb.linux.storage.lockouts import LastingDisks, Lockout, LockoutRecord
+from opensvc_hb.linux.storage.lockouts import Lockout, LockoutRecord, PersistentlyReservedDisks
 
 from .._commands import os_errors_as
 from .._findings import findings_of
@@ -200,12 +200,16 @@ class DiskScsireserv(Resource):
         """Tell the guardian for which disks it may wait (`core/lease/replica_wait.py`)."""
         rids = [resource.rid for resource in self.context.service_resources()]
         with os_errors_as("the reserved disks cannot be recorded"):
-            LastingDisks(self.context.runtime, self.context.svcname).write(self.rid, disk_names, rids)
+            PersistentlyReservedDisks(self.context.runtime, self.context.svcname).write(
+                self.rid, disk_names, rids
+            )
 
     def _forget_lasting_of_service(self) -> None:
         """A file system and its volume group have a reservation each, for the same disks."""
         with os_errors_as("the reserved disks cannot be recorded"):
-            LastingDisks(self.context.runtime, self.context.svcname).write(self.rid, (), all_rids=())
+            PersistentlyReservedDisks(self.context.runtime, self.context.svcname).write(
+                self.rid, (), all_rids=()
+            )
 
     @property
     def _lockout_record(self) -> LockoutRecord:

@@ -4,22 +4,21 @@ That node is never a source. It gets the cluster's files, the services' files an
 then do its rules permit a start. With `--keep` it gets nothing, because its backup is to count.
 """
 
+import tempfile
+import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from pathlib import Path
 
+from opensvc_hb.admin.cluster.files import File
 from opensvc_hb.admin.cluster.fill import fill_node
 from opensvc_hb.admin.cluster.link_wait import await_links
-from opensvc_hb.admin.cluster.requests import SetupFacts, describe_node
-from opensvc_hb.admin.cluster.restored import (
-    RunTimes,
-    declare_current,
-    freeze_removed,
-    read_run_times,
-    renew_files,
-)
+from opensvc_hb.admin.cluster.requests import SetupFacts, describe_node, write_cluster_files
 from opensvc_hb.admin.cluster.service_files import missing_service_steps
 from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES
+from opensvc_hb.admin.daemon import give_order
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.nodes.request import REPLY_TIMEOUT_S, request
 from opensvc_hb.admin.plan import (
     Impact,
     On,
@@ -34,8 +33,59 @@ from opensvc_hb.admin.plan import (
 )
 from opensvc_hb.admin.session import Session
 from opensvc_hb.admin.sync.requests import list_placements
+from opensvc_hb.agent.support.remote import BACKUP_FOLDER
 from opensvc_hb.core.model.run_time import RunTime
 from opensvc_hb.errors import HbError, WrongInvocation
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.daemon_queries import DaemonRefused, query, query_daemon
+from opensvc_hb.node.paths import Root
+
+
+@dataclass(frozen=True)
+class RunTimes:
+    """The reply to `read_run_times`."""
+
+    own_s: int | None  # the run time on the node's own disk
+    remembered_s: Mapping[str, int]  # the highest run time that the node knows of each node, and of itself
+
+
+@request("run times", REPLY_TIMEOUT_S)
+def read_run_times(root: Root, node: str) -> RunTimes:
+    """Ask a node's daemon for the facts that show which node has gone back in time."""
+    reply = query(root, {"request": "run-times"})
+    return RunTimes(reply["own_s"], reply["remembered_s"])
+
+
+@request("renew files", REPLY_TIMEOUT_S)
+def renew_files(root: Root, node: str, files: tuple[File, ...], before: tuple[File, ...]) -> None:
+    """Replace a restored node's files of the cluster, keep the old ones, and have its daemon read the new."""
+    if before:
+        _keep_old_files(root, before)
+    write_cluster_files(files, before).answer(root, node)
+    # The old files may promise a protection that the cluster has given up, so the reload is forced.
+    reply = query_daemon(root, {"request": "reload", "force": True}, REPLY_TIMEOUT_S)
+    if not (reply["ok"] or reply.get("applied")):
+        raise DaemonRefused(reply)
+
+
+def _keep_old_files(root: Root, before: tuple[File, ...]) -> None:
+    parent = root.top / BACKUP_FOLDER
+    parent.mkdir(parents=True, exist_ok=True)
+    backup = Path(tempfile.mkdtemp(prefix=f"hb.{time.strftime('%Y%m%d-%H%M%S')}.", dir=parent))
+    for file in before:
+        replace_file(backup / Path(file.name).name, file.text.encode("latin-1"))
+
+
+@request("freeze removed")
+def freeze_removed(root: Root, node: str, service: str) -> None:
+    """Keep a restored node from starting a service that the cluster has removed since the backup."""
+    give_order(root, "freeze-stop", service, "the other nodes no longer have it")
+
+
+@request("rejoin", REPLY_TIMEOUT_S)
+def declare_current(root: Root, node: str) -> None:
+    """Let the files and data of a restored node count again."""
+    query(root, {"request": "rejoin"})
 
 
 def rejoin(session: Session, node: str, keeps_backup: bool) -> None:

@@ -4,30 +4,55 @@ All nodes check the files before any node gets them. `monitor` is written last a
 next setup completes one that was killed, and a rebuilt node gets the files of the remaining one.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
+from opensvc_hb.admin.cluster.disk_checks import verify_shared_disk
 from opensvc_hb.admin.cluster.existing_cluster import ExistingCluster
+from opensvc_hb.admin.cluster.file_steps import write_step
+from opensvc_hb.admin.cluster.files import (
+    SECRET_MODE,
+    File,
+    WantedCluster,
+    cluster_files,
+    links_in,
+)
+from opensvc_hb.admin.cluster.judging import judge_files, witness_test
 from opensvc_hb.admin.cluster.link_wait import await_links
 from opensvc_hb.admin.cluster.logins import login_steps, try_login
-from opensvc_hb.admin.cluster.new_cluster import NewCluster
-from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import (
+    SetupFacts,
     run_check,
     start_daemon,
 )
+from opensvc_hb.admin.cluster.routes import heartbeat_nets, route_sources, route_test_steps
 from opensvc_hb.admin.cluster.setup_draft import SetupDraft
+from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.wanted import (
     SetupOptions,
     SetupQuestions,
+    cluster_spec,
+    split_interfaces,
 )
+from opensvc_hb.admin.cluster.watchdog import (
+    describe_watchdogs,
+    offer_watchdog,
+    require_fitting_timeout,
+    require_watchdog,
+    softdog_steps,
+    with_watchdog,
+)
+from opensvc_hb.admin.cluster.witness import plan_witness
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.firewall import Opening, Purpose
 from opensvc_hb.admin.nodes.login import Login, Place, user_of
 from opensvc_hb.admin.plan import On, Plan, Step, approve, as_work, mark_finished, results_of, run_plan
+from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.support import remote
 from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.links.wire import keyring
 from opensvc_hb.parsing.printable import printable
 
 
@@ -176,3 +201,84 @@ class Setup:
         if self._are_links_up is None:
             self._are_links_up = await_links(self._session, self._facts[own_node], self._facts[peer])
         return self._are_links_up
+
+
+def node_port_steps(session: Session, nodes: Mapping[str, SetupFacts], monitor: str) -> list[Step]:
+    steps = []
+    for node, facts in nodes.items():
+        if facts.firewall is None:
+            continue
+        heartbeats = list(_heartbeat_openings(session, facts, nodes, monitor))
+        # Each copy and each command logs in, so a few services would exceed the limit.
+        limited_ports = sorted(set(facts.ssh_ports).intersection(facts.firewall.limited_ports))
+        logins = [Opening(Purpose.SSH, port, each.source) for port in limited_ports for each in heartbeats]
+        steps += opening_steps(node, facts.firewall, [*heartbeats, *logins])
+    return steps
+
+
+def _heartbeat_openings(
+    session: Session, listener: SetupFacts, nodes: Mapping[str, SetupFacts], monitor: str
+) -> Iterator[Opening]:
+    for node, sender in nodes.items():
+        sources = {} if node == listener.node else route_sources(session, sender, listener)
+        for link in links_in(monitor):
+            if link.node == node and link.type.is_unicast and link.address in sources:
+                yield Opening(Purpose.HEARTBEATS, link.port, sources[link.address].address)
+
+
+class NewCluster:
+    """The questions and proposals for a new cluster."""
+
+    def __init__(self, draft: SetupDraft, questions: SetupQuestions) -> None:
+        self._draft = draft
+        self._session = draft.session
+        self._facts = draft.facts
+        self._report = draft.session.report
+        operator = draft.session.operator
+        self._questions = questions if operator.is_interactive else None
+        self._confirm = operator.confirm if operator.is_interactive else None
+
+    def steps(self, own_node: str, peer_node: str) -> list[Step]:
+        own = self._facts[own_node]
+        peer = self._facts[peer_node]
+        networks = heartbeat_nets(
+            self._session, own, peer, split_interfaces(self._draft.options.networks or "")
+        )
+        cluster, new_files = cluster_spec(self._draft.options, own, peer, self._questions, networks)
+        steps = route_test_steps(own, peer, cluster.networks)
+        if cluster.witness:
+            self._draft.options = self._draft.options._replace(witness=cluster.witness)
+            witness = plan_witness(self._session, self._draft.open_login(cluster.witness), (own, peer))
+            cluster = cluster._replace(etcd=witness.etcd)
+            new_files += witness.files
+            steps += witness.steps
+        cluster = self._with_watchdog(self._with_timeout(cluster))
+        if cluster.uses_watchdog:
+            steps += softdog_steps((own, peer))
+        cluster_key = own.files.get("key") or peer.files.get("key") or keyring.render(keyring.generate())
+        new_files = [*new_files, File("key", cluster_key, SECRET_MODE), *cluster_files(cluster)]
+        if cluster.disk:
+            verify_shared_disk(self._session, cluster.disk, own_node, peer_node)
+        missing_files = {node: self._draft.missing_files(node, new_files) for node in (peer_node, own_node)}
+        warnings = judge_files(self._session, missing_files, queries_etcd=not cluster.witness)
+        self._draft.show(new_files, ("nodes", "monitor", "conf.d"), warnings)
+        self._draft.monitor = new_files[-1].text
+        if cluster.witness:
+            steps.append(witness_test(missing_files))
+        return [*steps, *(write_step(self._facts[node], files) for node, files in missing_files.items())]
+
+    def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
+        nodes = (self._facts[cluster.here], self._facts[cluster.there])
+        if not self._draft.options.watchdog:
+            return offer_watchdog(cluster, nodes, self._report, self._confirm)
+        require_watchdog(nodes, cluster.has_lease)
+        require_fitting_timeout(nodes, self._draft.options.timeout)
+        self._report(describe_watchdogs(nodes))
+        return with_watchdog(cluster, nodes)
+
+    def _with_timeout(self, cluster: WantedCluster) -> WantedCluster:
+        if self._draft.options.timeout is not None:
+            return cluster
+        nodes = sorted((cluster.here, cluster.there))
+        virtual_nodes = [node for node in nodes if self._facts[node].is_virtual]
+        return propose_timeout(cluster, virtual_nodes, self._report, self._confirm)

@@ -1,29 +1,33 @@
 """Holds what is settled of a new service, and renders its file. Changes nothing."""
 
+import math
 import os
 import re
 import secrets
+import uuid
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from opensvc_hb.admin.data.paths import disk_directory, parse_mounts
 from opensvc_hb.admin.data.survey import DataReport, find_data
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.host.services import services_by_mount_point
-from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, WantedDisk
-from opensvc_hb.admin.kinds.copies import is_copyable
-from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, require_usable_disk
-from opensvc_hb.admin.service_text import quoted, values_of, with_keywords
+from opensvc_hb.admin.kinds.base import ApplicationKind, DiskFacts, Position, WantedDisk
+from opensvc_hb.admin.kinds.copies import copy_sections, is_copyable
+from opensvc_hb.admin.kinds.table import APPLICATION_KINDS, NO_APPLICATION, of_disk_kinds, require_usable_disk
+from opensvc_hb.admin.service_text import bind_section, quoted, section_text, values_of, with_keywords
 from opensvc_hb.admin.services import app_check
 from opensvc_hb.admin.services.addresses import AddressPlacer, provider_lines
 from opensvc_hb.admin.services.gateway_check import with_gateway_checks
-from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
 from opensvc_hb.admin.services.node_facts import NodeFacts, survey_node
 from opensvc_hb.admin.services.replica_choice import ReplicaChooser
 from opensvc_hb.admin.services.stack_choice import StackChooser
 from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
 from opensvc_hb.admin.services.wanted import WantedService
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains
@@ -244,3 +248,59 @@ def _copied_directories(texts: Sequence[str]) -> list[str]:
         if not is_copyable(path):
             raise WrongInvocation(f"add --copy: {path!r} has a special sign: name its parent")
     return paths
+
+
+class ServiceSpec(NamedTuple):
+    """A new service as the operator requested it."""
+
+    nodes: Sequence[str]
+    environment: str
+    kind: ApplicationKind = NO_APPLICATION
+    programs: Sequence[str] = ()  # the applications' names or paths, in the order of start
+    keywords: Mapping[str, str] = {}  # further keywords of the application's section
+    disk: WantedDisk | None = None
+    directories: Sequence[str] = ()  # the disk's mount point, and those that are mounted from there
+    interfaces: Mapping[str, Mapping[str, str]] = {}  # the interface for each service address on each node
+    dialect: str = ""  # the installed agent's file format ("1.5" ... "2.1"); "" for the embedded agent
+    stop_limit_s: float = 0.0  # the stop timeout of the application's units; 0 if unknown
+    netmasks: Mapping[str, int] = {}  # the prefix length of each address outside the nodes' networks
+    synced: Sequence[str] = ()  # the directories that are copied to the other nodes
+
+
+def file_text(spec: ServiceSpec) -> str:
+    """Return the service's file."""
+    # Agents 1.8 and 2.1 take service_type from the node. Without an id, 2.1 would generate one on each node.
+    header_by_dialect = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
+    header = header_by_dialect.get(spec.dialect, f"service_type = {spec.environment}\n")
+    stop_timeout_line = ""
+    stop_timeout_s = math.ceil(spec.stop_limit_s / 0.9) + 20  # a unit gets only 90% of it
+    if stop_timeout_s > KEYWORD_BY_NAME["stop_timeout"].default and not spec.dialect:
+        stop_timeout_line = f"\nstop_timeout = {stop_timeout_s}"
+    blocks = [
+        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{stop_timeout_line}",
+        f"[hb#0]\ntype = {'openha' if spec.dialect in header_by_dialect else 'OpenHA'}",
+    ]
+    for number, (address, interfaces) in enumerate(spec.interfaces.items(), 1):
+        netmask = {"netmask": str(spec.netmasks[address])} if address in spec.netmasks else {}
+        keywords = {"ipname": address, **netmask, **_interface_keywords(interfaces)}
+        blocks.append(section_text(f"ip#{number}", keywords))
+    if spec.disk is not None:
+        blocks += _disk_sections(spec.disk, spec.directories, spec.dialect)
+    for number, name in enumerate(spec.programs, 1):
+        keywords = spec.kind.section(name, Position(number, len(spec.programs), spec.dialect), spec.keywords)
+        blocks.append(section_text(f"{spec.kind.family}#{number}", keywords))
+    return "\n\n".join([*blocks, *copy_sections(spec.synced, spec.kind.family == "container")]) + "\n"
+
+
+def _disk_sections(disk: WantedDisk, directories: Sequence[str], dialect: str) -> list[str]:
+    mount, *further = directories
+    sections = of_disk_kinds(lambda kind: kind.sections(disk, dialect))
+    keywords = {"type": disk.own.type or "ext4", "dev": quoted(disk.name), "mnt": quoted(mount)}
+    sections.append(section_text("fs#1", keywords))
+    return sections + [bind_section(number, mount, folder) for number, folder in enumerate(further, 2)]
+
+
+def _interface_keywords(by_node: Mapping[str, str]) -> dict[str, str]:
+    """Return the interface that most nodes have, and a keyword for each node with another one."""
+    common = Counter(by_node.values()).most_common(1)[0][0]
+    return {"ipdev": common, **{f"ipdev@{node}": name for node, name in by_node.items() if name != common}}

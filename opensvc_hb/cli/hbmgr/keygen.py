@@ -10,8 +10,8 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.node.daemon_queries import query_status
-from opensvc_hb.node.key_rotation import rotation_refusal
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 
 def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -52,3 +52,26 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
 
 
 COMMANDS = {"keygen": Command(make_key, _add_options, uses_formats=True)}
+
+
+# -- whether the rotation may take its next step ---------------------------------------------------
+# A node that missed a step could no longer exchange heartbeats with the others.
+
+
+def rotation_refusal(status: NodeStatus, path: Path, key_ids: list[int]) -> str:
+    """Return why the next step must wait, with the remedy; "" if no node is known to lag."""
+    if status["key_ids"] != key_ids:
+        return f"the daemon of {status['node']} does not use {path} yet: hbmgr reload, then again"
+    for name, peer in status["peers"].items():
+        if peer["liveness"] != "alive":
+            return (
+                f"{name} is {peer['liveness']}: it would miss this step, and not be understood when it is "
+                "back: wait for it; or --force, and copy the key there before its daemon starts"
+            )
+    lagging = [name for name, peer in status["peers"].items() if peer["opens_key_ids"] not in (None, key_ids)]
+    if lagging:
+        return (
+            f"{', '.join(sorted(lagging))} has not taken the last step: copy {path} there, "
+            "hbmgr reload there, then again; after --force the nodes would not understand each other"
+        )
+    return ""

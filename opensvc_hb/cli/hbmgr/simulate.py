@@ -16,8 +16,7 @@ from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value, as_coun
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
-from opensvc_hb.sim.campaign import Run, run
-from opensvc_hb.sim.conversation import format_replay_script
+from opensvc_hb.sim.campaign import Run, format_replay_script, run
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.shrink import FailureShrinker
 from opensvc_hb.sim.trial import TrialResult

@@ -8,25 +8,189 @@ thread. Runs in: its own thread.
 import math
 import time
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.daemon.clients.connection_list import encode
-from opensvc_hb.daemon.clients.inherited_clients import InheritedClients
+from opensvc_hb.daemon.clients.connection_list import bounded, decode, encode
 from opensvc_hb.daemon.clients.kernel import Kernel
-from opensvc_hb.daemon.clients.own_clients import OwnClients
 from opensvc_hb.daemon.clients.service_addresses import AddressUse, address_use, addresses_by_svcname
-from opensvc_hb.daemon.clients.stale_connections import StaleConnections
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import CLIENTS_TOPIC, Documents
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import all_records
+from opensvc_hb.linux.network.connections import Connection
 from opensvc_hb.node.ownership import Holding
 
 REFRESH_S = 1.0  # the kernel reports no new connection, so its counters are polled
 REFRESH_PER_CPU_S = 50  # a long list is refreshed less often, and so takes a fiftieth of one processor
 REFRESH_MAX_S = 30.0
 SETTLE_S = 0.1  # this pause after an event batches a burst, and leaves the processor to a short start or stop
+# A tickle or its answer may be lost. Linux answers once in 0.5 s. The later rounds follow the repeated
+# announcements of the address, for a client that has missed the first one.
+ROUNDS_AFTER_S = (0.0, 0.6, 2.5, 8.0, 31.0, 55.0)
+LISTENER_POLL_S = 0.2  # the kernel reports no new listener
+# The list is kept this long after the start on another node. A disk link is slow, or that node may fail too.
+KEPT_S = 300.0
+
+
+# -- the clients of this node's services -----------------------------------------------------------
+# While a service is active here, the list follows the kernel. From the beginning of its stop, the list only
+# grows: if the cable is out, a socket may vanish without a word to its client.
+
+
+class OwnClients:
+    """The list of this node; `connections` is replaced as a whole."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self.connections: frozenset[Connection] = frozenset()
+        self._kernel = kernel
+        self._use = AddressUse()
+        self._listed_activity: object | None = None
+        self._forget_at: dict[bytes, float] = {}  # by address
+
+    @property
+    def due_at(self) -> float:
+        """When `forget_moved` has work."""
+        return min(self._forget_at.values(), default=math.inf)
+
+    def follow(self, use: AddressUse, now: float) -> None:
+        """Take note of new states. If a stop has begun or ended, look for the last clients."""
+        former = self._use
+        self._use = use
+        if former.active - use.active or former.running - use.running:
+            self._list(former.running | use.running)
+        if use.active - former.active:
+            self._listed_activity = None
+        forget_at = {}
+        for address in {connection.address for connection in self.connections} - use.running:
+            is_served = any(address in addresses for addresses in use.up_on_peer.values())
+            if is_served or address not in use.configured:
+                forget_at[address] = self._forget_at.get(address, now + KEPT_S)
+        self._forget_at = forget_at
+
+    def refresh(self) -> None:
+        self._list(self._use.running)
+
+    def forget_moved(self, now: float) -> None:
+        due = {address for address, forget_at in self._forget_at.items() if forget_at <= now}
+        if due:
+            self.connections = frozenset(each for each in self.connections if each.address not in due)
+        for address in due:
+            del self._forget_at[address]
+
+    def _list(self, addresses: frozenset[bytes]) -> None:
+        activity = self._kernel.activity(addresses)
+        if activity is not None and activity == self._listed_activity:
+            return
+        kept = {connection for connection in self.connections if connection.address not in self._use.active}
+        self.connections = bounded(self._kernel.connections_to(addresses) | kept, self.connections)
+        self._listed_activity = activity
+
+
+# Tickles the clients that a service had on another node. As soon as a client could connect again: when its
+# port has a listener, or else when the start has finished. A list that arrives after the start is used at
+# once.
+
+
+class _Round(NamedTuple):
+    """Connections that are tickled together."""
+
+    due_at: float
+    connections: frozenset[Connection]
+
+
+class InheritedClients:
+    """The peers' connections to the addresses that are active here."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self._use = AddressUse()
+        self._known: set[Connection] = set()
+        self._unserved: set[Connection] = set()  # the known connections that have no rounds yet
+        self._rounds: list[_Round] = []
+
+    def follow(self, use: AddressUse, lists_by_node: Mapping[str, Mapping[str, str]]) -> None:
+        """Take note of new states, and of the peers' encoded lists."""
+        inherited: set[Connection] = set()
+        for node, texts in lists_by_node.items():
+            # If the peer still runs the service, it may keep the service, and with it the clients.
+            for address in use.active.difference(use.up_on_peer.get(node, ())):
+                inherited.update(decode(texts, address))
+        unserved = self._unserved | (inherited - self._known)
+        self._unserved = {connection for connection in unserved if connection.address in use.active}
+        self._known = inherited
+        self._use = use
+
+    def tickle_due(self, now: float) -> float:
+        """Send the tickles that are due; return when to call again."""
+        self._plan_rounds(now)
+        due_rounds = [each.connections for each in self._rounds if each.due_at <= now]
+        self._rounds = [each for each in self._rounds if each.due_at > now]
+        due = [each for each in frozenset().union(*due_rounds) if each.address in self._use.active]
+        if due:
+            self._kernel.tickle(due)
+        if self._unserved:
+            return now + LISTENER_POLL_S
+        return min((each.due_at for each in self._rounds), default=math.inf)
+
+    def _plan_rounds(self, now: float) -> None:
+        served = frozenset(connection for connection in self._unserved if connection.address in self._use.up)
+        if served != self._unserved:
+            served |= self._kernel.with_listener(self._unserved)
+        if served:
+            self._unserved -= served
+            self._rounds += [_Round(now + after_s, served) for after_s in ROUNDS_AFTER_S]
+
+
+# Follows the connections that a service has left on this node, and those that clients have replaced. A server
+# that keeps running, such as that of NFS, keeps its sockets when the address moves. Its client may connect to
+# the next node from the same port. If the service then returns, the old socket takes the client's packets and
+# rejects their numbers, so that the client gets neither data nor a reset.
+
+
+class StaleConnections:
+    """This node's connections to addresses that have moved to a peer."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self.connections: dict[Connection, int | None] = {}  # each with the cookie of its socket, if any
+        self._kernel = kernel
+        self._moved: frozenset[bytes] = frozenset()
+
+    def follow(self, use: AddressUse) -> None:
+        """Take note of new states. If a service is now up on a peer, list what it has left here."""
+        moved = frozenset().union(*use.up_on_peer.values()) - use.running
+        if moved - self._moved:
+            left = self._kernel.connections_to(moved - self._moved)
+            cookies = self._kernel.cookies(left) if left else {}
+            if cookies is not None:
+                self.connections.update({connection: cookies.get(connection) for connection in left})
+        self._moved = moved
+        away = use.configured - use.up
+        self.connections = {
+            connection: cookie
+            for connection, cookie in self.connections.items()
+            if connection.address in away
+        }
+
+    def close_replaced(self, lists_by_node: Mapping[str, Mapping[str, str]]) -> None:
+        """Close the connections that a peer lists too. Any other may work again if the service returns."""
+        replaced: set[Connection] = set()
+        for address in {connection.address for connection in self.connections}:
+            for texts in lists_by_node.values():
+                replaced |= self.connections.keys() & decode(texts, address)
+        if not replaced:
+            return
+        # If the service is starting here again, a new socket may have the addresses and ports of an old one.
+        cookies = self._kernel.cookies(replaced)
+        if cookies is None:
+            return
+        renewed = {
+            connection for connection in cookies if cookies[connection] != self.connections[connection]
+        }
+        self._kernel.close(replaced - renewed)
+        for connection in replaced:
+            del self.connections[connection]
 
 
 class ClientExchange(Worker):

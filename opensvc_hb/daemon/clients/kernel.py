@@ -52,7 +52,7 @@ class Kernel:
             self._warn("the kernel does not list the sockets", error)
             return None
 
-    def served(self, connections: Iterable[Connection]) -> set[Connection]:
+    def with_listener(self, connections: Iterable[Connection]) -> set[Connection]:
         """Return the connections whose address is on this node, and whose port has a listener."""
         try:
             present = _interface_by_address()

@@ -4,7 +4,7 @@ Each node joins the same reports in the same order, so all nodes that hear each 
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
@@ -14,9 +14,7 @@ from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.takeover_forecast import Answer, Readiness, forecast_takeovers, not_ready, unknown
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.daemon.verdict.cables import tied_to_cable
-from opensvc_hb.daemon.verdict.failures import failure_counts, failure_notes, failures_text, own_failure_count
-from opensvc_hb.daemon.verdict.paths import with_path_names
+from opensvc_hb.daemon.verdict.paths import tied_to_cable, with_path_names
 from opensvc_hb.daemon.verdict.protection import ServiceJudge, why_no_report
 from opensvc_hb.daemon.verdict.records import (
     Evidence,
@@ -26,6 +24,7 @@ from opensvc_hb.daemon.verdict.records import (
     ServiceVerdict,
 )
 from opensvc_hb.node.finding.catalog import ALARMS
+from opensvc_hb.node.finding.entries import names_text
 from opensvc_hb.node.finding.headline import headline, services_text
 from opensvc_hb.node.finding.record import Finding, Severity, command
 from opensvc_hb.node.findings import WELL
@@ -33,6 +32,7 @@ from opensvc_hb.node.findings import WELL
 _QUIET_COUNT_TEXTS = {Protection.OFF: "off", Protection.ACCEPTED: "accepted as unprotected"}
 # The alarms that repeat what a peer's heartbeat says, each with the peer's own alarms that say it better.
 _ORIGINALS = {key: alarm.screen.repeats for key, alarm in ALARMS.items() if alarm.screen.repeats}
+SHOWN_S = 3600.0
 
 
 @dataclass(frozen=True)
@@ -214,3 +214,37 @@ def _first_line(
     if failures:
         text += f"; {failures_text(failures)}"
     return "; ".join([text, *quiet])
+
+
+def own_failure_count(inputs: AlarmInput, name: str) -> int:
+    return sum(inputs.now - at < SHOWN_S for at in inputs.problems.failures.get(name, ()))
+
+
+def failure_counts(reports: Iterable[NodeReport]) -> Mapping[str, int]:
+    """Return the sum of all nodes, for each service that has failed."""
+    counts: Counter[str] = Counter()
+    for report in reports:
+        counts += Counter({name: service.failure_count for name, service in report.services.items()})
+    return counts
+
+
+def failure_notes(counts: Mapping[str, int]) -> list[str]:
+    """Return a note for each count, the highest first."""
+    notes = []
+    for count in sorted(set(counts.values()), reverse=True):
+        names = sorted(name for name in counts if counts[name] == count)
+        text = f"restarted or moved after a failure {_times(count)} in the last hour"
+        notes.append(f"{names_text(names)}: {text}; see: hbmgr events {names[0]}")
+    return notes
+
+
+def failures_text(counts: Mapping[str, int]) -> str:
+    """Return the words for the first line."""
+    if len(counts) > 1:
+        return f"{len(counts)} services have failed in the last hour"
+    [(name, count)] = counts.items()
+    return f"{name} has failed {_times(count)} in the last hour"
+
+
+def _times(count: int) -> str:
+    return "once" if count == 1 else f"{count} times"

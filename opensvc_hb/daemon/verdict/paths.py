@@ -1,10 +1,12 @@
-"""Names the links of a finding for people: a network, the witness, or the heartbeat disk. Pure."""
+"""Adds the facts about its links to a finding: their names for people, and a pulled cable. Pure."""
 
+from collections.abc import Iterator, Mapping
 from urllib.parse import urlsplit
 
 from opensvc_hb.core.model.config import Config, Link, LinkType
+from opensvc_hb.daemon.verdict.records import NodeReport
 from opensvc_hb.node.finding.catalog import ALARMS
-from opensvc_hb.node.finding.causes import GUARD, LINK_IDS, PATHS
+from opensvc_hb.node.finding.causes import CABLE, CABLE_NODE, DEVICES, GUARD, LINK_IDS, PATHS
 from opensvc_hb.node.finding.record import Finding
 
 _GUARDED_IDS = {key for key, alarm in ALARMS.items() if alarm.screen.names_guard}
@@ -32,3 +34,38 @@ def _name_of(link: Link, config: Config) -> str:
     # A disk's lasting name would fill a line.
     disks = {each.device for each in config.links if each.type.is_disk}
     return "the heartbeat disk" if len(disks) == 1 else f"the heartbeat disk {link.device}"
+
+
+def tied_to_cable(finding: Finding, config: Config, reports: Mapping[str, NodeReport]) -> Finding:
+    if finding.id in LINK_IDS:
+        link_ids = finding.subject.split(", ")
+        devices = sorted({link.device for link in config.links if link.id in link_ids})
+        if devices:
+            finding = finding.with_facts(**{DEVICES: ", ".join(devices)})
+    for node in _suspected_nodes(finding):
+        if node not in reports:
+            continue
+        service = reports[node].services.get(finding.service)
+        unplugged = reports[node].unplugged
+        has_address = service is not None and any(service.svcname in users for users in unplugged.values())
+        if has_address or set(finding.facts.get(DEVICES, "").split(", ")) <= unplugged.keys():
+            return finding.with_facts(**{CABLE: ", ".join(sorted(unplugged)), CABLE_NODE: node})
+    return finding
+
+
+def _suspected_nodes(finding: Finding) -> Iterator[str]:
+    """Yield the nodes whose cable could be the cause of a finding."""
+    if finding.id in LINK_IDS or _is_about_address(finding):
+        yield finding.node
+    if finding.id == "link-down":
+        yield finding.facts.get("peer", "")
+    if finding.id == "peer-cannot-start":
+        yield finding.subject
+
+
+def _is_about_address(finding: Finding) -> bool:
+    if finding.id == "cannot-start":  # a status names only the first obstacle, and addresses start first
+        return finding.variant == "status" or finding.subject.endswith(".ipdev")
+    if finding.id == "resource-failed":
+        return finding.facts.get("rid", "").startswith("ip#")
+    return finding.id == "service-rule" and finding.variant == "switch"

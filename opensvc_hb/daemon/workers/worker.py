@@ -2,7 +2,7 @@
 
 It starts with the daemon, so it needs nothing that a sick node may lack later. Its function may raise or
 hang: the error is logged and the round is repeated, and `health` lets the verdict report both. Nobody polls a
-worker. To add one, write a subclass, list it in `daemon/components`, and say in `node/finding/source_texts`
+worker. To add one, write a subclass, list it in `daemon/components`, and say in `daemon/alarms/sources`
 what users lose without it.
 
 Runs in: `step`, `work`, `discard`, `finish`, `pause` and the tasks in the worker's thread; the rest in any.

@@ -1,4 +1,4 @@
-"""Must a reservation outlast its service? It must while a silent node may still write to the disks.
+"""Records if a reservation must outlast its service, because a silent node may still write to the disks.
 
 The daemon answers that at the start. The answer is kept in a file, so a stop needs no daemon.
 Another file tells the guardian which reservations also outlast a power cut of their array.
@@ -50,7 +50,7 @@ class LockoutRecord(NamedTuple):
             self._file_in(self.runtime).remove()
 
 
-class LastingDisks(NamedTuple):
+class PersistentlyReservedDisks(NamedTuple):
     """The disks that a service's start has reserved, and whose array keeps that through a power cut."""
 
     runtime: str

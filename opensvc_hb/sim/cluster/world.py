@@ -2,35 +2,87 @@
 
 The world plays the daemon's shell. This module has the operations on it: machines are booted, killed, paused
 and reverted, daemons die, paths are cut, operators give commands. Other modules do the rest: `executor`
-(effects), `inboxes` (events), `transport` and `disk_threads` (beats), `agents` (probes), `machines`
-(construction). Nothing is random unless `SimSettings` has a seed: then delays vary, in the same way for the
-same seed. The caller decides what goes wrong.
+(effects), `inboxes` (events), `transport` and `disk_threads` (beats), `agents` (probes). Nothing is random
+unless `SimSettings` has a seed: then delays vary, in the same way for the same seed.
+The caller decides what goes wrong.
 
 Every event carries the time of its node's own clock; `now` is the world's true time.
 """
 
+from functools import partial
+
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import GuardianActed, RunTimeStored, StartWaits
 from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.run_time import RUN_TIME_STEP_S
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import Avail, State, Verb
-from opensvc_hb.sim.cluster import crash_notices
+from opensvc_hb.core.peers.restored_node import next_run_time_s
+from opensvc_hb.sim.cluster import agents, crash_notices
+from opensvc_hb.sim.cluster.actions import Action, Runner
 from opensvc_hb.sim.cluster.agents import make_report
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
 from opensvc_hb.sim.cluster.confirmations import is_kept_off
 from opensvc_hb.sim.cluster.copied_data import CopiedData
-from opensvc_hb.sim.cluster.disk_threads import start_disk_threads
+from opensvc_hb.sim.cluster.disk_threads import start_disk_threads, when_running
+from opensvc_hb.sim.cluster.guardian import Guardian
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.inboxes import Inboxes
-from opensvc_hb.sim.cluster.machines import new_clock, new_guardian, new_host
 from opensvc_hb.sim.cluster.reloads import config_seen_by_daemon
 from opensvc_hb.sim.cluster.replicas import Replicas
 from opensvc_hb.sim.cluster.reservations import DiskReservations
-from opensvc_hb.sim.cluster.run_times import RunTimeKeeper
 from opensvc_hb.sim.cluster.shared_state import SimSettings, SimState
 from opensvc_hb.sim.cluster.snapshots import Snapshot, restore_snapshot
+
+
+# A node's run time is on the disk of its store, and shares that disk's faults.
+class RunTimeKeeper:
+    """The thread in one run of a daemon."""
+
+    def __init__(self, sim: SimState, host: Host) -> None:
+        self._sim = sim
+        self._host = host
+        self._run_id = host.run_id
+        self._rejoin_s = 0  # the number that an operator wants written next; 0 for none
+        self._is_writing = False
+
+    def begin(self) -> None:
+        wait_s = self._host.clock.true_duration(RUN_TIME_STEP_S)
+        self._sim.timeline.after(wait_s, when_running, self._host, self._work, self._run_id)
+
+    def rejoin(self, run_time_s: int) -> None:
+        self._rejoin_s = run_time_s
+        when_running(self._host, self._write_next, self._run_id)
+
+    def _work(self) -> None:
+        self.begin()
+        self._write_next()
+
+    def _write_next(self) -> None:
+        assert self._host.core is not None, "the thread ends with its daemon"
+        run_time_s = self._rejoin_s or next_run_time_s(self._host.core)
+        if self._is_writing or run_time_s is None:
+            return
+        self._rejoin_s = 0
+        self._is_writing = True
+        # The number reaches the disk before the write returns, so a power cut can come between the two.
+        half_s = self._host.store.takes_s / 2
+        self._sim.timeline.after(half_s, self._reach_disk, run_time_s, half_s)
+
+    def _reach_disk(self, run_time_s: int, rest_s: float) -> None:
+        host = self._host
+        if host.run_id != self._run_id or host.store.fails:
+            self._is_writing = False
+            return
+        host.run_time_s = run_time_s
+        self._sim.timeline.after(rest_s, when_running, host, lambda: self._report(run_time_s), self._run_id)
+
+    def _report(self, run_time_s: int) -> None:
+        self._is_writing = False
+        self._sim.post(self._host.name, RunTimeStored(run_time_s))
 
 
 class World(SimState):
@@ -293,3 +345,78 @@ class World(SimState):
     def _boot_again(self, node: str) -> None:
         if not self.hosts[node].is_on and not is_kept_off(self, node):
             self.boot(node)
+
+
+def new_host(sim: SimState, reservations: DiskReservations, config: Config, node: str) -> Host:
+    """Return a machine that is off."""
+
+    def on_svc_up(service: str) -> None:
+        reservations.reserve(node, service)
+        sim.on_occupied(node, service)
+
+    def true_duration(local_seconds: float) -> float:
+        return host.clock.true_duration(local_seconds)
+
+    def on_await(action: Action, ready_limit_s: float) -> None:
+        request = action.request
+        event = StartWaits(request.service, request.action_id, "app#1", sim.local_time(node) + ready_limit_s)
+        if action.run_id == sim.hosts[node].run_id:
+            sim.post(node, event)
+
+    on_finished = partial(agents.action_ended, sim, node)
+    on_down = partial(reservations.release, node)
+    runner = Runner(node, sim.timeline, sim.faults, on_finished, on_await, on_svc_up, on_down, true_duration)
+    runner.starts_indirectly = sim.settings.has_others_begin
+    host = Host(config, runner, new_guardian(sim, node, runner), node)
+    host.has_sent_beat = not sim.settings.has_twins
+    if sim.settings.evaluate_every_s is not None:
+        sim.timeline.after(sim.settings.evaluate_every_s, agents.probe_all_services, sim, node)
+    return host
+
+
+def new_clock(sim_state: SimState, node: str) -> Clock:
+    clock_rate = sim_state.settings.rates.get(node)
+    if clock_rate is None:
+        return Clock()
+    return Clock(sim_state.now, sim_state.random.uniform(f"clock {node}", 1.0, 1000.0), clock_rate)
+
+
+def _reset_by_guardian(sim: SimState, node: str) -> None:
+    sim.on_guardian_reset(node)
+    sim.reset(node)
+
+
+def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
+    def on_act(service: str, action_text: str) -> None:
+        sim.log_line(node, action_text)
+        sim.on_guardian(node, service)
+        if service:
+            agents.schedule_probe(sim, node, service, agents.PROBE_AFTER_S)
+
+    def report(event: GuardianActed) -> bool:
+        has_daemon = sim.hosts[node].core is not None
+        if has_daemon:
+            sim.post_after(0.0, node, event)
+        return has_daemon
+
+    def to_true_s(local_time: float) -> float:
+        return sim.hosts[node].clock.true_time(local_time)
+
+    clock = partial(sim.local_time, node)
+    reset = partial(_reset_by_guardian, sim, node)
+    conf = sim.settings
+    return Guardian(
+        sim.timeline,
+        runner,
+        clock,
+        to_true_s,
+        on_act,
+        report,
+        lambda: sim.hosts[node].core is not None,
+        reset,
+        conf.kill_s,
+        conf.holds_more,
+        conf.watchdog_s,
+        conf.stop_launch_s,
+        partial(sim.log_line, node),
+    )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.node.finding.source_texts import SOURCE_EFFECTS
+from opensvc_hb.daemon.alarms.sources import SOURCE_EFFECTS
 from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600)]

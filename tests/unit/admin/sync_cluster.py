@@ -8,7 +8,7 @@ import sys
 
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.requests import local_client
-from opensvc_hb.admin.sync import requests, users
+from opensvc_hb.admin.sync import changes, requests
 from opensvc_hb.admin.sync.command import WantedSync, sync_services
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.service.loader import Loader
@@ -62,8 +62,8 @@ class Cluster:
         monkeypatch.setattr(
             requests, "is_started", lambda root, name: root is self.roots.get(self.running.get(name))
         )
-        monkeypatch.setattr(users, "list_processes", lambda: self.processes)
-        monkeypatch.setattr(users, "other_units", lambda _own: {})
+        monkeypatch.setattr(changes, "list_processes", lambda: self.processes)
+        monkeypatch.setattr(changes, "other_units", lambda _own: {})
 
     def file_text(self, lines=""):
         text = f"[DEFAULT]\nservice_type = TST\nnodes = n1 n2\nconfig_paths = DISK/conf\n{lines}\n"

@@ -15,7 +15,7 @@ from opensvc_hb.admin.kinds.unit import UnitKind
 from opensvc_hb.admin.nodes.transport import Nodes
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services import add, app_check, gateway_check
-from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.draft import ServiceSpec, file_text
 from opensvc_hb.admin.services.node_facts import NodeFacts, interfaces_of, shared_networks
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.arguments import make_parser

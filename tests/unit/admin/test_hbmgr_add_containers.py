@@ -10,7 +10,7 @@ from opensvc_hb.admin.kinds import compose as compose_kind
 from opensvc_hb.admin.kinds.compose import ComposeKind, compose_differences
 from opensvc_hb.admin.kinds.container import ContainerKind
 from opensvc_hb.admin.kinds.run_options import docker_keywords, podman_keywords
-from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.draft import ServiceSpec, file_text
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.admin.cluster.node_ports import node_port_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins
+from opensvc_hb.admin.cluster.setup import node_port_steps
 from opensvc_hb.admin.host import firewall, replicas
 from opensvc_hb.admin.host.firewall import FirewallFacts, Opening, Purpose, find_firewall
 from opensvc_hb.admin.host.network import Address

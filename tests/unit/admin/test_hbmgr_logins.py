@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.admin.cluster import logins
+from opensvc_hb.admin.cluster.existing_cluster import joined_files
 from opensvc_hb.admin.cluster.files import links_in
-from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.logins import LoginFacts, SshServer, accept_key, login_steps
 from opensvc_hb.admin.cluster.requests import SetupFacts
 from opensvc_hb.admin.cluster.revoking import KnownLogins, revoke_logins

@@ -1,7 +1,7 @@
 """`hbmgr rejoin` compares run times that its nodes have answered at different moments."""
 
 from opensvc_hb.admin.cluster import rejoin
-from opensvc_hb.admin.cluster.restored import RunTimes
+from opensvc_hb.admin.cluster.rejoin import RunTimes
 from opensvc_hb.errors import HbError
 
 

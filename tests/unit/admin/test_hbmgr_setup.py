@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb import __version__
+from opensvc_hb.admin.cluster.existing_cluster import joined_files
 from opensvc_hb.admin.cluster.files import (
     SOFTDOG,
     DiskInfo,
@@ -21,7 +22,6 @@ from opensvc_hb.admin.cluster.files import (
     shared_disks,
     shared_nets,
 )
-from opensvc_hb.admin.cluster.joining import joined_files
 from opensvc_hb.admin.cluster.logins import try_login
 from opensvc_hb.admin.cluster.requests import SetupFacts, describe_node, find_objections
 from opensvc_hb.admin.cluster.running import with_timeout

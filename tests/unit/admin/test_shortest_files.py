@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.admin.kinds.base import DiskFacts, WantedDisk
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
-from opensvc_hb.admin.services.new_file import ServiceSpec, file_text
+from opensvc_hb.admin.services.draft import ServiceSpec, file_text
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service import mount_points

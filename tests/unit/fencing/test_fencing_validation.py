@@ -12,8 +12,12 @@ from opensvc_hb.daemon.configuration.self_check import unfenced_nodes
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.watchers import fences as fences_module
 from opensvc_hb.fencing import agent_metadata, power
-from opensvc_hb.fencing.agent_metadata import agent_errors, option_errors, parse_metadata
-from opensvc_hb.fencing.helpers import missing_helper_errors
+from opensvc_hb.fencing.agent_metadata import (
+    agent_errors,
+    missing_helper_errors,
+    option_errors,
+    parse_metadata,
+)
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_ON, Result
 from opensvc_hb.node.paths import Root

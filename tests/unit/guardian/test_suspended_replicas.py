@@ -8,7 +8,7 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, LATE_
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
-from opensvc_hb.linux.storage.lockouts import LastingDisks
+from opensvc_hb.linux.storage.lockouts import PersistentlyReservedDisks
 from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard
@@ -208,7 +208,7 @@ def test_all_storage_must_lie_on_the_reserved_disks(top, more, is_reserved):
 def outcome_with_reserved(top, disk_names, **options):
     processor = OneProcessor()
     processor.runtime = str(top / "run")
-    LastingDisks(processor.runtime, "web").write("fs#1pr", disk_names, ["fs#1pr"])
+    PersistentlyReservedDisks(processor.runtime, "web").write("fs#1pr", disk_names, ["fs#1pr"])
     return outcome(top, processor=processor, holdings=SHARED, **options)
 
 

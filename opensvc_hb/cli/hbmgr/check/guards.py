@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from opensvc_hb.agent.adapters.check_script import check_script_of
 from opensvc_hb.agent.disk_watch import HUNG_AFTER_S
@@ -21,7 +22,6 @@ from opensvc_hb.cli.hbmgr.check.command import local_declarations
 from opensvc_hb.cli.hbmgr.check.guard_handler import HandlerTest, NotTested
 from opensvc_hb.cli.hbmgr.check.guard_lease import check_lease, lease_check_limit_s
 from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, GuardVerdict, failed, passed
-from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
 from opensvc_hb.core.model.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.model.states import State
@@ -33,6 +33,8 @@ from opensvc_hb.errors import HbError, NotFound
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
 from opensvc_hb.fencing.worker import perform
+from opensvc_hb.guardian.watchdog import Facts, fits_timeout, read_facts, watchdog_notes
+from opensvc_hb.guardian.watchdog_holder import Holder, holder_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import find_agent_service, services_path
 from opensvc_hb.node.status_types import NodeStatus
@@ -316,3 +318,31 @@ def _handler_steps(context: GuardContext) -> list[GuardStep]:
         if context.node in service.nodes
         for resource in service.replicates
     ]
+
+
+def check_watchdog(
+    device: str,
+    timeout_s: float,
+    root: Root,
+    read_device_facts: Callable[[str], Facts] = read_facts,
+    find_holder: Callable[[str, Facts], Holder | None] = holder_of,
+    runs_here: bool = False,
+) -> GuardResult:
+    """Tell whether a watchdog device resets this node in time, and which program has it open."""
+    # `runs_here` is True if a service runs on this node; the guardian process should then have the device
+    # open.
+    if root.top != Path("/"):
+        return failed("not used by a node with a root directory of its own (OSVC_ROOT)")
+    device_facts = read_device_facts(device)
+    holder_process = find_holder(device, device_facts)
+    if holder_process is not None and not holder_process.is_guardian:
+        return failed(holder_process.problem(device), holder_process.remedy)
+    [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
+    if not fits_timeout(device, timeout_s, device_facts):
+        return failed(watchdog_note, "see docs/1-plan/how-it-works.md")
+    if holder_process is None and runs_here:
+        problem = f"services run here, and the guardian does not have {device} open"
+        return failed(problem, f"tail {root.log}/guardian.log")
+    if holder_process is None:
+        return passed(f"{watchdog_note}; the guardian opens it when a service starts here")
+    return passed(f"{watchdog_note}; the guardian has it")

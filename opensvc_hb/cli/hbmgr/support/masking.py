@@ -13,8 +13,10 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
-from opensvc_hb.cli.hbmgr.support.private_lines import private_lines
+from opensvc_hb.agent.config.sections import CHECK_KEYWORDS, KEYS
+from opensvc_hb.daemon.configuration.settings import OPTIONS
 from opensvc_hb.fencing.device import encodings
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.secret_words import (
@@ -27,7 +29,7 @@ from opensvc_hb.linux.process.secret_words import (
     variable_values,
     words_of,
 )
-from opensvc_hb.parsing.ini import classify_lines
+from opensvc_hb.parsing.ini import NO_KEYWORDS, Line, LineKind, classify_lines
 
 SECRET_FILE_BYTES_MAX = 16384  # a larger file is assumed not to be a password file
 CUT_CHARS_MIN = 6  # the shortest beginning of a secret that is masked at the end of a shortened text
@@ -39,6 +41,20 @@ _HARMLESS_WORDS = re.compile(
     r"--[a-z][a-z-]*|start|stop|status|restart|reload|check|true|false|exit|test|echo|then|else|done|null"
     r"|https?|localhost|\d+\.\d+\.\d+\.\d+"
 )
+# The keywords whose value is a command line, a part of one, or the value of a variable.
+_PRIVATE_KEYWORD = re.compile(
+    r"(script|cmd|command|environment|args|entrypoint|options|opts|pre_monitor_action)$"
+    r"|^(check|start|stop|info|notify|comment)$"
+    r"|^(blocking_)?(pre|post)_|^ocf_"
+)
+_FURTHER_KEYWORDS = {keyword.name for keyword in CHECK_KEYWORDS} | set(OPTIONS)
+# The harmless keywords of sections that have no table of keywords: fence devices, etcd, node.conf.
+_OTHER_PUBLIC_KEYWORD = re.compile(
+    r"node|agent|level|within|ip|ipaddr|ipport|port|plug|login|username|lanplus|method|delay|ssl\w*"
+    r"|ca|certificate|host_mode|prkey|\w+_(file|path|timeout|wait)"
+)
+# A key with another form is probably a piece of a command line that has a `=` or a `:`.
+_KEYWORD_FORM = re.compile(r"[a-z][a-z_]*\d?(@[\w.-]+)?")
 
 
 def secrets_of(text: str, public_names: Collection[str]) -> Iterator[str]:
@@ -184,3 +200,46 @@ def _mask_beginning(text: str, secret: str) -> str:
         if secret[:length] in text:
             text = re.sub(rf"""(?m){re.escape(secret[:length])}(?!":)(?=["';:)]|\.\.\.|$)""", MASK, text)
     return text
+
+
+# -- lines of a configuration that may contain a password ------------------------------------------
+# A line is public only if its keyword is known, and is known to hold no command and no variable. So a
+# misspelt keyword is private, and so is a line that cannot be read.
+
+
+class PrivateLine(NamedTuple):
+    """A line that may contain a password."""
+
+    key: str  # the key that the line sets or continues; "" if the line has no plausible key
+    text: str  # the value; without a key, the whole line
+    is_continuation: bool = False
+
+
+def private_lines(text: str) -> dict[int, PrivateLine]:
+    """Return the private lines by their numbers."""
+    raw_lines = text.split("\n")
+    found = {}
+    # The readers differ on whether an indented line is a key. The line is private if it is so for one reader.
+    for known_keys in (NO_KEYWORDS, KEYS):
+        for line in classify_lines(text, known_keys):
+            if line.kind is LineKind.CONTINUATION:
+                found[line.number] = PrivateLine(line.key, line.text, is_continuation=True)
+            elif _is_unreadable(line):
+                found[line.number] = PrivateLine("", raw_lines[line.number - 1].strip())
+            elif line.kind is LineKind.KEY and not _is_public(line):
+                found[line.number] = PrivateLine(line.key, line.text)
+    return found
+
+
+def _is_unreadable(line: Line) -> bool:
+    if line.kind is LineKind.KEY:
+        return not _is_public(line) and _KEYWORD_FORM.fullmatch(line.key) is None
+    return line.kind is LineKind.INVALID
+
+
+def _is_public(line: Line) -> bool:
+    keyword = line.key.partition("@")[0]
+    if line.section == "env" or _PRIVATE_KEYWORD.search(keyword):
+        return False
+    is_declared = keyword in KEYS.keywords or keyword in _FURTHER_KEYWORDS
+    return is_declared or _OTHER_PUBLIC_KEYWORD.fullmatch(keyword) is not None

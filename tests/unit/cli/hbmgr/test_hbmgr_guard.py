@@ -13,8 +13,7 @@ from opensvc_hb.agent.resource import Concern, Resource, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
 from opensvc_hb.cli.hbmgr.check.guard_result import GuardResult, GuardVerdict
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
-from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
-from opensvc_hb.cli.hbmgr.check.guards import GuardStep
+from opensvc_hb.cli.hbmgr.check.guards import GuardStep, check_watchdog
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.daemon.configuration import self_check
 from opensvc_hb.daemon.configuration.settings import Settings

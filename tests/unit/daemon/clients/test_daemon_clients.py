@@ -10,9 +10,7 @@ import pytest
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.clients.connection_list import CONNECTIONS_MAX, bounded, decode, encode
-from opensvc_hb.daemon.clients.exchange import REFRESH_MAX_S, ClientExchange
-from opensvc_hb.daemon.clients.inherited_clients import ROUNDS_AFTER_S
-from opensvc_hb.daemon.clients.own_clients import KEPT_S
+from opensvc_hb.daemon.clients.exchange import KEPT_S, REFRESH_MAX_S, ROUNDS_AFTER_S, ClientExchange
 from opensvc_hb.daemon.clients.service_addresses import addresses_by_svcname
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux.network.addresses import IpRecord
@@ -46,7 +44,7 @@ class FakeKernel:
             return None
         return dict.fromkeys(self.connections & connections, self.cookie)
 
-    def served(self, connections):
+    def with_listener(self, connections):
         return {connection for connection in connections if connection.port in self.listening_ports}
 
     def close(self, connections):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from opensvc_hb.agent.replica_stamps import StampKeeper
+from opensvc_hb.agent.replica_care import StampKeeper
 from opensvc_hb.agent.replica_watch import ReplicaCheck
 from opensvc_hb.agent.resource import (
     ActionError,

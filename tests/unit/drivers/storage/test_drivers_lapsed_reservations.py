@@ -9,7 +9,7 @@ from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.linux.storage import device_mapper
-from opensvc_hb.linux.storage.lockouts import LastingDisks
+from opensvc_hb.linux.storage.lockouts import PersistentlyReservedDisks
 from opensvc_hb.node.paths import Root
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 
@@ -148,7 +148,7 @@ def test_status_only_reads_except_once_after_a_new_login(disk):
 
 def lasting_disks(node):
     context = node.resources()[0].context
-    return LastingDisks(context.runtime, context.svcname).read()
+    return PersistentlyReservedDisks(context.runtime, context.svcname).read()
 
 
 def test_guardian_learns_of_a_reservation_that_outlasts_a_power_cut_until_the_stop(disk):
