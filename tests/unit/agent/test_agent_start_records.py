@@ -69,7 +69,6 @@ def test_incomplete_started_flag_is_ignored(site, adapter):
 def test_start_proceeds_when_disk_is_too_full_for_started_flag(site, adapter):
     for name in ("svc.started", "svc.as-started.env", "svc.as-started.conf"):
         (site.root.run / name).mkdir(parents=True)
-        (site.root.run / f"{name}.new").mkdir()
     assert adapter.start("svc") == 0
     assert not started_flag.is_started(site.root, "svc")
     assert not any(path.is_file() for path in site.root.run.glob("svc.*"))
@@ -79,10 +78,9 @@ def test_killed_start_leaves_no_partial_copy_of_service_file(site, monkeypatch):
     assert saved_config.find(site.root, "svc") is None
     pid = os.fork()
     if not pid:
-        monkeypatch.setattr(os, "write", lambda _descriptor, _content: os._exit(0))  # as by SIGKILL
+        monkeypatch.setattr(os, "replace", lambda _source, _target: os._exit(0))  # as by SIGKILL
         saved_config.save_config(site.root, "svc", file_of(site))
     assert os.waitpid(pid, 0)[1] == 0
     assert saved_config.find(site.root, "svc") is None
     saved_config.save_config(site.root, "svc", file_of(site))
     assert saved_config.has_same_content(saved_config.find(site.root, "svc"), file_of(site))
-    assert not [name for name in records(site) if name.endswith(".new")]

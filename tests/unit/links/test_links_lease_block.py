@@ -6,6 +6,7 @@ from dataclasses import fields, replace
 import pytest
 
 from opensvc_hb.core.model.messages import SERVICE_TAGS, LeaseBlock
+from opensvc_hb.links.wire.head import encode_head
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.lease_block import (
     WRITER_FIELDS,
@@ -15,7 +16,7 @@ from opensvc_hb.links.wire.lease_block import (
     parse_unverified,
 )
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
-from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal
+from tests.links_builders import KEYRING, NODES, make_beat, make_lease, make_link, make_seal
 
 LINK = make_link()
 SEAL = make_seal(LINK)
@@ -126,3 +127,10 @@ def test_lease_signature_is_bound_to_link_and_cluster():
         for tag in (1, 2)
     }
     assert len(seals) == 4
+
+
+def test_flags_that_release_0_9_needs_are_always_sent():
+    assert SEAL.encode(make_lease(5), DATAGRAM)[9] == 0b111
+    head = encode_head(make_beat(acks=()))
+    assert head[32] == 0x02
+    assert head[-12:] == bytes([0, 0, 0, 0x04]) + bytes(8)

@@ -20,6 +20,7 @@ from opensvc_hb.linux.storage.drbd_doubt import Doubt
 from opensvc_hb.linux.storage.drbd_stamp import NOT_READ, YIELDED
 from opensvc_hb.linux.storage.drbd_verification import DAY_S
 from opensvc_hb.linux.storage.log_stamp import Position, Stamp
+from opensvc_hb.node.state_file import StateFile
 from tests.unit.driver_loader import module
 from tests.unit.drivers.storage import drbd_disk as drbd
 from tests.unit.drivers.storage.drbd_disk import LOST, says
@@ -208,7 +209,7 @@ def test_replica_behind_its_nodes_note_is_marked_as_unusable(node, found, doubt,
 
 
 def test_note_of_the_last_release_is_neither_a_proof_nor_a_restore(node):
-    (node.disk.history.folder / "reached").write_text("900")
+    StateFile(node.disk.history.folder / "reached", str).write("900")
     node.stamp = at(150)
     assert node.boot("1:1:1:1:0:0:0") is Doubt.MARKED
     assert node.changes() == [MARK]
@@ -272,7 +273,7 @@ def test_doubt_that_a_full_root_disk_cannot_keep_is_marked_on_the_replica(node, 
     lose_power(node)
     node.peer_word = word(150)
     node.poll(says())
-    monkeypatch.setattr(drbd_doubt.ReplicaHistory, "keep", lambda *_: None)
+    monkeypatch.setattr(StateFile, "try_write", lambda *_: None)
     assert node.boot("1:1:0:1:0:0:0") is Doubt.MARKED
 
 
