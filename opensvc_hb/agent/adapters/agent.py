@@ -78,9 +78,7 @@ class Agent(abc.ABC):
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int: ...
 
     @abc.abstractmethod
-    def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int: ...
+    def stop(self, svcname: str, at_once: bool = False, grace_s: float | None = None) -> int: ...
 
     @abc.abstractmethod
     def restart(
@@ -101,11 +99,9 @@ class Agent(abc.ABC):
     def _status_after_start(self, service: Service) -> ServiceStatus:
         return self._status_to_verify(service)
 
-    def stop_with_copy(
-        self, svcname: str, copy: DataCopy, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
+    def stop_with_copy(self, svcname: str, copy: DataCopy, grace_s: float | None = None) -> int:
         """Stop the programs, make the last copy, and stop the rest; see `MoveCopy.exit_status`."""
-        return self.stop(svcname, gives_notice=gives_notice, grace_s=grace_s)
+        return self.stop(svcname, grace_s=grace_s)
 
     def stop_after_failure(
         self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: DataCopy | None = None

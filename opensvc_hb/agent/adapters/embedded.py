@@ -5,7 +5,6 @@ Runs in: the runner process and the workers it forks, each of which takes one ca
 
 import contextlib
 import os
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -34,11 +33,6 @@ from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 
-# The wait before a stop, in which the next node gets a heartbeat, forks, and probes the addresses (0.6 s).
-ADDRESS_PROBE_WAIT_S = 0.8
-# Without addresses the next node only forks, and reads the files. Only a worker's first stop waits for that.
-PREFETCH_WAIT_S = 0.04
-
 _CLUSTER_OPTIONS = Options(cluster=True)
 _STOP_OPTIONS = Options(cluster=True, ignore_frozen=True)
 
@@ -55,7 +49,6 @@ class EmbeddedAgent(Agent):
         # systemd's dependencies as the last stop has read them; the probe after that stop uses them again
         self._graphs_of_stop: dict[tuple[str, str], UnitGraph] = {}
         self._prefetched = PrefetchCache()
-        self._has_given_notice = False
 
     def loader(self, is_thorough: bool = False) -> Loader:
         self._renew_loader()
@@ -87,28 +80,22 @@ class EmbeddedAgent(Agent):
             for member in service.members:
                 member.resource.clear_up()  # close sockets, or this worker would not be reused for the start
 
-    def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
+    def stop(self, svcname: str, at_once: bool = False, grace_s: float | None = None) -> int:
         """Stop the service as with --cluster, even if it is frozen; return the exit status.
 
         Args:
             at_once: programs get only moments to exit, instead of their `stop_timeout`.
-            gives_notice: wait briefly first, so that the next node can probe the addresses before the stop:
-                only this node may have them now, and no probe is needed after the stop.
             grace_s: in a recovery, the time after which programs are killed.
         """
-        return self._stop(svcname, replace(_STOP_OPTIONS, at_once=at_once, grace_s=grace_s), gives_notice)
+        return self._stop(svcname, replace(_STOP_OPTIONS, at_once=at_once, grace_s=grace_s))
 
-    def stop_with_copy(
-        self, svcname: str, copy: DataCopy, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
-        return self._stop_and_copy(svcname, replace(_STOP_OPTIONS, grace_s=grace_s), copy, gives_notice)
+    def stop_with_copy(self, svcname: str, copy: DataCopy, grace_s: float | None = None) -> int:
+        return self._stop_and_copy(svcname, replace(_STOP_OPTIONS, grace_s=grace_s), copy)
 
-    def _stop_and_copy(self, svcname: str, options: Options, copy: DataCopy, gives_notice: bool) -> int:
+    def _stop_and_copy(self, svcname: str, options: Options, copy: DataCopy) -> int:
         last_copy = self.move_copy(svcname, copy)
         options = replace(options, after_programs=last_copy.send_last)
-        return last_copy.exit_status(self._stop(svcname, options, gives_notice))
+        return last_copy.exit_status(self._stop(svcname, options))
 
     def stop_after_failure(
         self, svcname: str, grace_s: float, failed_rids: Sequence[str], copy: DataCopy | None = None
@@ -118,10 +105,10 @@ class EmbeddedAgent(Agent):
             service = self.loader().running(svcname, cluster=True)
             options = replace(options, patient_rids=self._patient_rids(service, failed_rids))
         if copy is not None:
-            return self._stop_and_copy(svcname, options, copy, gives_notice=False)
-        return self._stop(svcname, options, gives_notice=False)
+            return self._stop_and_copy(svcname, options, copy)
+        return self._stop(svcname, options)
 
-    def _stop(self, svcname: str, options: Options, gives_notice: bool) -> int:
+    def _stop(self, svcname: str, options: Options) -> int:
         self._renew_loader()
         try:
             service = self._loader.running(svcname, cluster=True)
@@ -131,11 +118,6 @@ class EmbeddedAgent(Agent):
         except HbError as error:
             self._log_error(svcname, error)
             return 1
-        if gives_notice and service.of_group("ip"):
-            time.sleep(ADDRESS_PROBE_WAIT_S)
-        elif gives_notice and not self._has_given_notice:
-            time.sleep(PREFETCH_WAIT_S)
-            self._has_given_notice = True
         return run_action(self._loader, service, "stop", options, may_begin=lambda: True)
 
     def restart(

@@ -180,9 +180,7 @@ class InstalledAdapter(Agent):
             with contextlib.suppress(HbError):  # the next status tries again
                 installed_commands.run_query(self._agent, self._run_query, service.name, argv)
 
-    def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
+    def stop(self, svcname: str, at_once: bool = False, grace_s: float | None = None) -> int:
         """Stop the service as with --cluster, even if the agent has frozen it."""
         if at_once:
             self._urgent_stop_flag(svcname).try_write("")  # self-fencing does not depend on this flag
@@ -198,9 +196,7 @@ class InstalledAdapter(Agent):
             times = times._replace(patient_rids=self._patient_rids(service, failed_rids))
         return self._stop(svcname, times) if copy is None else self._stop_and_copy(svcname, copy, times)
 
-    def stop_with_copy(
-        self, svcname: str, copy: DataCopy, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
+    def stop_with_copy(self, svcname: str, copy: DataCopy, grace_s: float | None = None) -> int:
         return self._stop_and_copy(svcname, copy, self._calls.stop_times(svcname, grace_s))
 
     def _stop_and_copy(self, svcname: str, copy: DataCopy, times: StopTimes) -> int:

@@ -43,9 +43,7 @@ class NoAgent(Agent):
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         return self._refuse_action(svcname)
 
-    def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: float | None = None
-    ) -> int:
+    def stop(self, svcname: str, at_once: bool = False, grace_s: float | None = None) -> int:
         return self._refuse_action(svcname)
 
     def restart(

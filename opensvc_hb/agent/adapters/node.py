@@ -6,6 +6,7 @@ That file also decides the order of services, which is the order on the wire of 
 process and the workers it forks; commands.
 """
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -38,7 +39,7 @@ from opensvc_hb.agent.service.mount_points import forget_removed_services
 from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.sync.move_copy import forget_last_copy
 from opensvc_hb.core.model.config import NO_MONITORING
-from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.core.model.effects import NOTICE_S, DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.core.queries.health import ProbeResult
@@ -61,7 +62,14 @@ from opensvc_hb.node.finding.file_errors import (
 )
 from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
-from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.node.ownership import (
+    UNIT_KINDS,
+    UNKNOWN_HOLDING,
+    WHOLE_SCRIPT,
+    Holding,
+    HoldingKind,
+    names_of,
+)
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 from opensvc_hb.parsing.ini import DEFAULT
@@ -76,6 +84,10 @@ def select_agent(root: Root, node: str, loader: Loader) -> Agent:
     return EmbeddedAgent(root, node, loader)
 
 
+# Without addresses the next node only forks, and reads the files. Only a worker's first stop waits for that.
+PREFETCH_WAIT_S = 0.04
+
+
 class NodeAdapter:
     """All services of one node, for the daemon's runner."""
 
@@ -84,6 +96,7 @@ class NodeAdapter:
         self._node = node
         self._loader = Loader(root, node) if loader is None else loader
         self._agent = select_agent(root, node, self._loader)
+        self._has_given_notice = False
         self.is_kept = False  # True if the last start left this worker process reusable
 
     def declare(self, at_once: bool = False) -> Declarations:
@@ -266,18 +279,28 @@ class NodeAdapter:
         if refusal:
             self._loader.log(svcname).error(refusal)
             return 1
+        if gives_notice:
+            self._give_notice(svcname)
         is_urgent = at_once or grace_s is not None
         # Any other stop waits for the paths: no node would gain by the loss of the queued data.
         maps = maps_of(self.holdings(svcname)) if (is_urgent or gives_notice) and multipath_devices() else []
-        stop = partial(self._agent.stop, svcname, at_once, gives_notice, grace_s)
+        stop = partial(self._agent.stop, svcname, at_once, grace_s)
         if grace_s is not None and failed_rids is not None and not at_once:
             stop = partial(self._agent.stop_after_failure, svcname, grace_s, failed_rids, copy)
         elif copy is not None:
-            stop = partial(self._agent.stop_with_copy, svcname, copy, gives_notice, grace_s)
+            stop = partial(self._agent.stop_with_copy, svcname, copy, grace_s)
         if not maps:
             return stop()
         with self._queues(svcname).failing_after(0.0 if is_urgent else self._disk_wait_s(svcname), maps):
             return stop()
+
+    def _give_notice(self, svcname: str) -> None:
+        """Let the next node prepare while the service runs. Its probe ignores the answers of this node."""
+        if names_of(self.holdings(svcname), HoldingKind.ADDRESS):
+            time.sleep(NOTICE_S)
+        elif not self._has_given_notice:
+            time.sleep(PREFETCH_WAIT_S)
+            self._has_given_notice = True
 
     def copy_data(self, svcname: str, copy: DataCopy) -> bool:
         return self._agent.copy_data(svcname, copy)

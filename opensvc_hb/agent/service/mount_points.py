@@ -65,7 +65,7 @@ class MountPoints:
         self._name = service.name
         self._config = service.config
         self._is_guarded = is_guarded(self._root, service)
-        self._paths = _outermost(service) if self._is_guarded else []
+        self._paths = _outermost(service) if self._is_guarded and service.of_group("fs") else []
         self._rules_file = rules_file(self._root, self._name)
         self._reserve = self._root.var / MOUNT_POINT_RESERVES / self._name
 

@@ -9,6 +9,10 @@ from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.errors import ExitCode
 
+# The wait before a stop that `gives_notice`, if the service has an address. Meanwhile the next node gets a
+# heartbeat, forks, and probes the addresses (0.6 s).
+NOTICE_S = 0.8
+
 
 @dataclass(frozen=True)
 class SendNow:

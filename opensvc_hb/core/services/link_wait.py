@@ -3,6 +3,7 @@
 A link may stay away for as long as a move would take, so a client waits at most twice the unavoidable time.
 A spare node must have had its own link for one timeout, and confirm it after the loss (`disk_question`).
 Without that answer, or if the cost of a move is unknown, the link may stay away for one timeout.
+The spare nodes are also asked when the wait begins, so that they prepare the start meanwhile (`prefetch`).
 
 A disk has `disk_timeout`. After that time a spare node must have read the disk.
 Called by `resource_monitor`.
@@ -12,6 +13,7 @@ import math
 from collections.abc import Iterator
 
 from opensvc_hb.core.model.config import MonitorAction, Monitored
+from opensvc_hb.core.model.effects import NOTICE_S
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.monitored_resources import MoveTimes, NodeSight
 from opensvc_hb.core.model.node_state import NodeState
@@ -41,13 +43,21 @@ def watch_nodes(turn: Turn, name: str) -> None:
             sights[peer.node] = _note_health(turn, instance, peer)
             states[peer.node] = turn.peers[peer.node].table[name].state
     times = instance.monitored.move_times
+    has_address = any(resource.is_address for resource in turn.config.services[name].monitoring.resources)
     for node, state in states.items():
         sight = sights[node]
         if state is not sight.state:
             times = _with_ended_action(times, sight, state, turn.now)
             # The stop of a failed start may have little to do, and an action may be older than this sight.
             is_timed = sight.state in UP if state is State.STOPPING else sight.state is not None
-            sights[node] = replace(sight, state=state, entered_at=turn.now if is_timed else None)
+            is_own = node == turn.config.node
+            is_recovery = instance.pending_stop.is_recovery if is_own else sight.failed_at is not None
+            sights[node] = replace(
+                sight,
+                state=state,
+                entered_at=turn.now if is_timed else None,
+                may_give_notice=state is State.STOPPING and has_address and not is_recovery,
+            )
     if (sights, times) != (instance.monitored.sights, instance.monitored.move_times):
         turn.put_quiet(
             replace(instance, monitored=replace(instance.monitored, sights=sights, move_times=times))
@@ -57,7 +67,9 @@ def watch_nodes(turn: Turn, name: str) -> None:
 def _with_ended_action(times: MoveTimes, sight: NodeSight, state: State, now: float) -> MoveTimes:
     took_s = None if sight.entered_at is None else round(now - sight.entered_at, 2)
     if took_s is not None and sight.state is State.STOPPING and state in (*PERMISSIVE, State.START_READY):
-        return replace(times, stop_s=took_s)
+        # The service still runs during the notice of a switchover, and a failover gives none.
+        gave_notice = sight.may_give_notice and state is not State.FROZEN_STOP and took_s >= NOTICE_S
+        return replace(times, stop_s=round(took_s - NOTICE_S, 2) if gave_notice else took_s)
     if took_s is not None and sight.state is State.STARTING and state in UP:
         return replace(times, start_s=took_s)
     return times
@@ -156,9 +168,20 @@ def update(turn: Turn, instance: Instance) -> Instance:
             if instance.health.disk_question.sent_at < _question_at(instance, resource, end) <= turn.now:
                 instance = disk_question.send(turn, instance)
         if turn.now < ends_at(state, instance, resource):
+            if not instance.health.disk_question.sent and _is_move_likely(state, instance, resource):
+                instance = disk_question.send(turn, instance)
             # A probe during the wait does not confirm that the link is still away at its end.
             records = records.with_resource(replace(records.resource(resource.rid), downs_count=1))
     return turn.put_quiet(replace(instance, monitored=records))
+
+
+def _is_move_likely(state: NodeState, instance: Instance, resource: Monitored) -> bool:
+    """Tell whether a spare node will get the service, unless this resource's link returns."""
+    has_lost_link = instance.monitored.resource(resource.rid).cause is Cause.NO_LINK
+    is_moved = (
+        resource.moves and state.config.services[instance.service].monitoring.action is not MonitorAction.NONE
+    )
+    return has_lost_link and is_moved and any(_spares(state, instance))
 
 
 def reason_for_haste(state: NodeState, instance: Instance, resource: Monitored, now: float) -> str | None:

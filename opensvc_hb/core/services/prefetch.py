@@ -1,16 +1,18 @@
 """Has a worker read the files and probe the addresses of the services that may start here soon.
 
 It takes 0.6 s to find out whether another host has an address. So the network is asked in advance: near the
-end of a peer's timeout, and while a living peer stops a service that would start here. A start uses the
-answer if it is young enough. No resource is changed.
+end of a peer's timeout, and while a living peer stops a service that would start here, or waits for that
+service's link (`link_wait`). A start uses the answer if it is young enough. No resource is changed.
 """
 
 import itertools
+import math
 from collections.abc import Iterator, Sequence, Set
 
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.messages import Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, State
@@ -33,9 +35,9 @@ _START_VERDICTS = frozenset({Verdict.OFFER, Verdict.WAIT, Verdict.START})
 
 def prefetch_likely_starts(turn: Turn) -> None:
     """Ask in advance for the services that may start here soon."""
-    prefetch_times = _unused_prefetches(turn)
     services = turn.config.services
     late_peers = {peer.node for peer in turn.peers.values() if _is_nearly_silent(turn, peer)}
+    prefetch_times = _unused_prefetches(turn, late_peers)
     new_names = [name for name in _likely_takeovers(turn, late_peers) if name not in prefetch_times]
 
     def likely_starts(needs_probe: bool) -> Iterator[str]:
@@ -56,12 +58,15 @@ def prefetch_likely_starts(turn: Turn) -> None:
         turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in unprobed_names)))
 
 
-def _unused_prefetches(turn: Turn) -> dict[str, float]:
+def _unused_prefetches(turn: Turn, late_peers: Set[str]) -> dict[str, float]:
     """Return the times of the prefetches that are still valid; a start uses its own up."""
+    # A peer that falls silent may have got its link back since an earlier probe, and then still answers.
+    valid_from = max((_prefetch_at(turn.state, turn.peers[node]) for node in late_peers), default=-math.inf)
     times = {}
     for name, at in turn.state.prefetched.items():
         instance = turn.instances.get(name)
-        if turn.now < at + PROBE_VALID_S and instance is not None and instance.state is not State.STARTED:
+        is_valid = valid_from <= at and turn.now < at + PROBE_VALID_S
+        if is_valid and instance is not None and instance.state is not State.STARTED:
             times[name] = at
     return times
 
@@ -85,9 +90,13 @@ def _likely_takeovers(turn: Turn, silent_nodes: Set[str]) -> Sequence[str]:
     stopping_names = set()
     for peer in turn.peers.values():
         for name, entry in peer.table.items():
-            if entry.state is State.STOPPING:
+            if _is_leaving(entry):
                 stopping_names.add(name)
     return sorted(stopping_names.intersection(turn.instances)) if stopping_names else ()
+
+
+def _is_leaving(entry: Entry) -> bool:
+    return entry.state is State.STOPPING or (entry.state is State.STARTED and entry.disk_question != 0)
 
 
 def _is_nearly_silent(turn: Turn, peer: Peer) -> bool:
@@ -105,5 +114,6 @@ def _would_start(state: NodeState, instance: Instance, silent_nodes: Set[str], n
     if peer.node in silent_nodes:
         proof = ProofState.PASSED if renewal.uses_lease(state) else ProofState.NONE
         return decide(replace(situation, liveness=Liveness.UNKNOWN, proof=proof)).verdict is Verdict.START
-    peer_stops = peer.state_of(instance.service) in (State.STOPPING, *PERMISSIVE)
+    entry = peer.table.get(instance.service)
+    peer_stops = entry is not None and (_is_leaving(entry) or entry.state in PERMISSIVE)
     return peer_stops and decide(replace(situation, peer=State.STOPPED)).verdict in _START_VERDICTS

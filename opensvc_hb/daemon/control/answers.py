@@ -107,6 +107,15 @@ def full_status(sources: Sources, state: NodeState) -> NodeStatus:
     return status_doc
 
 
+def _wanted_names(state: NodeState, request: Mapping[str, object]) -> list[str]:
+    """Return the instances that a request lists under `services`; all without that key."""
+    wanted = request.get("services")
+    if not isinstance(wanted, list):
+        return list(state.instances)
+    names = (state.config.name_by_alias.get(str(name), "") for name in wanted)
+    return [name for name in names if name in state.instances]
+
+
 def _copy_facts(state: NodeState, name: str) -> dict[str, Any]:
     """Return what the status of a [sync#N] needs. A status asks for all instances at once."""
     service = state.config.services[name]
@@ -213,13 +222,7 @@ class RequestHandler:
 
     def _query_instances(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "instances", "services": [..]}`; without `services`, for all services."""
-        wanted_names = request.get("services")
-        names: Iterable[str] = state.instances
-        if isinstance(wanted_names, list):
-            name_map = state.config.name_by_alias
-            names = [name_map[str(name)] for name in wanted_names if str(name) in name_map]
-        known_names = [name for name in names if name in state.instances]
-        return {"ok": True, "instances": self._instance_documents(state, known_names)}
+        return {"ok": True, "instances": self._instance_documents(state, _wanted_names(state, request))}
 
     def _heartbeats(self, state: NodeState, names: Iterable[str]) -> dict[str, HeartbeatStatus]:
         # Each start asks for its instance, so a new verdict for each request would slow a takeover down.
@@ -301,10 +304,12 @@ class RequestHandler:
 
     def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer with the cached statuses as the agents' JSON, each with the present [hb#N]."""
-        heartbeats = self._heartbeats(state, state.instances)
+        heartbeats = self._heartbeats(state, _wanted_names(state, request))
         services = {}
         for svcname, cached in self._sources.statuses().items():
             heartbeat = heartbeats.get(cached.report.service)
+            if heartbeat is None and "services" in request:
+                continue
             status = cached.status if heartbeat is None else heartbeat.put_into(cached.status)
             age_s = max(0.0, self._sources.clock() - cached.began_at)
             document = {**monitored_document(status), **status_times(time.time() - age_s)}

@@ -73,14 +73,16 @@ def status_document(
     setting_notes = [note.line for note in (*permanent_warnings(state.config), *wait_notes)]
     remarks = [*verdict.failure_notes, *hints, *setting_notes]
     guard_notes = [note.line for note in safety_notes(state.config)] if has_protection(state.config) else []
+    remarks_by_svcname: dict[str, list[str]] = {}
+    for svcname, text in service_notes:
+        remarks_by_svcname.setdefault(svcname, []).append(text)
     services = {}
     for name, instance in sorted(state.instances.items()):
         service = service_document(state, instance, alarm_input.rules.get(name), verdict.services[name], now)
         if service["service"] in evidence.notes:
             service["untried"] = evidence.notes[service["service"]]
-        own_remarks = [text for svcname, text in service_notes if svcname == service["service"]]
-        if own_remarks:
-            service["remarks"] = own_remarks
+        if service["service"] in remarks_by_svcname:
+            service["remarks"] = remarks_by_svcname[service["service"]]
         services[name] = service
     return {
         "schema": STATUS_SCHEMA,

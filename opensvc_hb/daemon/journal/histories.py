@@ -1,7 +1,9 @@
 """Reads where the services ran, and why they moved, from the journals that this node has."""
 
 import functools
-from collections.abc import Mapping
+import json
+import re
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from opensvc_hb.core.reporting.history import History, histories
@@ -12,15 +14,23 @@ from opensvc_hb.errors import HbError
 _RELEVANT_KINDS = rb'"kind":"(?!hold|link|action|outcome|resources(?!.*"after":"up"))'
 
 
-def local_histories(journal: Path, tail_bytes: int | None = None) -> Mapping[str, History]:
-    """Return each service's history from the journals of all nodes; {} if one cannot be read."""
+def local_histories(
+    journal: Path, tail_bytes: int | None = None, names: Collection[str] = ()
+) -> Mapping[str, History]:
+    """Return the history of these services, or of all, from all nodes' journals; {} if one cannot be read."""
+    pattern = _RELEVANT_KINDS
+    if names:  # an entry about a node names no service
+        choices = b"|".join(re.escape(json.dumps(name).encode()) for name in (*names, ""))
+        pattern = rb'^(?=.*"service":(?:%b)).*%b' % (choices, pattern)
     try:
         file_sizes = tuple(path.stat().st_size for path in sorted(journal.parent.glob(f"*{journal.suffix}")))
-        return _read_histories(journal, tail_bytes, file_sizes)
+        return _read_histories(journal, pattern, tail_bytes, file_sizes)
     except (HbError, OSError):
         return {}
 
 
 @functools.lru_cache(maxsize=1)  # cached, so that `status --watch` rereads only after a journal has grown
-def _read_histories(journal: Path, tail_bytes: int | None, _cache_key: object) -> Mapping[str, History]:
-    return histories(read_cluster_entries(journal, _RELEVANT_KINDS, tail_bytes))
+def _read_histories(
+    journal: Path, pattern: bytes, tail_bytes: int | None, _cache_key: object
+) -> Mapping[str, History]:
+    return histories(read_cluster_entries(journal, pattern, tail_bytes))

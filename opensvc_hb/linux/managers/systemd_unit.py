@@ -123,7 +123,10 @@ def paths_of_unit(name: str, folders: Sequence[str] = _UNIT_FOLDERS, with_ours: 
     paths = _unit_files(name, folders)[:1]
     for folder in reversed(folders):
         for file_name in _file_names(name):
-            paths += sorted(str(path) for path in Path(folder, f"{file_name}.d").glob("*.conf"))
+            drop_ins = f"{folder}/{file_name}.d"
+            paths += [
+                f"{drop_ins}/{entry}" for entry in sorted(names_in(drop_ins)) if entry.endswith(".conf")
+            ]
     return [path for path in paths if with_ours or "opensvc-hb" not in Path(path).name]
 
 

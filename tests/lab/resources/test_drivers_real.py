@@ -332,6 +332,23 @@ def scenario_a_node_that_leaves_is_asked_once_for_all(work):
         assert "10.9.0.51 is already up on another host: n2" in second.may_start()
 
 
+def scenario_probe_in_advance_counts_only_with_a_link_and_until_a_host_answers(work):
+    """The cable of the node that has the address may be out for a moment, and so may our own."""
+
+    def address():
+        return Made("ip.host", "ip#1", work, ipname="10.9.0.50", ipdev="eth1").resource
+
+    with two_nodes() as peer:
+        sh("ip", "addr", "add", "10.9.0.1/24", "dev", "eth1")
+        address().ask_ahead()
+        peer.sh("ip", "addr", "add", "10.9.0.50/24", "dev", "eth1")
+        address().ask_ahead()
+        assert "already up on another host" in address().may_start()
+        peer.sh("ip", "link", "set", "eth1", "down")
+        address().ask_ahead()
+        assert not list(Path(address().context.runtime).glob("nobody-has-*"))
+
+
 def scenario_as_a_name_of_ifconfig(work):
     """An agent's stop takes down what it finds by its label, and nothing else."""
     with two_nodes():

@@ -1,9 +1,12 @@
 """Checks the configuration. All errors are reported at once, each with file and line."""
 
+import queue
+import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
+from typing import Any
 
 from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
@@ -29,7 +32,7 @@ from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.configuration.write_guards import has_sure_watchdog
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
-from opensvc_hb.errors import ConfigurationErrors, HbError
+from opensvc_hb.errors import ConfigurationErrors, HbError, plain_text
 from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
@@ -75,6 +78,14 @@ class _ConfigChecker:
         self._agent_choice = choose_agent(root)
 
     def report(self) -> CheckReport:
+        if not self._check_machine:
+            return CheckReport(self._node, self._check_here(), self._file_errors, self._found)
+        await_comparison = _begin_comparison(self._root)
+        summary = self._check_here()
+        return self._report_with_daemon(summary, await_comparison())
+
+    def _check_here(self) -> str:
+        """Check the files and, if requested, this machine; return what was checked."""
         cluster_files = self._read_files()
         declarations = local_declarations(self._root, self._node)
         self._add_declaration_errors(declarations.findings)
@@ -83,12 +94,10 @@ class _ConfigChecker:
         elif self._check_machine:  # an interrupted `setup` may be the cause
             self._add(unfinished_commands(self._root))
         self._check_ignored_lines()
+        if self._check_machine:
+            self._check_node(declarations)
         links = len(cluster_files.links) if cluster_files else 0
-        summary = f"{self._node} with {links} links and {count_text(len(declarations.services), 'service')}"
-        if not self._check_machine:
-            return CheckReport(self._node, summary, self._file_errors, self._found)
-        self._check_node(declarations)
-        return self._report_with_daemon(summary)
+        return f"{self._node} with {links} links and {count_text(len(declarations.services), 'service')}"
 
     def file_errors(self) -> tuple[str, ...]:
         cluster_files = self._read_files()
@@ -219,9 +228,8 @@ class _ConfigChecker:
         self._add(sources.stop_obstacles(self._root, self._node, declarations.services))
         self._add(sources.installation_findings(self._root))
 
-    def _report_with_daemon(self, summary: str) -> CheckReport:
-        """Have all nodes checked now, and return the report with the daemon's list."""
-        comparison = compare_nodes(self._root)
+    def _report_with_daemon(self, summary: str, comparison: Mapping[str, Any]) -> CheckReport:
+        """Return the report with the daemon's list, which is new after its `comparison` of the nodes."""
         if comparison.get("running"):
             reason = comparison["error"]
             self._add([Finding.of("not-checked/nodes", Severity.UNKNOWN, subject="nodes", reason=reason)])
@@ -261,6 +269,20 @@ def local_declarations(root: Root, node: str) -> Declarations:
         return NodeAdapter(root, node).declare()
     except HbError as error:
         return Declarations((), tuple(raised_errors(error, "agent")))
+
+
+def _begin_comparison(root: Root) -> Callable[[], Mapping[str, Any]]:
+    """Have the daemons check all nodes while this command goes on; the returned function awaits that."""
+    replies: queue.SimpleQueue[Mapping[str, Any]] = queue.SimpleQueue()
+
+    def ask() -> None:
+        try:
+            replies.put(compare_nodes(root))
+        except Exception as error:  # the top of a thread
+            replies.put({"running": True, "error": plain_text(error)})
+
+    threading.Thread(target=ask, daemon=True).start()
+    return replies.get
 
 
 def _settled_status(root: Root) -> NodeStatus:

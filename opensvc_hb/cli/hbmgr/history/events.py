@@ -117,7 +117,7 @@ def _print_moves(journal: Path, names: Sequence[str]) -> bool:
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
     from opensvc_hb.daemon.journal.histories import local_histories
 
-    by_name = local_histories(journal)
+    by_name = local_histories(journal, names=names)
     lines = []
     for name in names:
         if name in by_name:
@@ -195,7 +195,7 @@ def _print_lines(lines: Sequence[str]) -> None:
 def _hb_names(service: str, root: Root) -> list[str]:
     """Return the given service name, followed by its heartbeat name if the daemon knows another one."""
     try:
-        answer = query_daemon(root, {"request": "instances"})
+        answer = query_daemon(root, {"request": "instances", "services": [service]})
     except HbError:
         return [service]  # no daemon answers, so use the name as given
     instances = answer.get("instances", {})

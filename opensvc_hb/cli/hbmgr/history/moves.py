@@ -20,7 +20,7 @@ def drill_outages(root: Root, name: str) -> Sequence[Outage]:
 
     The reason may be in a journal that has not arrived, so an adjacent reverse move is included.
     """
-    history = local_histories(root.log / "hb.journal").get(name)
+    history = local_histories(root.log / "hb.journal", names=[name]).get(name)
     outages = history.outages if history is not None else ()
     drill_indexes = {index for index, outage in enumerate(outages) if is_of_drill(outage.cause.why)}
     for index, (move_out, move_back) in enumerate(itertools.pairwise(outages)):

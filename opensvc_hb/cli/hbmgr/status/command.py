@@ -104,8 +104,9 @@ def _service_page(status: NodeStatus, root: Root) -> str:
     from opensvc_hb.cli.hbmgr.status.service_page import MAX_EVENTS, service_page
     from opensvc_hb.daemon.journal.histories import local_histories
 
-    cached_statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
-    past = local_histories(root.log / "hb.journal", RECENT_JOURNAL_BYTES)
+    names = list(status["services"])
+    cached_statuses = query_daemon(root, {"request": "statuses", "services": names}).get("services", {})
+    past = local_histories(root.log / "hb.journal", RECENT_JOURNAL_BYTES, names)
     event_lines = {name: history_lines(past[name], MAX_EVENTS) for name in status["services"] if name in past}
     return service_page(status, cached_statuses, event_lines, use_colours())
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.adapters import embedded
+from opensvc_hb.agent.adapters import node
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.service import prefetch
 from opensvc_hb.agent.service.loader import Loader
@@ -89,10 +89,10 @@ def test_freezing_service_after_it_was_preloaded_still_blocks_start(site):
 def test_only_first_planned_stop_of_a_worker_waits_for_the_next_node(site, monkeypatch):
     """The next node reads all services at once, so a hundred moves need not wait a hundred times."""
     waits_s = []
-    monkeypatch.setattr(embedded, "time", SimpleNamespace(sleep=waits_s.append))
-    agent = EmbeddedAgent(site.root, site.node, site.loader)
+    monkeypatch.setattr(node, "time", SimpleNamespace(sleep=waits_s.append))
+    agent = node.NodeAdapter(site.root, site.node)
     assert agent.stop("svc") == 0
     assert waits_s == []
     assert agent.stop("svc", gives_notice=True) == 0
     assert agent.stop("svc", gives_notice=True) == 0
-    assert waits_s == [embedded.PREFETCH_WAIT_S]
+    assert waits_s == [node.PREFETCH_WAIT_S]

@@ -618,6 +618,23 @@ def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_fr
     assert state.instances["svc1"].state is State.STOPPED
 
 
+@pytest.mark.parametrize(("action", "is_told"), [(MonitorAction.SWITCH, True), (MonitorAction.NONE, False)])
+def test_spare_node_hears_of_a_lost_link_at_once_if_it_may_get_the_service(action, is_told):
+    state, _ = step(running_node(watched_config(action=action)), NO_LINK, NOW)
+    assert bool(state.instances["svc1"].health.disk_question.sent) is is_told
+
+
+@pytest.mark.parametrize(("verb", "stop_s"), [(Verb.SWITCH, 2.0 - fx.NOTICE_S), (Verb.FREEZE_STOP, 2.0)])
+def test_notice_of_a_switchover_is_no_part_of_the_time_that_a_move_takes(verb, stop_s):
+    config = watched_config()
+    monitoring = Monitoring((Monitored("ip#1", 1),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    up = ResourcesReported("svc1", Avail.UP, (ResourceStatus("ip#1", UP),))
+    state, _ = command(step(running_node(config), up, NOW)[0], verb)
+    state, _ = finish(state, now=NOW + 2.0, verb=ActionVerb.STOP, avail=Avail.DOWN)
+    assert state.instances["svc1"].monitored.move_times.stop_s == pytest.approx(stop_s)
+
+
 def test_peer_must_have_had_its_link_for_one_timeout():
     """After the reboot of a switch, the spare node's port may come back first."""
     config = watched_config()

@@ -73,6 +73,18 @@ def test_address_conflict_is_probed_while_live_peer_stops_service():
     assert PROBE_VALID_S > 5
 
 
+def test_address_is_probed_while_the_peer_waits_for_its_link_and_again_before_its_timeout():
+    """The link may have returned between the two, and the silent peer then still has the address."""
+    state = node()
+    waiting = make_entry(State.STARTED, 4, "svc1", sequence=2, disk_question=2)
+    state, effects = receive(state, make_beat(state.config, [waiting], acked=state.sequence), NOW)
+    assert len(only(effects, fx.PrefetchServices)) == 1
+    assert not only(effects, fx.RunAction)
+    state, effects = tick(state, ASKED_AT - 0.01)
+    assert not only(effects, fx.PrefetchServices)
+    assert len(only(step(state, Ticked(), ASKED_AT)[1], fx.PrefetchServices)) == 1
+
+
 def running_node(leave_within_s=600.0):
     config = make_config("deb1", policies=Policies(leave_within_s=leave_within_s))
     peer = make_peer(config, [make_entry(State.STOPPED, 0, "svc1")])
