@@ -6,11 +6,14 @@ written; after that only the core decides when the daemon exits. The components 
 Runs in: main thread, which becomes the event loop.
 """
 
+import contextlib
 import gc
 import logging
 import os
 import signal
+import threading
 from dataclasses import replace
+from functools import partial
 
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.model.node_state import NodeState, new_node
@@ -32,12 +35,14 @@ from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent, record_agent_choice
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.managers.halt import keep_releasing_stops
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.process.kept_code import KEPT_CODE
+from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.node import run_history
 from opensvc_hb.node.log_permissions import restrict_old_outputs
 from opensvc_hb.node.paths import Root
-from opensvc_hb.runner.client.api import Runner
+from opensvc_hb.runner.client.api import Runner, environment_for_actions
 
 log = logging.getLogger("daemon")
 
@@ -105,8 +110,12 @@ def _install_signals(inbox: Inbox, daemon: Components, notifier: Notifier) -> No
 
     def request_stop() -> None:
         """On a system shutdown stop the services first; otherwise stop only the daemon."""
-        stop_kind = StopKind.LEAVE if boot_detection.shutdown_in_progress() else StopKind.RESTART
-        inbox.put(DaemonStopping(stop_kind))
+        is_halting = boot_detection.shutdown_in_progress()
+        inbox.put(DaemonStopping(StopKind.LEAVE if is_halting else StopKind.RESTART))
+        if is_halting:
+            run = partial(run_query, environment_for_actions(os.environ))
+            with contextlib.suppress(RuntimeError):  # without a thread, the stops have their time limits
+                threading.Thread(target=keep_releasing_stops, args=(run,), name="halt", daemon=True).start()
 
     def on_stop(_signum: int, _frame: object) -> None:
         daemon.errands.run("stop", request_stop)

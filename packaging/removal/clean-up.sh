@@ -21,6 +21,10 @@ if [ -n "$units" ]; then
     echo "opensvc-hb: They would lack their services' disks and addresses, and may start on empty directories."
     echo "opensvc-hb: To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
 fi
+for resource in /etc/drbd.d/*.res; do
+    ! grep -qs 'hbmgr replica fence-peer' "$resource" ||
+        echo "opensvc-hb: DRBD will not write without the other node. Remove fencing and our handlers from $resource, then: drbdadm adjust all"
+done
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 if semodule --list-modules 2>/dev/null | grep -qx opensvc_hb; then
     semodule --remove opensvc_hb || echo "opensvc-hb: its SELinux module is left: semodule --remove opensvc_hb" >&2

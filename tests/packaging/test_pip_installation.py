@@ -1,5 +1,6 @@
 """`hbmgr install`, `uninstall` and `check` after an installation with pip, below a root directory."""
 
+import contextlib
 import hashlib
 import json
 import os
@@ -9,6 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.stored_state import Stored, StoredInstance
+from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 from tests import released
@@ -110,6 +114,19 @@ def test_uninstall_refuses_while_a_service_runs_without_the_daemon(pip_hbmgr, to
     assert "nothing was removed: web may run here, without the daemon" in result.stderr
     started_flag.clear_started(Root(top), "web")
     assert pip_hbmgr("uninstall").returncode == 0
+
+
+@pytest.mark.parametrize(("state", "status"), [(State.FROZEN_START, 0), (State.STARTED, 5)])
+def test_uninstall_lets_only_a_frozen_service_run_on(pip_hbmgr, top, state, status):
+    pip_hbmgr("install")
+    started_flag.set_started(Root(top), "web")
+    write(top, "etc/drbd.d/web.res", 'fence-peer "/usr/local/bin/hbmgr replica fence-peer";')
+    Root(top).var.mkdir(parents=True, exist_ok=True)
+    with contextlib.closing(Store.open(Root(top).var / "hb.store", 1)) as store:
+        store.write(Stored(1, {"web": StoredInstance(state, 1, 1, 1)}))
+    result = pip_hbmgr("uninstall")
+    assert result.returncode == status
+    assert ("DRBD will not write without the other node" in result.stdout + result.stderr) == (status == 0)
 
 
 def test_changed_files_are_kept_and_missing_lines_of_a_unit_are_named(pip_hbmgr, top):

@@ -228,7 +228,7 @@ class PrivateDaemon:
             if result.status != 0:
                 self.context.warning(result.error_text)
         network.remove_network(self.context, self.paths.wrapper_dir, self._net_names)
-        for path in (self.paths.pid_file, self.paths.socket):
+        for path in (self.paths.pid_file, self.paths.socket, self.paths.wrapper):
             with contextlib.suppress(OSError):  # on a read-only disk the stale files stay, harmlessly
                 Path(path).unlink(missing_ok=True)
         # remove the state directory: it lists pids of dead processes, which may have been reused
@@ -251,8 +251,12 @@ class PrivateDaemon:
         environment = _with_system_path(os.environ)
         try:
             self.paths.settings.write_text(json.dumps(settings.file, indent=1), encoding="utf-8")
-            filter_dir = self.paths.wrapper_dir
-            environment.update(network.filter_environment(filter_dir, self._net_names, environment["PATH"]))
+            wrapper = network.copy_wrapper(self.paths.wrapper)
+            environment.update(
+                network.filter_environment(
+                    self.paths.wrapper_dir, self._net_names, environment["PATH"], wrapper
+                )
+            )
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         if settings.uses_packet_filter and program_path("firewall-cmd"):

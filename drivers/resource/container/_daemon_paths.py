@@ -52,6 +52,11 @@ class DaemonPaths:
         """The folder with the daemon's iptables wrappers; created at its start if it uses iptables."""
         return Path(self.exec_root, "packet-filter")
 
+    @property
+    def wrapper(self) -> Path:
+        """The daemon's own copy of the program to which these wrappers link."""
+        return Path(self.socket).with_name("docker.packet-filter")
+
 
 def private_daemon_paths(context: ResourceContext, data_root: str) -> DaemonPaths:
     svcname = context.svcname

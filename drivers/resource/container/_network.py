@@ -23,6 +23,7 @@ from pathlib import Path
 from subprocess import list2cmdline
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import start_command
 
@@ -124,14 +125,22 @@ def make_bridge(context: ResourceContext, net_names: NetworkNames, bridge: str, 
             (NEIGHBOURS / bridge / name).write_text(value)
 
 
-def filter_environment(bin_dir: Path, names: NetworkNames, path: str) -> dict[str, str]:
+def copy_wrapper(copy: Path) -> Path:
+    """Return a wrapper that outlasts the removal of our package, unless its copy cannot be run."""
+    StateFile(copy, bytes, mode=0o755).try_write(PACKET_FILTER.read_bytes())
+    return copy if os.access(copy, os.X_OK) else PACKET_FILTER
+
+
+def filter_environment(
+    bin_dir: Path, names: NetworkNames, path: str, wrapper: Path = PACKET_FILTER
+) -> dict[str, str]:
     """Create a folder with the daemon's iptables wrappers; return the variables that select them."""
     bin_dir.mkdir(parents=True, exist_ok=True)
     for program in (*FILTER_PROGRAMS, "nft"):
         (bin_dir / program).unlink(missing_ok=True)
         if shutil.which(program, path=path):
             # /run is often mounted noexec, which does not affect a link to a program elsewhere
-            (bin_dir / program).symlink_to(PACKET_FILTER)
+            (bin_dir / program).symlink_to(wrapper)
     return {"PATH": f"{bin_dir}:{path}", "OPENSVC_DOCKER_PATH": path, "OPENSVC_DOCKER_CHAINS": names.prefix}
 
 

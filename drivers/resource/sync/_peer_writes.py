@@ -12,7 +12,6 @@ from pathlib import Path
 
 from opensvc_hb.agent.resource import CopyNote, ResourceContext, synchronize
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
-from opensvc_hb.node.json_records import to_json
 from opensvc_hb.node.state_file import StateFile
 
 LISTED_NEWLINE = rb"\#012"  # stands for a newline in a list with one name on each line
@@ -109,7 +108,7 @@ class PeerWrites:
 
     def store_notes(self, kind: str, notes: Sequence[CopyNote]) -> None:
         if list(notes) != self.notes(kind):
-            replace_record(self.path(kind), to_json(notes).encode())
+            StateFile(self.path(kind), list[CopyNote], mode=0o600, durable=True).write(list(notes))
 
 
 def replace_record(path: Path, content: bytes) -> None:

@@ -13,6 +13,7 @@ import abc
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
@@ -22,6 +23,7 @@ from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.lost_storage import stranded_rids
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
 from opensvc_hb.agent.monitoring.stops_by_hand import noted_stops
+from opensvc_hb.agent.service.early_processes import is_running, stoppable_scripts
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     complete_kill,
@@ -33,6 +35,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, patient_rids
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
+from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail, Cause, State
@@ -52,6 +55,7 @@ from opensvc_hb.node.paths import Root
 
 # The time limit of each of a verify's three probes (scripts, other resources, leftovers), within its 60 s.
 VERIFY_PROBE_LIMIT_S = 18.0
+REMAINS_LIMIT_S = 5.0  # a status that takes longer counts as down, so that it delays no boot
 
 
 class Agent(abc.ABC):
@@ -193,6 +197,8 @@ class Agent(abc.ABC):
         is_started = started_flag.is_started(self._root, svcname)
         health = health_of(probes, is_started)
         result = self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S)
+        if result.avail is Avail.DOWN and not is_started and not after_stop:
+            result = self._remains_after_boot(service) or result
         if result.avail is Avail.DOWN:
             keeps_place = is_started and not after_stop and self._is_stopped_by_hand(service, probes)
             return ProbeResult(Avail.MIXED, "all of it was stopped by hand") if keeps_place else result
@@ -212,6 +218,19 @@ class Agent(abc.ABC):
         if not is_started and not after_stop and result.avail is Avail.UP:
             protect(service)  # no start has done that for an adopted service
         return result
+
+    def _remains_after_boot(self, service: Service) -> ProbeResult | None:
+        """Find what only a script's status shows, such as a link that a crash has left on the root disk.
+
+        After a boot the daemon stops such remains. At any other time they only raise an alarm.
+        """
+        scripts = stoppable_scripts(service)
+        request = {"request": "instance", "service": service.name}
+        if not scripts or not self.loader().ask_daemon(request).get("after_boot"):
+            return None
+        results = run_in_threads([partial(is_running, script) for script in scripts], REMAINS_LIMIT_S)
+        rids = [script.rid for script, result in zip(scripts, results) if not result.problem and result.value]
+        return ProbeResult(Avail.MIXED, f"still up: {', '.join(rids)}") if rids else None
 
     def _is_stopped_by_hand(self, service: Service, probes: Sequence[ResourceStatus]) -> bool:
         """Tell whether a service that is down keeps its place. A new daemon would otherwise start it."""

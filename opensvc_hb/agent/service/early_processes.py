@@ -42,12 +42,22 @@ def stray_apps(members: Sequence[ServiceResource], was_killed: bool = False) -> 
     """
     workloads = [resource for resource in members if resource.group in WORKLOAD_GROUPS]
     if not has_storage(members):
-        return tuple(filter(_is_running, workloads)) if was_killed else ()
-    running_apps = tuple(resource for resource in workloads if _is_running(resource))
+        return tuple(filter(is_running, workloads)) if was_killed else ()
+    running_apps = tuple(resource for resource in workloads if is_running(resource))
     if running_apps and all(_is_up(resource) for resource in members if _is_storage(resource)):
         return ()  # not strays: an operator has started the storage and the applications by hand
     mark_resources_idle(workloads)
     return running_apps
+
+
+def stoppable_scripts(service: Service) -> list[ServiceResource]:
+    """Return the applications that a stop of the service ends, and that have a status of their own."""
+    apps = [
+        app for app in service.of_group("app") if not (app.disable or app.standby or "noaction" in app.tags)
+    ]
+    return [
+        app for app in apps if all(app.resource.options.get(verb) is not None for verb in ("stop", "check"))
+    ]
 
 
 def kill_hidden_data_users(resources: Sequence[ServiceResource]) -> None:
@@ -210,7 +220,7 @@ def _is_storage(member: ServiceResource) -> bool:
     return member.family in DATA_GROUPS and not member.standby
 
 
-def _is_running(member: ServiceResource) -> bool:
+def is_running(member: ServiceResource) -> bool:
     set_resource_tag(member.rid)
     member.resource.is_unstopped = member.resource.is_elsewhere = True
     try:

@@ -25,7 +25,10 @@ from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.client import is_locked
+from opensvc_hb.core.model.states import RUNNING, State
+from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest_state
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.started_flag import started_services
@@ -46,6 +49,7 @@ RECORD = f"{SHARE}/opensvc-hb/installed"  # a digest and a path for each file of
 DAEMON = "opensvc-hb.service"
 WEB = "opensvc-hb-web.service"
 TIMER = "opensvc-hb-sync.timer"
+GUARDIAN_END_S = 10.0  # a guardian without services ends soon after its daemon
 _EMBEDDED_AGENT_FILE = re.compile(r"svc|all\w*services|opensvc-hb-(boot|sync|agent\.sh)")
 _SERVICE_DROP_INS = "*.d/zz-opensvc-hb.conf"
 # The links that enable our units, the drop-ins of services' units, and the one that keeps OpenHA off.
@@ -178,6 +182,8 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
                 "They would lack their services' disks and addresses, and may start on empty directories. "
                 "To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
             )
+        if not is_install and not has_package(root):
+            warnings += _replica_warnings(root)
         if terminal.changed and is_locked(str(root.lock)) and not has_systemd(root):
             warnings.append("the daemon still runs the previous program: restart it now")
         lines = [f"warning: {warning}" for warning in warnings if warning]
@@ -185,6 +191,13 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
         return ExitCode.DONE
 
     return terminal.run(check_and_act)
+
+
+def _replica_warnings(root: Root) -> Iterator[str]:
+    for path in sorted(root.top.glob("etc/drbd.d/*.res")):
+        if "hbmgr replica fence-peer" in text_of(path):
+            remedy = f"Remove fencing and our handlers from {path}, then: drbdadm adjust all"
+            yield f"DRBD will not write without the other node. {remedy}"
 
 
 def outdated_installation(root: Root) -> Iterator[Finding]:
@@ -228,10 +241,18 @@ def _leave_steps(root: Root) -> Iterator[Step]:
         yield _tool_step("hbmgr leave")
         return
     running = ", ".join(started_services(root))
-    if running:
+    if running and not _may_run_on(root):
         remedy = f"to hand over, run systemctl start {DAEMON} and try again. If the daemon cannot start, "
         remedy += "run svcmgr -s SERVICE stop --cluster; the takeover may then take a minute"
         raise Refused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")
+
+
+def _may_run_on(root: Root) -> bool:
+    """Tell whether the daemon has ended with only frozen services, which no node starts or stops."""
+    stored = read_newest_state(root.var / STORE_NAME, root.run / STORE_NAME).instances.values()
+    if {instance.state for instance in stored if instance.state in RUNNING} != {State.FROZEN_START}:
+        return False
+    return wait_until(lambda: not is_locked(str(root.guardian_lock)), GUARDIAN_END_S, poll_s=0.1)
 
 
 def _tool_step(command: str, is_final: bool = True) -> Step:

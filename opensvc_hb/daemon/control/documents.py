@@ -388,6 +388,7 @@ def instance_document(state: NodeState, instance: Instance, heartbeat: Heartbeat
     return {
         "service": state.config.services[instance.service].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
+        "after_boot": instance.health.after_boot and not instance.verified,
         "wish": target_document(instance.target),
         "status": heartbeat.status.text,
         "warnings": heartbeat.warnings,

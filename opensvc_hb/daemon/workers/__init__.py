@@ -65,6 +65,7 @@ Each thread and process of a node, what it owns, and how it communicates:
 - catch-up, proven-files: the service files that a peer has missed; the versions under which services ran. It
   uses ssh; files.
 - errands: the rare jobs of the event loop, which starts no thread. It uses a queue of jobs.
+- halt: exists only during a halt, and orders the stops for which a service's own `systemctl` waits.
 - control, and one for each client: the control socket; a client's connection. Its requests go to the event
   loop's queue.
 """

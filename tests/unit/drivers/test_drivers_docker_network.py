@@ -365,3 +365,12 @@ def test_private_daemon_cannot_delete_the_nftables_table_of_the_node(tmp_path, a
     )
     assert (done.returncode, done.stderr) == (1, b"nftables is left to the node's own docker\n")
     assert not (tmp_path / "called").exists()
+
+
+def test_private_daemon_calls_a_copy_of_the_wrapper_that_outlasts_our_package(tmp_path):
+    (tmp_path / "iptables").touch(0o755)
+    copy = network.copy_wrapper(tmp_path / "web/wrapper")
+    network.filter_environment(tmp_path / "wrappers", NAMES, str(tmp_path), copy)
+    assert (tmp_path / "wrappers/iptables").readlink() == tmp_path / "web/wrapper"
+    assert copy.read_bytes() == network.PACKET_FILTER.read_bytes()
+    assert network.copy_wrapper(tmp_path / "iptables/unwritable") == network.PACKET_FILTER

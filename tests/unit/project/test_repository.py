@@ -117,7 +117,7 @@ def test_modules_have_no_import_cycle():
 
 
 def test_drivers_import_only_the_resource_interface_of_our_package():
-    rooms = "agent.resource client errors drivers linux"
+    rooms = "agent.resource client errors drivers linux node.state_file"
     allowed = [f"opensvc_hb.{name}" for name in rooms.split()]
     wrong = [
         f"{_name(path)} imports {name}"
