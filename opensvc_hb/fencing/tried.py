@@ -22,9 +22,9 @@ from opensvc_hb.core.queries.fence_turns import takes_turns
 from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device, identity
 from opensvc_hb.fencing.power import PowerState, off_action_limit_s
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.checks import HINT
 from opensvc_hb.node.finding.record import ADVICE, ERROR, Finding
+from opensvc_hb.node.state_file import StateFile
 
 log = logging.getLogger("fence")
 
@@ -135,8 +135,7 @@ class FenceLog:
     def _read_fact(self, device: Device, fact_name: str) -> str:
         file_name = _file_name(device, fact_name)
         if file_name not in self._unwritten_facts and self._history_dir is not None:
-            with contextlib.suppress(OSError):
-                return (self._history_dir / file_name).read_text(encoding="utf-8", errors="replace").strip()
+            return StateFile(self._history_dir / file_name, str).read("")
         return self._unwritten_facts.get(file_name, "")
 
     def _write_fact(self, device: Device, fact_name: str, fact_text: str) -> None:
@@ -146,14 +145,14 @@ class FenceLog:
         self._unwritten_facts[file_name] = fact_text
         if self._history_dir is None:
             return
+        file = StateFile(self._history_dir / file_name, str, mode=0o600, durable=True)
         try:
             if fact_text:
-                self._history_dir.mkdir(parents=True, exist_ok=True)
-                replace_file(self._history_dir / file_name, f"{fact_text}\n".encode())
+                file.write(f"{fact_text}\n")
             else:
-                (self._history_dir / file_name).unlink(missing_ok=True)
+                file.remove()
             del self._unwritten_facts[file_name]
-        except (OSError, WriteError) as error:
+        except OSError as error:
             log.warning("what %s did is known only to this process: %s", device.name, error)
 
 

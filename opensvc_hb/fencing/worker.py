@@ -12,23 +12,23 @@ import json
 import signal
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import CancelToken, kill_process_group, run
 from opensvc_hb.linux.process.priority import drop_priority
-from opensvc_hb.node.json_records import read_record
+from opensvc_hb.node.json_records import from_json, read_record, to_json
 
 
 def encode_request(operation: str, devices: Sequence[Device]) -> str:
-    return json.dumps({"do": operation, "devices": [asdict(device) for device in devices]})
+    return to_json({"do": operation, "devices": devices})
 
 
 def parse_reply(output: str) -> PowerState:
     """Parse the worker's answer; the worker may be of a newer release that was installed since."""
-    return read_record(PowerState, json.loads(output))
+    return from_json(PowerState, output)
 
 
 def perform(operation: str, devices: Sequence[Device], token: CancelToken | None = None) -> PowerState:
@@ -54,7 +54,7 @@ def main() -> None:
     drop_priority()
     job = json.loads(sys.stdin.read())
     power = perform(job["do"], [read_record(Device, record) for record in job["devices"]], cancel_token)
-    sys.stdout.write(json.dumps(asdict(power)))
+    sys.stdout.write(to_json(power))
 
 
 if __name__ == "__main__":

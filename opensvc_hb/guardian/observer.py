@@ -82,7 +82,7 @@ class Observer:
         return observations
 
     def _may_excuse(self, service: str, svcname: str, scan: Leftovers) -> bool:
-        """Tell whether a kill ends what is active (`newcomers`). A stop may still need those processes."""
+        """Tell whether a kill ends what is active (`Newcomers`). A stop may still need those processes."""
         if not scan.newcomers or scan.unknown or self._measures.stops.is_stopping(service):
             return False
         return self._scanner.newcomers.excuse(svcname, scan.newcomers)

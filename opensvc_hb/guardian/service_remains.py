@@ -8,18 +8,17 @@ For everything else only a successful stop is proof. No stop replaces the proof 
 Runs in: the guardian process.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
 from opensvc_hb.guardian.devices import DeviceProofs
-from opensvc_hb.guardian.newcomers import Newcomers
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.release import storage_among
 from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.process.table import Process, ticks_now
 from opensvc_hb.linux.storage.lockouts import PersistentlyReservedDisks
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.escaped import escaped_from
@@ -29,6 +28,39 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_KINDS, Holding, Hold
 
 HoldingsMap = Mapping[str, tuple[Holding, ...]]  # the resources that each service may hold, by svcname
 _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
+
+
+# -- processes that begin after the kill of their service ------------------------------------------
+# systemd runs the ExecStop= of a killed unit. On a slow node that comes so late that the process cannot exit
+# before the reset. It has neither the disks nor the addresses, and after SIGKILL it runs no further
+# instruction. So such a process counts as ended with its kill. That holds only once. If further processes
+# follow, something starts the service again and again.
+
+
+class Newcomers:
+    """Remembers when each service was first killed, and which later processes were excused."""
+
+    def __init__(self) -> None:
+        self._first_kill_ticks: dict[str, int] = {}  # by svcname, in the unit of a process's start time
+        self._excused_pids: dict[str, set[int]] = {}  # by svcname
+
+    def note_kill(self, svcnames: Set[str]) -> None:
+        for svcname in svcnames:
+            self._first_kill_ticks.setdefault(svcname, ticks_now())
+
+    def are_new(self, svcname: str, processes: Sequence[Process]) -> bool:
+        killed_ticks = self._first_kill_ticks.get(svcname)
+        return killed_ticks is not None and all(each.started_ticks > killed_ticks for each in processes)
+
+    def excuse(self, svcname: str, processes: Sequence[Process]) -> bool:
+        """Tell whether these new processes are the first ones for which that is asked."""
+        pids = {process.pid for process in processes}
+        return pids <= self._excused_pids.setdefault(svcname, pids)
+
+    def forget_others(self, svcnames: Set[str]) -> None:
+        for svcname in self._first_kill_ticks.keys() - svcnames:
+            del self._first_kill_ticks[svcname]
+            self._excused_pids.pop(svcname, None)
 
 
 class Leftovers(NamedTuple):

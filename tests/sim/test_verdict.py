@@ -29,7 +29,7 @@ from opensvc_hb.node.comparison_records import Remark, undeclared_use
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.paths import Root
-from opensvc_hb.sim.invariants import verdict as invariant
+from opensvc_hb.sim.invariants import liveness as invariant
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.trial import Trial

@@ -12,7 +12,6 @@ crash leaves behind exports nothing, since its directory is not mounted, and is 
 Source: exports(5), exportfs(8).
 """
 
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -35,6 +34,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.state_file import StateFile
 
 from .._findings import is_installed
 from .._path_mounts import PathMounts, fs_mounts, locate
@@ -440,16 +440,10 @@ class ShareNfs(Resource):
             etab_name = by_client[client].client
             lines.append(f"{exports.escape_path(location.path)} {etab_name}({','.join(options)}) # {client}")
         file_text = "\n".join([*lines, ""])
-        temp_path = self.file.with_suffix(".new")
+        file = StateFile(self.file, bytes, durable=True)
         try:
-            if self.file.exists() and self.file.read_text() == file_text:
-                return
-            self.exports_folder.mkdir(exist_ok=True)
-            with temp_path.open("w") as file:
-                file.write(file_text)
-                file.flush()
-                os.fsync(file.fileno())
-            temp_path.replace(self.file)
+            if file.read(None) != file_text.encode():
+                file.write(file_text.encode())
         except OSError as error:
             risk_text = "a restart of the NFS server will end this export"
             self.context.warning(f"{risk_text}: {self.file}: {error.strerror}")

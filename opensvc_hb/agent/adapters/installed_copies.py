@@ -5,7 +5,6 @@ and deletes files that only the other node has. Its stamps have another format, 
 Runs in: a worker of the runner; `copy_sender`.
 """
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -23,11 +22,9 @@ from opensvc_hb.agent.sync.action import SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.model.status import ResourceStatus
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 
 class CopyOutcome:
@@ -35,27 +32,27 @@ class CopyOutcome:
 
     def __init__(self, root: Root, svcname: str) -> None:
         self._svcname = svcname
-        self._failed_path = f"{root.run}/{svcname}.uncopied"  # `opensvc_hb_permission.py` reads it too
-        self._sent_path = root.run / f"{svcname}.copied"
+        self._failed_rids = StateFile(f"{root.run}/{svcname}.uncopied", str)  # our legacy driver reads it too
+        self._sent_at = StateFile(f"{root.run}/{svcname}.copied", dict[str, float])
 
     def record(self, rids: Sequence[str], is_sent: bool) -> None:
         if is_sent:
-            replace_file(self._sent_path, json.dumps(dict.fromkeys(rids, boottime())).encode(), 0o644)
-            run_file.remove(self._failed_path)
+            self._sent_at.write(dict.fromkeys(rids, boottime()))
+            self._failed_rids.remove()
         else:
-            run_file.put(self._failed_path, " ".join(rids).encode())
+            self._failed_rids.write(" ".join(rids))
 
     def forget(self) -> None:
-        run_file.remove(self._failed_path)
-        self._sent_path.unlink(missing_ok=True)
+        self._failed_rids.remove()
+        self._sent_at.remove()
 
     def statuses(self) -> Iterator[ResourceStatus]:
         """Yield the status of each section that was tried; the agent judges the others."""
         problems = {}
-        for rid, sent_at in json.loads(text_of(self._sent_path) or "{}").items():
+        for rid, sent_at in self._sent_at.read({}).items():
             is_late = boottime() - sent_at > 60 * EACH_MINUTE_DELAY_MIN
             problems[rid] = f"no copy for {EACH_MINUTE_DELAY_MIN:g} minutes" if is_late else None
-        for rid in text_of(self._failed_path).split():
+        for rid in self._failed_rids.read("").split():
             problems[rid] = f"the last copy has failed: see hbmgr logs {self._svcname}"
         for rid, problem in problems.items():
             copy = ResourceStatus(rid, Status.UP, group="sync", optional=True)

@@ -5,22 +5,25 @@ and no start or stop waits for it. On a node that runs no service with an addres
 thread. Runs in: its own thread.
 """
 
+import functools
+import ipaddress
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import ACTIVE, RUNNING, UP, State
 from opensvc_hb.daemon.clients.connection_list import bounded, decode, encode
 from opensvc_hb.daemon.clients.kernel import Kernel
-from opensvc_hb.daemon.clients.service_addresses import AddressUse, address_use, addresses_by_svcname
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import CLIENTS_TOPIC, Documents
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.network.addresses import all_records
+from opensvc_hb.linux.network.addresses import IpRecord, all_records
 from opensvc_hb.linux.network.connections import Connection
-from opensvc_hb.node.ownership import Holding
+from opensvc_hb.node.ownership import Holding, addresses_of
 
 REFRESH_S = 1.0  # the kernel reports no new connection, so its counters are polled
 REFRESH_PER_CPU_S = 50  # a long list is refreshed less often, and so takes a fiftieth of one processor
@@ -32,6 +35,71 @@ ROUNDS_AFTER_S = (0.0, 0.6, 2.5, 8.0, 31.0, 55.0)
 LISTENER_POLL_S = 0.2  # the kernel reports no new listener
 # The list is kept this long after the start on another node. A disk link is slow, or that node may fail too.
 KEPT_S = 300.0
+
+
+# -- on which nodes the services' addresses are in use ---------------------------------------------
+# The addresses are those of the services' holdings, so the answer is the same with each kind of agent.
+
+
+@dataclass(frozen=True)
+class AddressUse:
+    """Sets of packed addresses."""
+
+    configured: frozenset[bytes] = frozenset()
+    running: frozenset[bytes] = frozenset()  # the service is active or stopping here
+    active: frozenset[bytes] = frozenset()  # the service is starting or up here
+    up: frozenset[bytes] = frozenset()  # the service has finished its start here
+    up_on_peer: Mapping[str, frozenset[bytes]] = field(default_factory=dict)  # only peers that are heard
+
+
+def addresses_by_svcname(
+    holdings: Mapping[str, Sequence[Holding]], records: Iterable[IpRecord]
+) -> dict[str, set[bytes]]:
+    """Return the packed addresses. `records` are read only for a host name; no name server is asked."""
+    addresses: dict[str, set[bytes]] = {svcname: set() for svcname in holdings}
+    svcname_by_host = {}
+    for svcname, service_holdings in holdings.items():
+        for name in addresses_of(service_holdings):
+            address = _packed(name)
+            if address is None:
+                svcname_by_host[name] = svcname
+            else:
+                addresses[svcname].add(address)
+    if svcname_by_host:
+        for record in records:
+            if record.name in svcname_by_host:
+                addresses[svcname_by_host[record.name]].add(record.address.packed)
+    return addresses
+
+
+def address_use(state: NodeState, addresses: Mapping[str, Set[bytes]]) -> AddressUse:
+    def addresses_in(states: Mapping[str, State], wanted: Set[State]) -> frozenset[bytes]:
+        found: set[bytes] = set()
+        for name, service in state.config.services.items():
+            if states.get(name) in wanted:
+                found.update(addresses.get(service.svcname, ()))
+        return frozenset(found)
+
+    up_on_peer = {}
+    for node, peer in state.peers.items():
+        if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY):
+            up_on_peer[node] = addresses_in({name: entry.state for name, entry in peer.table.items()}, UP)
+    own_states = {name: instance.state for name, instance in state.instances.items()}
+    return AddressUse(
+        configured=frozenset().union(*addresses.values()),
+        running=addresses_in(own_states, RUNNING),
+        active=addresses_in(own_states, ACTIVE),
+        up=addresses_in(own_states, UP),
+        up_on_peer=up_on_peer,
+    )
+
+
+@functools.lru_cache(maxsize=4096)
+def _packed(name: str) -> bytes | None:
+    try:
+        return ipaddress.ip_address(name).packed
+    except ValueError:
+        return None
 
 
 # -- the clients of this node's services -----------------------------------------------------------

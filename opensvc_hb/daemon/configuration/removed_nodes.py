@@ -5,22 +5,19 @@ services. So these links stay in use: the removed node hears who runs the servic
 Runs in: main thread, configuration thread.
 """
 
-import contextlib
-import json
 from dataclasses import astuple
 from pathlib import Path
 
 from opensvc_hb.core.model.config import Config, Link, LinkType
-from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.state_file import StateFile
+
+_Row = tuple[str, LinkType, str, str, int, float, int]  # the fields of a `Link`
 
 
 def former_links(path: Path, config: Config, cluster: str) -> tuple[Link, ...]:
     """Return the links of removed nodes and our links to them; record these and today's links in `path`."""
-    try:
-        saved_rows = json.loads(path.read_bytes())[cluster]
-        saved_links = [Link(node, LinkType(type_name), *columns) for node, type_name, *columns in saved_rows]
-    except (OSError, ValueError, TypeError, KeyError):
-        saved_links = []
+    file = StateFile(path, dict[str, list[_Row]], mode=0o600, durable=True)
+    saved_links = [Link(*row) for row in file.read({}).get(cluster, ())]
     links = [link for link in config.links if not link.type.is_slot]
     endpoints = {(link.address, link.port) for link in links}
     addresses = {link.address for link in links}
@@ -29,8 +26,5 @@ def former_links(path: Path, config: Config, cluster: str) -> tuple[Link, ...]:
     if of_removed_nodes:
         former += [link for link in saved_links if link.node == config.node and link.address not in addresses]
     if links + former != saved_links:
-        rows = [astuple(link) for link in links + former]
-        text = json.dumps({cluster: rows}, default=lambda link_type: link_type.value)
-        with contextlib.suppress(WriteError):  # a full or read-only disk raises a separate alarm
-            replace_file(path, text.encode())
+        file.try_write({cluster: [astuple(link) for link in links + former]})
     return tuple(former)

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.docker_networks import Network
-from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.node.atomic_file import WriteError, remove_file, replace_file
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.node.json_records import from_json, to_json_value
+from opensvc_hb.node.state_file import StateFile
 
 
 @dataclass(frozen=True)
@@ -102,26 +102,25 @@ class KeptStacks:
     def __init__(self, var_dir: str) -> None:
         self._folder = Path(var_dir, "hb.stacks")
 
-    def _path(self, project: str) -> Path:
-        return self._folder / f"{project}.json"
+    def _file(self, project: str) -> StateFile[Stack]:
+        return StateFile(self._folder / f"{project}.json", Stack, mode=0o600, durable=True)
 
     def get(self, project: str) -> Stack | None:
-        return decode_stack(text_of(self._path(project)))
+        return self._file(project).read(None)
 
     def all(self) -> list[Stack]:
         projects = [name.removesuffix(".json") for name in names_in(self._folder) if name.endswith(".json")]
         return [stack for stack in map(self.get, sorted(projects)) if stack is not None]
 
     def keep(self, stack: Stack) -> None:
-        """Write a description, unless this node has it; raises OSError and WriteError."""
+        """Write a description, unless this node has it; raises OSError."""
         if stack != self.get(stack.project):
-            self._folder.mkdir(parents=True, exist_ok=True)
-            replace_file(self._path(stack.project), encode_stack(stack).encode())
+            self._file(stack.project).write(stack)
 
     def keep_if_possible(self, stack: Stack) -> None:
         """For a start, which a full disk must not prevent."""
-        with contextlib.suppress(OSError, WriteError):
+        with contextlib.suppress(OSError):
             self.keep(stack)
 
     def forget(self, project: str) -> None:
-        remove_file(self._path(project))
+        self._file(project).remove()

@@ -8,16 +8,17 @@ nothing else: now everything must run.
 The world runs only until that is so, and a little longer, so a quick recovery costs few steps.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.standby import order_for
-from opensvc_hb.core.model.states import FROZEN, TRANSITIONAL, UP, State
+from opensvc_hb.core.model.states import FROZEN, TRANSITIONAL, UP, Avail, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.remedy import retry_verb
 from opensvc_hb.core.services.target_sync import frozen_by_target
+from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.world import World
@@ -29,11 +30,9 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     is_left_to_repair,
     needs_confirm_dead,
 )
-from opensvc_hb.sim.invariants.cables import check_pulled_cable
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.invariants.excuses import Excuses
 from opensvc_hb.sim.invariants.groups import group_problem
-from opensvc_hb.sim.invariants.verdict import check_power_cut
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 RETRY_WITHIN_S = 60.0  # a failed start must be retried automatically within this time
@@ -50,6 +49,12 @@ SILENT_SHARE = 1.3  # after this multiple of the timeout, a dead node has timed 
 OPERATOR_ROUNDS = 3  # rounds of operator commands, after which nothing may wait for an operator
 
 _FAILED = frozenset({State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP})
+READY_INVARIANT = "ready, but no takeover"
+CABLE_INVARIANT = "pulled cable"
+
+SHORTEST_WAIT_S = 1.0  # for the cheapest move
+TIMEOUT_MIN_S = 2.0  # the longest wait for a link if the timeout is shorter
+MARGIN_S = 2.0  # the time for the last probes and the hand-over
 
 
 class LivenessPhase:
@@ -328,3 +333,89 @@ class LivenessPhase:
                     self._checker.must(False, error_text, TARGET_INVARIANT)
                 elif target_order.state is TargetState.OFF and frozen_by_target(instance):
                     self._checker.must(instance.state is State.FROZEN_STOP, error_text, TARGET_INVARIANT)
+
+
+# -- the verdict -----------------------------------------------------------------------------------
+# The promise of the verdict: if each service of a node is ready elsewhere, that node's death is survived. The
+# check cuts a node's power, so it is the last part of a trial.
+
+
+def check_power_cut(
+    checker: Checker, nodes: Sequence[str], do: Callable[[str], None], limit_s: float
+) -> None:
+    """Cut the power of one node whose services are all protected, and check that they run again in time."""
+    world = checker.world
+    protected_nodes = [node for node in nodes if _is_protected(world, node, nodes)]
+    if not protected_nodes:
+        return
+    victim = protected_nodes[world.steps_count % len(protected_nodes)]
+    missing = _started_services(world, victim)
+    do(f"kill {victim}")
+    deadline = world.now + limit_s
+    while missing:
+        text = f"{', '.join(missing)} had a ready node, and runs nowhere since {victim} died"
+        checker.must(world.now < deadline, text, READY_INVARIANT)
+        world.run(world.hosts[victim].config.longest_timeout_s / 4)
+        missing = [name for name in missing if not world.nodes_running(name)]
+
+
+def _started_services(world: World, node: str) -> list[str]:
+    core = world.hosts[node].core
+    return [name for name, instance in core.instances.items() if instance.state in UP] if core else []
+
+
+def _is_protected(world: World, victim: str, nodes: Sequence[str]) -> bool:
+    """Tell whether a node runs services, and another node is ready for each."""
+    unprotected = set(_started_services(world, victim))
+    if not unprotected:
+        return False
+    can_power_off = {node: node not in world.faults.power for node in nodes}
+    for node in nodes:
+        core = world.hosts[node].core
+        if node != victim and core is not None:
+            answers = forecast_takeovers(core, world.local_time(node), can_power_off)
+            unprotected -= {name for name, answer in answers.items() if answer.readiness is Readiness.READY}
+    return not unprotected
+
+
+# -- a pulled cable --------------------------------------------------------------------------------
+# If the cable of a monitored service is pulled, the service moves to a fit node, but not too soon. The check
+# pulls a cable in a cluster that has recovered from all faults.
+
+
+def check_pulled_cable(checker: Checker, spec: Spec, do: Callable[[str], None]) -> bool:
+    """Pull the cable of the first service's node until the service has moved; tell whether it could move."""
+    world = checker.world
+    name = spec.service_names[0]
+    if spec.monitor in ("", "none") or spec.relations or spec.check_s:
+        return False
+    world.run(spec.evaluate_every_s)  # each node must have seen that an earlier fault is over
+    owners = world.nodes_running(name)
+    if len(owners) != 1 or not _can_move(checker, name, owners[0]):
+        return False
+    owner = world.hosts[owners[0]]
+    timeout_s = owner.config.longest_timeout_s
+    wait_s = RATE_RATIO_MAX * (max(timeout_s, TIMEOUT_MIN_S) + spec.evaluate_every_s)
+    actions_s = 2 * spec.start_s  # `pre_monitor_action` and the stop
+    deadline = world.now + wait_s + actions_s + MARGIN_S
+    do(f"cable out on {owner.name}")
+    world.run(SHORTEST_WAIT_S / RATE_RATIO_MAX)
+    has_stayed = name in owner.running and not owner.runner.is_acting(name)
+    checker.must(has_stayed, f"{name} leaves {owner.name} before its link was away for 1 s", CABLE_INVARIANT)
+    is_reset = spec.monitor in ("reboot", "crash")  # the takeover then has its own deadline
+    while name in owner.running if is_reset else not set(world.nodes_running(name)) - {owner.name}:
+        checker.must(world.now < deadline, f"{name} has not left {owner.name} in time", CABLE_INVARIANT)
+        world.run(timeout_s / 4)
+    do(f"cable in on {owner.name}")
+    return True
+
+
+def _can_move(checker: Checker, name: str, node: str) -> bool:
+    """Tell whether a service is healthy and managed on a node, and another node is its spare."""
+    world = checker.world
+    host = world.hosts[node]
+    if host.runner.avail(name) is not Avail.UP or world.state(node, name) != State.STARTED.name:
+        return False
+    if Excuses(checker.witness, host, name).is_unwelcome_elsewhere() or name in host.frozen:
+        return False
+    return any(world.state(other, name) == State.STOPPED.name for other in host.config.services[name].nodes)

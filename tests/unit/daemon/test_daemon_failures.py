@@ -13,8 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.daemon.watchers import failures
-from opensvc_hb.daemon.watchers.failure_schedule import CHECK_DELAYS_S, PAUSE_MAX_S, FailureSchedule
-from opensvc_hb.daemon.watchers.failures import FailureWatch
+from opensvc_hb.daemon.watchers.failures import CHECK_DELAYS_S, PAUSE_MAX_S, FailureSchedule, FailureWatch
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.disks import disk_in

@@ -14,10 +14,9 @@ from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
 from opensvc_hb.agent.config.names import misnamed_files
 from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.cli.hbmgr.check import sources
-from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.report import NO_DAEMON, CheckReport
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
-from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
+from opensvc_hb.cli.hbmgr.check.sources import permission_warnings, timeout_notes
 from opensvc_hb.cli.hbmgr.history.moves import last_moves
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, Service

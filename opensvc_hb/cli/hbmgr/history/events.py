@@ -159,9 +159,8 @@ def _is_entry_since(entry: JournalRecord, since_time: datetime) -> bool:
 
 
 def _explain_move(options: argparse.Namespace, root: Root) -> ExitCode:
-    from opensvc_hb.cli.hbmgr.history.explain import explain, story_text
+    from opensvc_hb.cli.hbmgr.history.explain import current_state_lines, current_states, explain, story_text
     from opensvc_hb.cli.hbmgr.history.journals import read_journals
-    from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
     from opensvc_hb.cli.hbmgr.text import use_colours
 
     if not options.service:

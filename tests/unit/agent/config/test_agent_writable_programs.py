@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.preflight import node_findings, round_findings
 from opensvc_hb.agent.service.writable_programs import writable_warning
-from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings, replaceable_scripts
+from opensvc_hb.cli.hbmgr.check.sources import permission_warnings, replaceable_scripts
 from opensvc_hb.daemon.configuration.self_check import readable_secrets
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.node.paths import Root

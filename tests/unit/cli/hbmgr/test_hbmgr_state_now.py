@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
+from opensvc_hb.cli.hbmgr.history.explain import current_state_lines, current_states
 from tests.unit.alarm_builders import findings_of_alarms
 
 WHY = "STOPPED: the peer is silent and not known to be off; only if you know: hbmgr confirm-dead n1"

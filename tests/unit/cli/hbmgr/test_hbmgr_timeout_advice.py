@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
+from opensvc_hb.cli.hbmgr.check.sources import timeout_notes
 from opensvc_hb.core.model.node_state import Liveness, SlotWrite
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import State

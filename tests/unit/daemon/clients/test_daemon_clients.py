@@ -10,8 +10,13 @@ import pytest
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.clients.connection_list import CONNECTIONS_MAX, bounded, decode, encode
-from opensvc_hb.daemon.clients.exchange import KEPT_S, REFRESH_MAX_S, ROUNDS_AFTER_S, ClientExchange
-from opensvc_hb.daemon.clients.service_addresses import addresses_by_svcname
+from opensvc_hb.daemon.clients.exchange import (
+    KEPT_S,
+    REFRESH_MAX_S,
+    ROUNDS_AFTER_S,
+    ClientExchange,
+    addresses_by_svcname,
+)
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux.network.addresses import IpRecord
 from opensvc_hb.linux.network.connections import Connection
