@@ -98,3 +98,12 @@ def command_line(pid: int) -> list[str]:
     """Return a process's command line, which may contain passwords; empty after its end or in an exec."""
     args = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
     return [arg for arg in args if arg]
+
+
+def file_stamp(path: str) -> tuple[int, ...] | None:
+    """Return a value that changes with a file or a directory; None if there is none."""
+    try:
+        file_stat = os.stat(path)  # noqa: PTH116  # pathlib is too slow here
+    except OSError:
+        return None
+    return file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns

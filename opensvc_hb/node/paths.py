@@ -46,7 +46,9 @@ class Root:
 
     @property
     def _name(self) -> str:
-        return self._pinned_dir_name or (OWN_DIR if (self.top / "etc" / OWN_DIR).is_dir() else SHARED)
+        return self._pinned_dir_name or (
+            OWN_DIR if join_cached(self.top, "etc", OWN_DIR).is_dir() else SHARED
+        )
 
     def pinned(self) -> Root:
         """Return a copy of this root whose directory names are fixed from now on."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from tests.bench import figures, product
-from tests.bench.benchmarks import BENCHMARKS
+from tests.bench.benchmarks import BENCHMARKS, IDLE_KINDS
 from tests.bench.clusters import Opensvc
 from tests.bench.faults.applications import APPLICATIONS
 from tests.bench.faults.samples import FAULTS
@@ -44,11 +44,13 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--full", action="store_true", help="three times as many samples")
     parser.add_argument("--services", type=_numbers(int), default=(), metavar="N[,N]")
     parser.add_argument("--timeout", type=float, default=0.0, metavar="SECONDS")
+    parser.add_argument("--watch", type=float, default=0.0, metavar="SECONDS", help="for idle")
     parser.add_argument("--repeat", type=int, default=0, help="samples; minutes for false")
     for option, names, usual in (
         ("--software", NAMES, "all"),
         ("--application", APPLICATIONS, "unit"),
         ("--fault", FAULTS, "all"),
+        ("--kind", IDLE_KINDS, "all"),
     ):
         parser.add_argument(option, type=_some_of(names), default=(), help=f"{','.join(names)}; {usual}")
     parser.add_argument(
@@ -128,6 +130,8 @@ def run(options: argparse.Namespace) -> int:
             options.fault,
             tuple(tree.resolve() for tree in options.agent),
             options.at_once,
+            options.kind,
+            options.watch,
         )
         path = RESULTS / f"{name}-{digest_of([product.source_digest(), repr(plan).encode()])}.json"
         if options.benchmarks or not path.exists():

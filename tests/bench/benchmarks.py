@@ -5,14 +5,18 @@ Limits that come from other figures of the run are in `goals`.
 """
 
 import contextlib
-import time
+import io
 from collections.abc import Callable
+from functools import partial
 
-from tests.bench import goals, idle
+from tests.bench import goals, idle, idle_sites
 from tests.bench.clusters import Cluster, OpensvcWithDisk
 from tests.bench.commands import measure_commands
 from tests.bench.false_takeovers import watch_under_load
 from tests.bench.faults.docker_host import measure_docker_host
+from tests.bench.faults.samples import installed
+from tests.bench.faults.setups import Ours, PacemakerSetup
+from tests.bench.faults.site import Site
 from tests.bench.faults.table import measure_faults
 from tests.bench.faults.week import measure_week
 from tests.bench.figures import NO_CLUSTER, OURS, Target
@@ -24,8 +28,11 @@ from tests.bench.pacemaker import Pacemaker
 from tests.bench.plan import LONG_SAMPLES, SAMPLES, Plan, column_of, services_text
 from tests.bench.rented.comparison import measure_rented_servers
 from tests.bench.service_limit import bench_limit, bench_small
+from tests.nodes import LabError
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
+BARE = "bare"  # a script of builtins without an address: what the cluster software itself costs
+IDLE_KINDS = (*idle_sites.KINDS, BARE)
 NONE = Target(0.0, "max")
 
 
@@ -90,7 +97,38 @@ def bench_false(plan: Plan) -> None:
 
 
 def bench_idle(plan: Plan) -> None:
-    """Nothing happens. Each sample is a cluster of its own, and all are watched at the same time."""
+    """Nothing happens, while n1 runs all services."""
+    for name in plan.kinds or IDLE_KINDS:
+        with plan.attempt(f"idle, {name}"):
+            if name == BARE:
+                _idle_with_bare_scripts(plan)
+            else:
+                _idle_with_addresses(plan, idle_sites.KINDS[name])
+
+
+def _idle_with_addresses(plan: Plan, kind: idle_sites.Kind) -> None:
+    """All sites of one kind are watched at the same time."""
+    setups = [setup for setup in (Ours(plan.timeout(10.0)), PacemakerSetup()) if setup.column in plan.columns]
+    cells = []
+    # the nodes print each command; an error repeats what matters of that
+    with contextlib.ExitStack() as running, contextlib.redirect_stdout(io.StringIO()):
+        for setup in setups:
+            files = running.enter_context(installed(setup))
+            for count in plan.counts(10, 100):
+                site = running.enter_context(Site())
+                site.boot(files)
+                idle_sites.begin(site, setup, kind, count)
+                cells.append((setup.column, count, site))
+        meters = [partial(idle_sites.processor_s, site) for _column, _count, site in cells]
+        for (column, count, site), percent in zip(cells, idle.cpu_percents(meters, plan.watch_s)):
+            if idle_sites.running_count(site) != count:
+                raise LabError(f"{column} no longer runs all {count} services on n1")
+            case = f"an idle node with {count} {kind.case}, each with an address"
+            plan.add("idle", case, goals.PROCESSOR, column, [percent], unit="%")
+
+
+def _idle_with_bare_scripts(plan: Plan) -> None:
+    """Each sample is a cluster of its own, and all are watched at the same time."""
     timeout_s = plan.timeout(10.0)
     sample_count = plan.repeat or LONG_SAMPLES  # not more with --full: they would not fit side by side
     kinds = plan.among(*COMPARED)
@@ -100,7 +138,6 @@ def bench_idle(plan: Plan) -> None:
         others = []
         for count in other_counts:
             others += _begin_each(plan, further, kinds, count, timeout_s)
-        time.sleep(idle.SETTLE_S)
         _add_idle_processor(plan, [*others, *last])
         further.close()  # they share pages with the last clusters, whose memory would seem smaller
         for cluster in last:
@@ -111,12 +148,13 @@ def bench_idle(plan: Plan) -> None:
 
 
 def _idle_case(cluster: Cluster) -> str:
-    return f"an idle node with {services_text(cluster.count)}"
+    return f"an idle node with {cluster.count} bare scripts"
 
 
 def _add_idle_processor(plan: Plan, clusters: list[Cluster]) -> None:
     by_cell: dict[tuple[str, str], list[float]] = {}
-    for cluster, percent in zip(clusters, idle.cpu_percents(clusters)):
+    meters = [partial(idle.cpu_s, cluster.lab.node("n1").machine) for cluster in clusters]
+    for cluster, percent in zip(clusters, idle.cpu_percents(meters, plan.watch_s)):
         by_cell.setdefault((_idle_case(cluster), column_of(type(cluster))), []).append(percent)
     for (case, column), percents in by_cell.items():
         plan.add("idle", case, goals.PROCESSOR, column, percents, unit="%")

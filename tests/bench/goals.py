@@ -80,7 +80,7 @@ def _bound_of(figure: Figure) -> Bound | None:
     if figure.what == ONLY_WAITS:
         return Bound(figure.software, row=f"{figure.case}: {POWER_CUT}", margin=1.0)
     if figure.what == PROCESSOR:
-        return Bound(PACEMAKER)
+        return Bound(PACEMAKER, 0.5)
     return None
 
 

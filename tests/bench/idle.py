@@ -2,11 +2,11 @@
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX
 from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S
-from tests.bench.clusters import Cluster, now_s
+from tests.bench.clusters import now_s
 from tests.lab.machine import Machine
 from tests.lab.programs import node_init
 
@@ -17,14 +17,14 @@ WATCH_S = STATUS_INTERVALS_MAX * STATUS_INTERVAL_S
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
-def cpu_percents(clusters: Sequence[Cluster]) -> list[float]:
-    """Leave all clusters alone at the same time; return the share of one processor that each n1 has used."""
-    machines = [cluster.lab.node("n1").machine for cluster in clusters]
+def cpu_percents(meters: Sequence[Callable[[], float]], watch_s: float) -> list[float]:
+    """Leave all nodes alone at the same time; return the share of one processor that each has used."""
+    time.sleep(SETTLE_S)
     began_at = now_s()
-    before_s = [cpu_s(machine) for machine in machines]
-    time.sleep(WATCH_S)
+    before_s = [meter() for meter in meters]
+    time.sleep(watch_s or WATCH_S)
     watched_s = now_s() - began_at
-    return [100 * (cpu_s(machine) - used_s) / watched_s for machine, used_s in zip(machines, before_s)]
+    return [100 * (meter() - used_s) / watched_s for meter, used_s in zip(meters, before_s)]
 
 
 def _processes(machine: Machine) -> dict[int, str]:

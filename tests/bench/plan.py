@@ -43,6 +43,7 @@ class Plan:
         applications, faults: the rows of the table of faults; () for those of a unit, and for all faults.
         agents: the files of real OpenSVC agents, each of which gets a column in that table.
         at_once: the number of samples of the faults, or of the week, that run side by side.
+        kinds, watch_s: the services of an idle node, and how long it is watched; () and 0 for the defaults.
     """
 
     columns: tuple[str, ...]
@@ -54,6 +55,8 @@ class Plan:
     faults: tuple[str, ...] = ()
     agents: tuple[Path, ...] = ()
     at_once: int = AT_ONCE
+    kinds: tuple[str, ...] = ()
+    watch_s: float = 0.0
     figures: list[Figure] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     speeds_s: list[float] = field(default_factory=list)

@@ -94,10 +94,10 @@ def test_documentation_has_a_table_for_each_usual_benchmark_and_names_the_others
     assert [name for name in benchmarks if name not in figures.DOCUMENTED and f"`{name}`" not in page] == []
 
 
-def test_idle_node_may_cost_as_much_as_pacemaker_in_the_same_run():
+def test_idle_node_may_cost_half_as_much_as_pacemaker_in_the_same_run():
     ours = Figure("idle", "an idle node", goals.PROCESSOR, "%", figures.OURS, (0.7,))
     pacemaker = replace(ours, software=figures.PACEMAKER, samples=(0.9,))
-    assert goals.with_goals([ours, pacemaker])[0].target == Target(0.9)
+    assert goals.with_goals([ours, pacemaker])[0].target == Target(0.45)
     assert goals.with_goals([ours])[0].verdict == ""
 
 

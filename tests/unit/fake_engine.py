@@ -138,8 +138,8 @@ class FakeEngine:
         self.volumes = set()
         self.requests = []
         self.events = []
-        self.held_lists = 0
-        """So many lists of containers are never answered, as while the daemon is busy with containers."""
+        self.held_queries = 0
+        """So many queries for containers are never answered, as while the daemon is busy with containers."""
         self._ended = threading.Event()
         path.parent.mkdir(parents=True, exist_ok=True)
         engine = self
@@ -193,8 +193,8 @@ class FakeEngine:
         path = re.sub(r"^/v[0-9.]+", "", handler.path)
         if path != "/_ping":
             self.requests.append(f"{method} {path}")
-        if path.startswith("/containers/json") and self.held_lists > 0:
-            self.held_lists -= 1
+        if method == "GET" and path.startswith("/containers/") and self.held_queries > 0:
+            self.held_queries -= 1
             self._ended.wait()
             handler.close_connection = True
             return

@@ -96,6 +96,7 @@ class UnitApp(ExternallyManagedResource):
     @functools.cached_property
     def managed(self) -> Unit:
         unit = Unit(str(self.options["unit"]), self.context.run)
+        unit.known_state = self._expected_state
         unit.on_answer = lambda properties: self.belongings.graph.learn(unit.name, properties)
         if self.has_stated_start_limit or self._option_timeout_s("start_timeout"):
             unit.starting_limit_s = self._timeout_s("start")
@@ -103,6 +104,12 @@ class UnitApp(ExternallyManagedResource):
             context = self.context
             unit.on_slow_start = functools.partial(slow_start.note_wait, context.runtime, context.svcname)
         return unit
+
+    def _expected_state(self) -> Mapping[str, str] | None:
+        """Return what a round knows of the unit, unless that is a surprise."""
+        properties = self.belongings.graph.state_of(self.managed.name) or {}
+        expected_state = "inactive" if self.is_elsewhere else "active"
+        return properties if properties.get("ActiveState") == expected_state else None
 
     @property
     def sort_key(self) -> tuple[int | str, ...]:
@@ -129,9 +136,14 @@ class UnitApp(ExternallyManagedResource):
         return status
 
     def _run_check_command(self, status: Status) -> Status:
-        if status is Status.UP and not self.is_elsewhere:
+        if status is Status.UP and not self.is_elsewhere and self._may_have_containers():
             status = container_status(self, self.belongings, must_run=not self.managed.processes())
         return super()._run_check_command(status)
+
+    def _may_have_containers(self) -> bool:
+        with contextlib.suppress(ActionError):  # `container_status` reports a silent manager
+            return bool(self.belongings.lasting_containers)
+        return True
 
     @functools.cached_property
     def belongings(self) -> ManagedParts:

@@ -5,7 +5,6 @@ on the node; and a stop finally asks the kernel whether the device is still in u
 (`linux/storage/device_use`).
 """
 
-import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -332,7 +331,7 @@ class DeviceFileSystem(FileSystem):
                 yield mount
 
     def _is_our_mount_point(self, path: str) -> bool:
-        mount_points = mount_points_of(self.proc_path, os.getpid())
+        mount_points = mount_points_of(self.proc_path)
         paths = (real_path(name, mount_points, on_root_only=True) for name in (path, self.mnt))
         return len(set(paths)) == 1
 

@@ -199,7 +199,7 @@ class FileSystem(Resource):
 
     def holds(self) -> tuple[Holding, ...]:
         """Return the mount point as written and resolved; only links on the root file system count."""
-        mount_points = mount_points_of(self.proc_path, os.getpid())
+        mount_points = mount_points_of(self.proc_path)
         mount_paths = dict.fromkeys([self.mnt, real_path(self.mnt, mount_points, on_root_only=True)])
         return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in mount_paths)
 

@@ -11,14 +11,13 @@ Runs in: the runner process and the workers it forks, each of which takes one ca
 
 import abc
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
-from opensvc_hb.agent.monitoring.checks import SharedResults
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.lost_storage import stranded_rids
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
@@ -49,6 +48,8 @@ from opensvc_hb.core.queries.health import (
     without_answer,
 )
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.kept_units import KeptUnits
+from opensvc_hb.linux.readings import one_round
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.node.paths import Root
@@ -68,7 +69,8 @@ class Agent(abc.ABC):
     def __init__(self, root: Root) -> None:
         self._root = root
         self.is_kept = False  # True if the last start left this worker process reusable
-        self._shared_results: dict[str, SharedResults] = {}  # for the next status of each service
+        self._kept_units: KeptUnits | None = None
+        self._round_units: KeptUnits | None = None  # those units, during a round that uses them
 
     # -- how a file is read --------------------------------------------------------------
 
@@ -138,9 +140,16 @@ class Agent(abc.ABC):
     def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
         """Do in advance what a start only reads."""
 
-    def gather(self, svcnames: Sequence[str]) -> None:
-        """Prepare the statuses of several services."""
-        self._shared_results = dict.fromkeys(svcnames, SharedResults())
+    @contextlib.contextmanager
+    def round_of(self, svcnames: Sequence[str]) -> Iterator[None]:
+        """Let the statuses of these services share their readings. For one service, a list costs more."""
+        self._kept_units = self._kept_units or KeptUnits(self.loader().run)
+        self._round_units = self._kept_units if len(svcnames) > 1 else None
+        try:
+            with one_round():
+                yield
+        finally:
+            self._round_units = None
 
     def guard(self, declarations: Declarations) -> None:  # noqa: B027  # optional
         """Tell the agent's own commands what belongs to the heartbeat's services; raises OSError."""

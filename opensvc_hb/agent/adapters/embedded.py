@@ -5,7 +5,7 @@ Runs in: the runner process and the workers it forks, each of which takes one ca
 
 import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from opensvc_hb.agent.actions.run import run_action
@@ -16,8 +16,7 @@ from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import restart_resource
 from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service, can_prefetch
-from opensvc_hb.agent.service.prefetch import PrefetchCache
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.daemon_link import InstanceCache
@@ -44,11 +43,10 @@ class EmbeddedAgent(Agent):
 
     def __init__(self, root: Root, node: str, loader: Loader | None = None) -> None:
         super().__init__(root)
-        self._loader = Loader(root, node) if loader is None else loader
-        self._hb_caches: dict[str, InstanceCache] = {}
+        self._loader = (loader or Loader(root, node)).keeping_services()
+        self._round_loader: Loader | None = None
         # systemd's dependencies as the last stop has read them; the probe after that stop uses them again
         self._graphs_of_stop: dict[tuple[str, str], UnitGraph] = {}
-        self._prefetched = PrefetchCache()
 
     def loader(self, is_thorough: bool = False) -> Loader:
         self._renew_loader()
@@ -58,8 +56,7 @@ class EmbeddedAgent(Agent):
         """Start the service, unless `may_begin`, called under the service's lock, returns False."""
         self._renew_loader()
         try:
-            prefetched_service = self._prefetched.take(self._loader, svcname)
-            service = prefetched_service or self._loader.service(svcname, cluster=True)
+            service = self._loader.service(svcname, cluster=True)
         except HbError as error:
             self._log_error(svcname, error)
             return 1
@@ -72,9 +69,7 @@ class EmbeddedAgent(Agent):
         """Build a service for a start that may follow, and run the slow, read-only checks of that start."""
         self._renew_loader()
         with contextlib.suppress(HbError, OSError):  # the start will report the error
-            if not can_prefetch(self._prefetched.build(self._loader, svcname)):
-                return
-            service = self._loader.service(svcname, cluster=True)  # a fresh copy: probes alter resources
+            service = self._loader.service(svcname, cluster=True)
             for member in service.enabled:
                 member.resource.ask_ahead()
             for member in service.members:
@@ -179,15 +174,18 @@ class EmbeddedAgent(Agent):
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
 
-    def gather(self, svcnames: Sequence[str]) -> None:
-        super().gather(svcnames)
-        self._hb_caches = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
+    @contextlib.contextmanager
+    def round_of(self, svcnames: Sequence[str]) -> Iterator[None]:
+        instances = InstanceCache(self._loader.ask_daemon, svcnames)
+        with super().round_of(svcnames):
+            self._round_loader = self.loader().with_sender(instances.request).with_units(self._round_units)
+            try:
+                yield
+            finally:
+                self._round_loader = None
 
     def status(self, svcname: str) -> ServiceStatus:
-        self._renew_loader()
-        hb_cache = self._hb_caches.pop(svcname, None) or InstanceCache(self._loader.ask_daemon, (svcname,))
-        loader = self._loader.with_sender(hb_cache.request)
-        return background_status(loader, svcname, self._shared_results.pop(svcname, None))
+        return background_status(self._round_loader or self.loader(), svcname)
 
     def _renew_loader(self) -> None:
         self._loader = self._loader.renewed()

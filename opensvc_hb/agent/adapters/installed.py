@@ -432,8 +432,7 @@ class InstalledAdapter(Agent):
                         member.resource.note_agents_status(found.status)
             status = status.with_resources(CopyOutcome(self._root, svcname).statuses())
         is_idle = not is_busy and not is_started
-        shared = self._shared_results.pop(svcname, None)
-        return judged(self._augment(service, status), loader, service, is_started, is_idle, shared)
+        return judged(self._augment(service, status), loader, service, is_started, is_idle)
 
     def _needs_agent(self, service: Service, judgement: Judgement, is_started: bool) -> bool:
         """Tell whether a status must wait for the agent; the daemon has its kept status renewed anyway."""

@@ -8,6 +8,7 @@ process and the workers it forks; commands.
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -357,8 +358,8 @@ class NodeAdapter:
             return self._agent.examine(svcname, was_started)
         return ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
 
-    def gather(self, svcnames: Sequence[str]) -> None:
-        self._agent.gather(svcnames)
+    def round_of(self, svcnames: Sequence[str]) -> AbstractContextManager[None]:
+        return self._agent.round_of(svcnames)
 
     def status(self, svcname: str) -> ServiceStatus:
         self._queues(svcname).restore()

@@ -8,7 +8,7 @@ from functools import partial
 
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, is_builtin
-from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
+from opensvc_hb.agent.monitoring.checks import status_checks
 from opensvc_hb.agent.monitoring.failing_checks import with_excuses, with_unhealthy_containers
 from opensvc_hb.agent.monitoring.hung_resources import shorten_hung_checks, with_hangs, with_stopped_programs
 from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
@@ -34,7 +34,7 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import comparable_names
 
 
-def background_status(loader: Loader, svcname: str, shared: SharedResults | None = None) -> ServiceStatus:
+def background_status(loader: Loader, svcname: str) -> ServiceStatus:
     """Return the status of a service of the embedded agent; raises HbError."""
     root = loader.root
     was_started = is_started(root, svcname)
@@ -61,7 +61,7 @@ def background_status(loader: Loader, svcname: str, shared: SharedResults | None
     if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     status = with_stops(status, root, service, finished_stops)
-    return judged(status, loader, service, runs_here, is_idle, shared)
+    return judged(status, loader, service, runs_here, is_idle)
 
 
 def _runs_here(loader: Loader, svcname: str) -> bool:
@@ -72,12 +72,7 @@ def _runs_here(loader: Loader, svcname: str) -> bool:
 
 
 def judged(
-    status: ServiceStatus,
-    loader: Loader,
-    service: Service,
-    runs_here: bool,
-    is_idle: bool,
-    shared: SharedResults | None = None,
+    status: ServiceStatus, loader: Loader, service: Service, runs_here: bool, is_idle: bool
 ) -> ServiceStatus:
     """Add what no agent's own status has: the excuses, what a start would lack, the hangs, and the checks."""
     if runs_here and not status.is_in_action:
@@ -95,10 +90,7 @@ def judged(
     monitored_rids = {member.rid for member in service.enabled if member.monitor}
     has_failed = any(resource.is_down and resource.rid in monitored_rids for resource in status.resources)
     is_recovery_due = has_failed and is_started(loader.root, service.name)
-    shared = {} if shared is None else shared
-    return status._replace(
-        checks=status_checks(loader, service.name, service.checks, shared, is_recovery_due)
-    )
+    return status._replace(checks=status_checks(loader, service.name, service.checks, is_recovery_due))
 
 
 def _with_holdings(status: ServiceStatus, service: Service) -> ServiceStatus:

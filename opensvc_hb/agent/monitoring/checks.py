@@ -1,6 +1,7 @@
 """Runs the `[check#N]` of a service on this node. Called by the background status and by `hbmgr check`."""
 
 import contextlib
+import math
 import os
 import re
 from collections.abc import Callable, Sequence
@@ -20,15 +21,12 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.terminate import kill_offspring
+from opensvc_hb.linux.readings import shared
 
 # The results by exit status; any other is down. A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: Status.UP, 126: Status.UNKNOWN, 127: Status.UNKNOWN}
 CALL_VARIABLE = "OPENSVC_HB_CHECK_CALL"  # marks the processes of one call, so that a timeout finds them all
 POSTPONE_S = 30.0  # while a monitored resource is down, the last results hold for so long
-
-# The results within one group of statuses, by command and time limit. Many services ask the same gateway,
-# and each call takes seconds while that is away.
-SharedResults = dict[tuple[tuple[str, ...], float], ResourceStatus]
 
 _PGREP_CALL = re.compile(r"""\bp(?:grep|kill)\s((?:"[^"]*"|'[^']*'|[^|;&<>)`])*)""")
 _REDIRECTED_DESCRIPTOR = re.compile(r"\s\d(?=[<>])")
@@ -38,7 +36,7 @@ _USER_OPTIONS = ("-u", "-U", "--euid", "--uid")
 
 
 def status_checks(
-    loader: Loader, svcname: str, checks: Sequence[Check], shared: SharedResults, is_recovery_due: bool
+    loader: Loader, svcname: str, checks: Sequence[Check], is_recovery_due: bool
 ) -> tuple[ResourceStatus, ...] | None:
     """Return the `checks` of a status. The checks of a service that is off are not run.
 
@@ -50,12 +48,19 @@ def status_checks(
     target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
     if target_state.get("word") == "off":
         return ()
-    unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared]
+    shared_results = _results_of_round()
+    unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared_results]
     for check, result in zip(unknown, run_checks(unknown, loader.root.log, svcname)):
-        shared[check.argv, check.timeout_s] = result
+        shared_results[check.argv, check.timeout_s] = result
     with contextlib.suppress(OSError):  # without the stamp, the checks are never postponed
         run_file.put(stamp_path, str(boottime()).encode())
-    return tuple(shared[check.argv, check.timeout_s]._replace(rid=check.rid) for check in checks)
+    return tuple(shared_results[check.argv, check.timeout_s]._replace(rid=check.rid) for check in checks)
+
+
+@partial(shared, max_age_s=math.inf)
+def _results_of_round() -> dict[tuple[tuple[str, ...], float], ResourceStatus]:
+    """Many services ask the same gateway, and each call takes seconds while that is away."""
+    return {}
 
 
 def run_checks(checks: Sequence[Check], log_folder: Path, svcname: str) -> list[ResourceStatus]:

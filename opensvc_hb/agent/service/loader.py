@@ -7,7 +7,8 @@ to resources goes through `ResourceContext`. Called by the commands and by the d
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -22,6 +23,7 @@ from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, format_fault
 from opensvc_hb.agent.resource import CommandResult, Resource, ResourceContext
 from opensvc_hb.agent.service.builder import ServiceBuilder
+from opensvc_hb.agent.service.kept_services import KeptServices
 from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError, Service, with_removed
 from opensvc_hb.agent.support import daemon_link, saved_config
 from opensvc_hb.agent.support.daemon_link import Send
@@ -104,6 +106,14 @@ class Loader:
             name: value for name, value in self._cache.items() if name not in ("node", "cluster", "units")
         }
         return self._copy_with(self.send, self.write_log, cache)
+
+    def keeping_services(self) -> Loader:
+        """Return a loader that builds a service only if it has changed."""
+        return self._copy_with(self.send, self.write_log, {**self._cache, "kept": KeptServices(self.root)})
+
+    def with_units(self, graph: UnitGraph | None) -> Loader:
+        """Return a loader whose services all use this graph."""
+        return self._copy_with(self.send, self.write_log, {**self._cache, "units": graph})
 
     def read_units(self, units: Iterable[str]) -> None:
         """Ask systemd once for these units, and let all services of this loader use that answer."""
@@ -211,6 +221,33 @@ class Loader:
             return None
 
     def _build_service(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
+        build = partial(self._read_service, svcname, path, cluster, force)
+        kept: KeptServices | None = self._cache.get("kept")
+        if kept is None:
+            return build()
+        settings = (self.write_log, self.node_configuration, self.cluster_nodes)
+        return kept.get(
+            (path, cluster, force), path, settings, build, partial(self._context_renewal, svcname)
+        )
+
+    def _context_renewal(
+        self, svcname: str, resources: list[Resource]
+    ) -> Callable[[ResourceContext], ResourceContext]:
+        shared = self._shared_context(svcname, resources)
+        return lambda context: context._replace(**shared)
+
+    def _shared_context(self, svcname: str, resources: list[Resource]) -> dict[str, Any]:
+        """Return the fields of a context that belong to one use of a service."""
+        return {
+            "service_resources": lambda: tuple(
+                resources
+            ),  # one object for all resources: drivers cache by it
+            "environment": _ScriptVariables(svcname, resources),
+            "ask_daemon": self.ask_daemon,
+            "unit_graph": self._cache.get("units"),
+        }
+
+    def _read_service(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
         builder = self._make_builder(svcname, read(path, known=KEYS), self.node, cluster, force)
         if self.node not in (*builder.nodes, *builder.drpnodes):
             raise NotManagedHereError(f"service {svcname} not managed here")
@@ -303,9 +340,6 @@ class Loader:
         is_conf = config_file.path.endswith(".conf")
         dir_by_name = self._get_cached("directories", lambda: _directories_in(self.root))
 
-        def service_resources() -> Sequence[Resource]:  # one object for all resources: drivers cache by it
-            return tuple(builder.resources)
-
         def make_context(
             name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], get_default: Callable[[str], Any]
         ) -> ResourceContext:
@@ -322,17 +356,14 @@ class Loader:
                 warning=lambda message: log.line(WARNING, message, name),
                 error=lambda message: log.line(ERROR, message, name),
                 default=get_default,
-                service_resources=service_resources,
-                environment=environment,
+                **shared,
                 cluster=cluster,
                 is_conf=is_conf,
                 force=force,
                 reservation_key=self.node_configuration.reservation_key,
-                ask_daemon=self.ask_daemon,
                 has_disk_on_each_node=lambda rid: has_disk_on_each_node(builder.config, rid),
                 own_disks_line=lambda rid: own_disks_line(builder.config, self.settings_section, rid),
                 lost_copy_problem=lambda rid: lost_copy_problem(builder.config, rid),
-                unit_graph=self._cache.get("units"),
             )
 
         env = self.node_configuration.environment
@@ -342,14 +373,14 @@ class Loader:
         )
         builder.read_trial = lambda: read_outcome(self.root, svcname)
         builder.read_passed = lambda: passed_sections(self.root, builder.config)
-        environment = _ScriptVariables(svcname, builder.resources)
+        shared = self._shared_context(svcname, builder.resources)
         return builder
 
     def ask_daemon(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         return daemon_link.ask_daemon(self.root, request) if self.send is None else self.send(request)
 
 
-def _directories_in(root: Root) -> Mapping[str, str]:
+def _directories_in(root: Root) -> Mapping[str, Any]:
     """Return the directories that resources get, as text, by their names in `ResourceContext`."""
     dir_paths = {"etc": root.etc, "var": root.var, "log": root.log, "tmp": root.outputs, "runtime": root.run}
     return {name: str(path) for name, path in dir_paths.items()}

@@ -18,6 +18,7 @@ from opensvc_hb.agent.support.frozen import is_frozen
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import TaskResult, run_forked, run_task
 from opensvc_hb.core.model.status import HB_TYPE, ResourceStatus, ServiceStatus, avail_of
+from opensvc_hb.linux.readings import confirmed
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.json_records import from_json, to_json
 
@@ -224,10 +225,15 @@ def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatu
 
 def _ask(member: ServiceResource) -> ResourceStatus:
     resource = member.resource
-    resource.messages.clear()  # drop the messages of an earlier action
-    resource.cause = None
-    resource.check_failure = None
-    status = Status(resource.status())
+
+    def probe() -> Status:
+        resource.messages.clear()  # drop the messages of an earlier action
+        resource.cause = None
+        resource.check_failure = None
+        return Status(resource.status())
+
+    # A program's check may take long, and its driver confirms a failure by itself.
+    status = confirmed(probe, lambda found: found is Status.DOWN and member.group not in ("app", "container"))
     dangers = _danger_texts(member) if member.with_alarms and not member.standby else ()
     if member.group == "app" and status is Status.WARN:  # its check has reported neither up nor down
         status = Status.UNKNOWN

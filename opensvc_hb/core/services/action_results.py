@@ -25,7 +25,12 @@ from opensvc_hb.core.model.states import CANCELLABLE, FAILED, UP, ActionVerb, Av
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.services import copy_gaps, failed_start, partial_restart
 from opensvc_hb.core.services.failed_move import recover_failed_copy, recover_failed_stop
-from opensvc_hb.core.services.resource_monitor import is_monitored, on_attempt_finished, on_resource_report
+from opensvc_hb.core.services.resource_monitor import (
+    is_at_rest,
+    is_monitored,
+    on_attempt_finished,
+    on_resource_report,
+)
 from opensvc_hb.core.services.split_brain import note_resources, settle_loser, stop_as_loser
 from opensvc_hb.core.services.switchover import begin_switchover
 from opensvc_hb.core.services.target_sync import stop_for_target
@@ -196,7 +201,8 @@ def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
         return True
     is_status_known = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
-    return not (is_status_known and is_unchanged) or is_monitored(state, instance) or bool(health.checks)
+    is_monitor_due = is_monitored(state, instance) and not is_at_rest(state, instance, event)
+    return not (is_status_known and is_unchanged) or is_monitor_due or bool(health.checks)
 
 
 def _reports_change(instance: Instance, event: ResourcesReported) -> bool:

@@ -25,6 +25,7 @@ from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAct
 from opensvc_hb.core.model.journal_entry import NO_FACTS, REVIVED, Facts
 from opensvc_hb.core.model.monitored_resources import (
     STABLE_S,
+    RestartSeries,
     WatchedResource,
     clear_probes,
     forget_restart,
@@ -119,6 +120,26 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     if records != instance.monitored:
         instance = turn.put(replace(instance, monitored=records))
     first_minute.note_probes(turn, instance, frozenset(restarted))
+
+
+def is_at_rest(state: NodeState, instance: Instance, event: ResourcesReported) -> bool:
+    """Tell whether a report would change no record: all is up as it was, and no time is being counted."""
+    records = instance.monitored
+    has_died = records.first_minute.died_at is not None or records.first_minute.error is not None
+    if has_died or records.is_prepared or not records.is_all_up:
+        return False
+    found = {(it.rid, it.status, it.detail, it.manager_restarts) for it in event.resources}
+    for resource in state.config.services[instance.service].monitoring.resources:
+        record = records.resource(resource.rid)
+        is_new = resource.must_be_seen_up and resource.rid not in records.seen_up
+        is_recovering = record.series != RestartSeries() or (resource.is_address and record.restarts)
+        if (
+            is_new
+            or is_recovering
+            or (record.rid, record.status, record.detail, record.manager_restarts) not in found
+        ):
+            return False
+    return True
 
 
 def _has_been_up(instance: Instance, report: ResourceStatus) -> bool:

@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from opensvc_hb.linux.containers.docker_api import Conversation, EngineTimeout, parsing_docker_reply
+from opensvc_hb.linux.readings import shared
 
 QUERY_S = 10.0  # time limit of a whole query, because a status must take a bounded time
 # The time limit of each request but a start, added to a stop's grace period, so that no failover hangs.
@@ -165,13 +166,14 @@ class Engine:
         A list of all images may take many seconds. The daemon describes no container while that starts.
         """
         api = self._connect(self._query_limit_s)
-        inspect_json = (
-            api.request("GET", f"/containers/{container_summary['Id']}/json")
-            for container_summary in api.request("GET", "/containers/json?all=1") or ()
-            if names is None or any(name[1:] in names for name in container_summary["Names"] or ())
-        )
         with parsing_docker_reply():
-            containers = tuple(parse_entry(entry) for entry in inspect_json if entry is not None)
+            if names is None:
+                keys = [row["Id"] for row in api.request("GET", "/containers/json?all=1") or ()]
+            else:
+                keys = [quote(name) for name in sorted(names)]
+            answers = filter(None, (api.request("GET", f"/containers/{key}/json") for key in keys))
+            # The daemon takes an unknown name for the beginning of an ID.
+            containers = tuple(it for it in map(parse_entry, answers) if names is None or it.name in names)
             by_name = {name: api.request("GET", f"/images/{quote(name, '/:@')}/json") for name in set(images)}
             found_images = {name: _parse_image(image) for name, image in by_name.items() if image}
             return Snapshot(containers, found_images)
@@ -185,10 +187,7 @@ class Engine:
             inspect_json = [
                 session.request("GET", f"/containers/{container_row['Id']}/json")
                 for container_row in session.request("GET", f"/containers/json?{query}") or ()
-                if any(
-                    is_wanted(name[1:], container_row.get("Labels") or {})
-                    for name in container_row["Names"] or ()
-                )
+                if _is_chosen(container_row, is_wanted)
             ]
             return [parse_entry(entry) for entry in inspect_json if entry is not None]
 
@@ -208,7 +207,10 @@ class Engine:
 
     def with_health(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> list[Container]:
         """Like `select`, among the running containers that docker calls healthy or unhealthy."""
-        return self.select(is_wanted, _health_query("healthy", "unhealthy"))
+        rows = _checked_containers(self.socket_path, self._query_limit_s)
+        with parsing_docker_reply():
+            ids = [row["Id"] for row in rows if _is_chosen(row, is_wanted)]
+        return list(filter(None, map(self.inspect, ids)))
 
     def unhealthy(self) -> list[Container]:
         """Return the running containers that fail their health checks."""
@@ -332,6 +334,16 @@ class Engine:
 
     def _connect(self, limit_s: float | None) -> Conversation:
         return Conversation(self.socket_path, limit_s)
+
+
+@shared
+def _checked_containers(socket_path: str, limit_s: float) -> Sequence[Mapping[str, Any]]:
+    query = _health_query("healthy", "unhealthy")
+    return Conversation(socket_path, limit_s).request("GET", f"/containers/json?{query}") or ()
+
+
+def _is_chosen(row: Mapping[str, Any], is_wanted: Callable[[str, Mapping[str, str]], bool]) -> bool:
+    return any(is_wanted(name[1:], row.get("Labels") or {}) for name in row["Names"] or ())
 
 
 def is_anonymous(volume: str) -> bool:

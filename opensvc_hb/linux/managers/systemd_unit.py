@@ -66,7 +66,7 @@ _UNIT_PROPERTIES = (
     *("User", "Group", "DynamicUser", "PAMName", "InvocationID"),
 )
 # The directories of unit files, in order of precedence.
-_UNIT_FOLDERS = (
+UNIT_FOLDERS = (
     *("/etc/systemd/system", "/run/systemd/system", "/run/systemd/generator", "/run/systemd/generator.late"),
     *("/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"),
 )
@@ -103,7 +103,7 @@ def unit_name(text: str) -> str:
     return name
 
 
-def unit_and_triggered(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> tuple[str, ...]:
+def unit_and_triggered(name: str, folders: Sequence[str] = UNIT_FOLDERS) -> tuple[str, ...]:
     """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
     stem, _, unit_type = name.rpartition(".")
     if unit_type in ("service", "target"):
@@ -118,7 +118,7 @@ def unit_and_triggered(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> tup
     return (name, activated) if activated.endswith(UNIT_SUFFIXES) and _NAME.fullmatch(activated) else (name,)
 
 
-def paths_of_unit(name: str, folders: Sequence[str] = _UNIT_FOLDERS, with_ours: bool = True) -> list[str]:
+def paths_of_unit(name: str, folders: Sequence[str] = UNIT_FOLDERS, with_ours: bool = True) -> list[str]:
     """Return a unit's file, followed by its drop-ins."""
     paths = _unit_files(name, folders)[:1]
     for folder in reversed(folders):
@@ -136,7 +136,7 @@ def is_linked_to_target(name: str, folder: str) -> bool:
     return any(os.path.lexists(f"{folder}/{target}/{name}") for target in targets)
 
 
-def unit_text(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
+def unit_text(name: str, folders: Sequence[str] = UNIT_FOLDERS) -> str:
     file_texts = []
     for file_path in paths_of_unit(name, folders):
         with contextlib.suppress(OSError):
@@ -169,6 +169,7 @@ class Unit(external_manager.ExternallyManaged):
         # If set, only the unit's own time limit ends a start; this is called now and then during the wait.
         self.on_slow_start: Callable[[], None] | None = None
         self.on_answer: Callable[[Mapping[str, str]], None] = lambda _properties: None
+        self.known_state: Callable[[], Mapping[str, str] | None] = lambda: None  # saves a query
         self._run_tool = run
         self._last_properties: Mapping[str, str] = {}  # empty if the last query has failed
         self.is_active = False  # True if the last query found the unit active, starting or stopping
@@ -260,13 +261,17 @@ class Unit(external_manager.ExternallyManaged):
 
     def _query_properties(self, limit_s: float = QUERY_LIMIT_S) -> Mapping[str, str]:
         self._last_properties = {}
+        properties = self.known_state() or self._show(limit_s)
+        self._last_properties = properties
+        self.is_active = properties["ActiveState"] not in ("inactive", "failed")
+        self.on_answer(properties)
+        return properties
+
+    def _show(self, limit_s: float) -> Mapping[str, str]:
         reply = self._run_tool(show_argv(self.name), limit_s)
         properties = parse_properties(unit_blocks(reply.stdout)[0])
         if reply.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(reply) or f'exit status {reply.status}'}")
-        self._last_properties = properties
-        self.is_active = properties["ActiveState"] not in ("inactive", "failed")
-        self.on_answer(properties)
         return properties
 
     def require_loadable(self) -> Mapping[str, str]:
@@ -409,14 +414,14 @@ def load_error(name: str, properties: Mapping[str, str]) -> str:
     return "" if problem is None else ": ".join(filter(None, problem))
 
 
-def file_state(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
+def file_state(name: str, folders: Sequence[str] = UNIT_FOLDERS) -> str:
     """Return the `LoadState` that a unit's file shows, without asking systemd."""
     for path in _unit_files(name, folders):
         return "masked" if os.path.realpath(path) == os.devnull else "loaded"
     return "not-found"
 
 
-def file_error(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
+def file_error(name: str, folders: Sequence[str] = UNIT_FOLDERS) -> str:
     """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
     return load_error(name, {"LoadState": file_state(name, folders)})
 

@@ -66,6 +66,10 @@ class UnitGraph:
         """Keep the answer to another query, unless the unit is known already."""
         self._unit_props.setdefault(unit, properties)
 
+    def state_of(self, unit: str) -> Mapping[str, str] | None:
+        """Return a unit's properties if they are new enough for its status."""
+        return None
+
     def properties_of(self, unit: str) -> Mapping[str, str]:
         self.fetch([unit])
         return self._unit_props[unit]

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from opensvc_hb.linux.kernel_files import names_in, raise_unless_gone, strict_names_in, strict_text_of
 from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.linux.readings import shared
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding
 from opensvc_hb.node.state_file import StateFile
 
@@ -71,7 +72,7 @@ def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
     """Return the living processes in a unit's control group and its subgroups; raises OSError."""
     pids: set[int] = set()
     for hierarchy in (tree, f"{tree}/systemd"):
-        for folder in _cgroups_of(unit, hierarchy):
+        for folder in _cgroups_by_unit(hierarchy).get(unit, ()):
             pids.update(_pids_in_cgroup(folder))
     processes = (read_pid(pid) for pid in sorted(pids))
     return tuple(process for process in processes if process is not None and process.alive)
@@ -84,16 +85,18 @@ def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> froze
     return frozenset(unit for unit in units if processes_of(unit, tree))
 
 
-def _cgroups_of(unit: str, cgroup_root: str) -> list[str]:
-    """Return the control groups of a unit, searching the root and its slices at any depth."""
+@shared
+def _cgroups_by_unit(cgroup_root: str) -> Mapping[str, list[str]]:
+    """Return the control groups of each unit and template, searching the root and its slices at any depth."""
     pending_dirs = [cgroup_root]
-    cgroup_dirs = []
+    cgroup_dirs: dict[str, list[str]] = {}
     for folder in pending_dirs:  # the list grows during the loop
         for name in strict_names_in(folder):
             if name.endswith(".slice"):
                 pending_dirs.append(f"{folder}/{name}")
-            elif unit in (name.removeprefix("_"), template_of(name)):
-                cgroup_dirs.append(f"{folder}/{name}")
+            elif name.endswith(_UNIT_SUFFIXES):
+                for unit in {name.removeprefix("_"), template_of(name)}:
+                    cgroup_dirs.setdefault(unit, []).append(f"{folder}/{name}")
     return cgroup_dirs
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.network import netlink
+from opensvc_hb.linux.readings import shared
 from opensvc_hb.node.state_file import StateFile
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -80,7 +81,14 @@ class NetState:
         return next((interface for interface in self.interfaces if interface.name == name), None)
 
     def entries_of(self, address: Address) -> tuple[InterfaceAddress, ...]:
-        return tuple(ip_entry for ip_entry in self.addresses if ip_entry.address == address)
+        return self._entries_by_address.get(address, ())
+
+    @functools.cached_property
+    def _entries_by_address(self) -> dict[Address, tuple[InterfaceAddress, ...]]:
+        entries: dict[Address, tuple[InterfaceAddress, ...]] = {}
+        for entry in self.addresses:
+            entries[entry.address] = (*entries.get(entry.address, ()), entry)
+        return entries
 
     def is_advertised(self, entry: InterfaceAddress) -> bool:
         """Tell whether an address draws clients to this node, whichever interface it was meant for.
@@ -122,6 +130,7 @@ def mac_addresses_of(network: NetState) -> bytes:
     return b"".join([mac for mac in macs if len(mac) == MAC_BYTES][:MAC_ADDRESSES_MAX])
 
 
+@shared
 def read_network(within_s: float = netlink.REPLY_LIMIT_S) -> NetState:
     interfaces = tuple(
         Interface(
@@ -175,6 +184,7 @@ def record_path(runtime_dir: str, svcname: str, rid: str) -> Path:
     return Path(runtime_dir) / f"{svcname}{_RECORDS_SUFFIX}" / rid
 
 
+@shared
 def read_record(path: Path) -> IpRecord | None:
     """Read the record of a taken address; None if it is missing or incomplete."""
     try:

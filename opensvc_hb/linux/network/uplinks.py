@@ -9,11 +9,13 @@ from pathlib import Path
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.network.addresses import Interface
+from opensvc_hb.linux.readings import shared
 
 SYS_NET = Path("/sys/class/net")
 NO_LINK_TEXT = "has no link: look at its cable and its switch port"
 
 
+@shared
 def has_uplink(interface: Interface | None, sys_net: Path = SYS_NET) -> bool:
     """Tell whether an interface exists, is up, and has a link on each layer down to one real port."""
     if interface is None or not interface.is_up:

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from opensvc_hb.linux.readings import shared
+
 LINKS_MAX = 40  # as many symbolic links as the kernel follows in one path
 # Mount options by which the kernel shows that a file system refuses writes after an error.
 FAILED_OPTIONS = frozenset({"shutdown", "emergency_ro"})
@@ -68,6 +70,7 @@ def _parse_options(mount_options: str, fs_options: str) -> tuple[frozenset[str],
     return of_mount | of_file_system, has_failed
 
 
+@shared
 def read_mounts(proc_path: Path = Path("/proc")) -> tuple[Mount, ...]:
     """Return the mounts that this process sees now, the oldest first."""
     return parse_mountinfo((proc_path / "self/mountinfo").read_text(errors="surrogateescape"))
@@ -160,9 +163,8 @@ def locate_path(mounts: Sequence[Mount], path: str) -> tuple[str, str] | None:
     return visible_mount.device, f"{visible_mount.root.rstrip('/')}/{relative_path}".rstrip("/") or "/"
 
 
-@functools.lru_cache(maxsize=1)
-def mount_points_of(proc_path: Path, _pid: int) -> frozenset[str]:
-    """Return the mount points; they are read once per process, because the process is short-lived."""
+@shared
+def mount_points_of(proc_path: Path) -> frozenset[str]:
     return frozenset(mount.mount_point for mount in read_mounts(proc_path))
 
 

@@ -27,6 +27,7 @@ from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, name
 from opensvc_hb.linux.process import table
 from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid
 from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.readings import is_sharing, shared
 from opensvc_hb.node import ownership
 from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, ROOT_TAG, SERVICE_TAG, TOKEN_TAG
 
@@ -294,10 +295,38 @@ def started_by(runtime: str, svcname: str, rid: str | None = None) -> tuple[Proc
     """
     reader = TagReader(runtime)
     reader.reload()
+    seen = _tagged_processes(runtime).get(svcname, ()) if is_sharing() else ()
+    still_running = [it for it in seen if read_pid(it.pid) == it and reader.belongs_to(it.pid, svcname, rid)]
+    if still_running:
+        return tuple(still_running)
     if not any(reader.belongs_to(pid, svcname, rid) for pid in all_pids()):
         return ()  # the usual case needs no process table, which takes longer to read
     processes = list_processes()
     tagged = [proc for proc in processes.values() if proc.alive and reader.belongs_to(proc.pid, svcname, rid)]
+    return _without_spared(tagged, processes)
+
+
+@shared
+def _tagged_processes(runtime: str) -> dict[str, list[Process]]:
+    """Return the living processes of all services, by svcname."""
+    reader = TagReader(runtime)
+    reader.reload()
+    processes = table.list_user_processes()
+    svcnames = {}
+    for process in processes.values():
+        tag = reader.from_timer_slack(process.pid)
+        tag = tag or reader.from_environment(
+            process.pid, bytes_of(f"/proc/{process.pid}/environ").split(b"\0")
+        )
+        if tag is not None and process.alive:
+            svcnames[process] = tag.svcname
+    by_svcname: dict[str, list[Process]] = {}
+    for process in _without_spared(list(svcnames), processes):
+        by_svcname.setdefault(svcnames[process], []).append(process)
+    return by_svcname
+
+
+def _without_spared(tagged: list[Process], processes: Processes) -> tuple[Process, ...]:
     spared_pids = table.with_ancestors(os.getpid()) | node_helpers(processes) if tagged else frozenset()
     tagged = [proc for proc in tagged if proc.pid not in spared_pids and not _is_ours_or_gone(proc.pid)]
     return tuple(sorted(tagged, key=lambda proc: proc.pid))

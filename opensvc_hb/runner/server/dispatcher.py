@@ -174,6 +174,8 @@ class Dispatcher:
     def _begin_queued_jobs(self) -> None:
         """Hand a few queued requests to workers, as far as there is capacity."""
         for _ in range(_JOB_STARTS_PER_LOOP):
+            if not self._can_get_worker():
+                self._pool.retire_checkers()  # they must not take the place of an action
             if not (self._can_get_worker() and self._throttle.may_begin_more()):
                 return
             prefetched_svcnames = self._pool.next_prefetched if self._max_parallel_actions is None else ()
@@ -186,13 +188,15 @@ class Dispatcher:
             self._assign_worker(request_or_job)
 
     def _assign_worker(self, job: Job) -> None:
+        is_round = job.request.verb is ActionVerb.STATUS
+        if job.request.verb is ActionVerb.DECLARE:
+            self._pool.retire_checkers()  # a reload renews all that they remember
         try:
-            worker = self._pool.take(job.request.is_action)
+            worker = self._pool.take_checker() if is_round else self._pool.take(job.request.is_action)
         except OSError as error:
             self._on_fork_error(job, error)
             return
-        is_status_batch = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
-        self._listener.expect(worker, is_status_batch)
+        self._listener.expect(worker, is_round and bool(job.request.others))
         job.attach_worker(worker, Session(worker.pid, worker.started_ticks, ticks_now()), self._clock())
         self._job_by_pid[worker.pid] = job
         self._throttle.on_begin(job.request.request_id, job.request.is_action and job.request.at_once)
@@ -348,9 +352,10 @@ class Dispatcher:
             worker.orders.end()  # closing makes the worker exit; its pidfd reports that
         elif job.request.verb is ActionVerb.AHEAD:
             self._pool.mark_idle(worker, svcnames=(job.request.svcname, *job.request.others))
+        elif job.request.verb is ActionVerb.STATUS:
+            self._pool.keep_checker(worker)
         else:
-            # Status queries are rare but never end, so their worker is not kept idle for the next query.
-            self._pool.mark_idle(worker, job.request.verb is not ActionVerb.STATUS)
+            self._pool.mark_idle(worker)
 
     def _finish_job(self, job: Job) -> None:
         del self._jobs[job.request.request_id]

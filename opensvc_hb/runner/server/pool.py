@@ -5,6 +5,9 @@ workers are kept briefly: each costs 5 MiB. A worker that has prefetched service
 most recently freed: what they need is in their memory already. 200 starts take 0.7 to 1.1 s this way on two
 processors, and 2.4 to 3.9 s with a fork for each.
 
+A worker that has run a round of checks stays for the next rounds, with the services and units that it has
+read, and gets no other request.
+
 A worker exits when its order socket closes, so it also exits with the runner.
 
 Runs in: the runner process.
@@ -27,6 +30,7 @@ from opensvc_hb.runner.worker.settings import WorkerSettings
 
 IDLE_S = 1.0  # how long a free worker is kept
 PREFETCH_S = 30.0  # a worker that has prefetched services for expected starts is kept this much longer
+CHECKER_IDLE_S = 60.0  # how long a worker waits for its next round: the default `status_interval`, and more
 REQUEST_BYTES_MAX = 60000  # the largest request that a worker's socket can buffer without blocking
 _OUTPUT_LINE_BYTES_MAX = 8192
 _FDS_PER_WORKER = 5
@@ -119,6 +123,7 @@ class WorkerPool:
     def __post_init__(self) -> None:
         self._worker_by_pid: dict[int, Worker] = {}
         self._idle: list[Worker] = []
+        self._checkers: list[Worker] = []  # the free workers of the rounds, the oldest first
         self._max_fd = max(int(name) for name in os.listdir("/proc/self/fd"))  # noqa: PTH208  # only names
 
     @property
@@ -147,24 +152,42 @@ class WorkerPool:
                     return self._fork()
         return self._idle.pop() if self._idle else self._fork()
 
-    def mark_idle(self, worker: Worker, may_idle: bool = True, svcnames: Sequence[str] = ()) -> None:
-        """Put a worker into the pool of free workers."""
-        # Without `may_idle`, the worker only serves requests that are waiting already, and then exits.
-        # `prefetched` names services that it has just read for coming starts; it is then kept longer.
+    def take_checker(self) -> Worker:
+        """Like `take`, for a round of checks."""
+        return self._checkers.pop(0) if self._checkers else self.take(for_action=False)
+
+    def keep_checker(self, worker: Worker) -> None:
+        worker.idle_since = self.clock()
+        self._checkers.append(worker)
+        self._checkers.sort(key=lambda checker: checker.started_ticks)
+
+    def retire_checkers(self) -> None:
+        while self._checkers:
+            self._checkers.pop().orders.end()
+
+    def mark_idle(self, worker: Worker, svcnames: Sequence[str] = ()) -> None:
+        """Put a worker into the pool of free workers; one that has prefetched `svcnames` is kept longer."""
         worker.prefetched.update(svcnames)
-        worker.idle_since = self.clock() - (0.0 if may_idle else IDLE_S) + (PREFETCH_S if svcnames else 0.0)
+        worker.idle_since = self.clock() + (PREFETCH_S if svcnames else 0.0)
         self._idle.append(worker)
         self._idle.sort(key=lambda free_worker: (bool(free_worker.prefetched), free_worker.idle_since))
 
     def retire_idle(self) -> None:
         """End the free workers that exceed the limit or have been idle too long."""
-        while self._idle and (len(self._idle) > self.free_max or self.clock() >= self.next_retire_at()):
+        while self._idle and (
+            len(self._idle) > self.free_max or self.clock() >= self._idle[0].idle_since + IDLE_S
+        ):
             self._idle.pop(0).orders.end()
+        while self._checkers and self.clock() >= self._checkers[-1].idle_since + CHECKER_IDLE_S:
+            self._checkers.pop().orders.end()
 
     def next_retire_at(self) -> float:
-        return self._idle[0].idle_since + IDLE_S if self._idle else float("inf")
+        times = [worker.idle_since + IDLE_S for worker in self._idle[:1]]
+        times += [checker.idle_since + CHECKER_IDLE_S for checker in self._checkers[-1:]]
+        return min(times, default=float("inf"))
 
     def retire_all(self) -> None:
+        self.retire_checkers()
         while self._idle:
             self._idle.pop().orders.end()
 
@@ -176,8 +199,9 @@ class WorkerPool:
         worker.orders.close()
         os.waitpid(worker.pid, 0)
         del self._worker_by_pid[worker.pid]
-        if worker in self._idle:
-            self._idle.remove(worker)
+        for free_workers in (self._idle, self._checkers):
+            if worker in free_workers:
+                free_workers.remove(worker)
 
     def _fork(self) -> Worker:
         with contextlib.ExitStack() as exit_stack:

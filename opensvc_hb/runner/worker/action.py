@@ -62,7 +62,7 @@ class AgentAdapter(Protocol):
     `start` and `restart` call `may_begin` after all waiting, and do nothing if it returns False.
     `declare` with `at_once` does not wait long for systemd: the daemon is starting.
     `keep_units` ensures that only the declared services start their units, and returns any problems.
-    `gather` names the services whose `status` is asked next, one after the other. Each method rereads what
+    `round_of` encloses the `status` of these services, one after the other. Each method rereads what
     may have changed on disk: it must behave as in a new process.
     `is_kept` is True if no driver that the last `start` called changes the process that it runs in.
     """
@@ -92,7 +92,7 @@ class AgentAdapter(Protocol):
     def verify(self, svcname: str) -> ProbeResult: ...
     def held(self, svcname: str) -> ProbeResult: ...
     def examine(self, svcname: str, was_started: bool) -> ProbeResult: ...
-    def gather(self, svcnames: Sequence[str]) -> None: ...  # announces the next status queries
+    def round_of(self, svcnames: Sequence[str]) -> contextlib.AbstractContextManager[None]: ...
     def status(self, svcname: str) -> ServiceStatus: ...
     def compare(self) -> dict[str, Any]: ...
 
@@ -110,8 +110,8 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
     svcname = request.svcname
     if verb is ActionVerb.STATUS:
         svcnames = (svcname, *request.others)
-        adapter.gather(svcnames)
-        status_successes = [_report_status(name, adapter, send) for name in svcnames]
+        with adapter.round_of(svcnames):
+            status_successes = [_report_status(name, adapter, send) for name in svcnames]
         return RunResult(WorkerReport(), all(status_successes))
     if verb is ActionVerb.DECLARE:
         declarations = adapter.declare(request.at_once)

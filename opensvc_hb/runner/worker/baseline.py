@@ -56,7 +56,7 @@ class Baseline:
                 set_priority(niceness)
         self._detector.begin(svcname)
 
-    def restore(self, is_process_unchanged: bool = False) -> bool:
+    def restore(self, is_process_unchanged: bool = False, may_leave_processes: bool = False) -> bool:
         """Restore the worker's initial state as far as possible; tell whether that fully succeeded."""
         if is_process_unchanged:
             return threading.active_count() == 1 and _reap_children() and not self._detector.may_exist()
@@ -70,7 +70,7 @@ class Baseline:
                 and _reap_children()
                 and _process_attributes() == self._fixed_attributes
                 and _open_fds() == self._open_fds
-                and not self._detector.may_exist()
+                and (may_leave_processes or not self._detector.may_exist())
             )
         except OSError:
             return False

@@ -125,7 +125,9 @@ def _handle_order(
     sys.stderr.flush()
     can_leave_group = cgroups is None or cgroups.can_leave or cgroups.leave()
     is_last = not may_serve_more or request.verb in (ActionVerb.DECLARE, ActionVerb.COMPARE)
-    is_free = not is_last and can_leave_group and result.is_clean and process_baseline.restore(result.is_kept)
+    only_checks = request.verb is ActionVerb.STATUS  # the pool then gives this worker no action
+    is_free = not is_last and can_leave_group and result.is_clean
+    is_free = is_free and process_baseline.restore(result.is_kept, may_leave_processes=only_checks)
     has_threads = threading.active_count() > 1
     send_report(result.report._replace(complete=True, free=is_free or None, hangs=has_threads or None))
     return is_free

@@ -213,7 +213,7 @@ $pcs resource group add cache fs ip app
 $pcs constraint location cache rule score=-INFINITY 'pingd lt 1 or not_defined pingd'
 $pcs constraint location add first cache n2 score=-INFINITY
 """
-_CIB = "/var/lib/pacemaker/cib/cib.xml"
+CIB_PATH = "/var/lib/pacemaker/cib/cib.xml"
 
 
 class PacemakerSetup(Setup):
@@ -240,9 +240,9 @@ class PacemakerSetup(Setup):
         )
         site.n1.run(script, READY_LIMIT_S)
         for node in site.nodes:
-            write(node.system, "/etc/corosync/corosync.conf", _corosync_conf(site))
-            write(node.system, _CIB, site.n1.run("cat /run/cib.xml"), 0o600)
-            node.run(f"chown hacluster:haclient {_CIB}")
+            write(node.system, "/etc/corosync/corosync.conf", corosync_conf(site))
+            write(node.system, CIB_PATH, site.n1.run("cat /run/cib.xml"), 0o600)
+            node.run(f"chown hacluster:haclient {CIB_PATH}")
 
     def begin(self, site: Site, application: Application) -> None:
         _connect_power_strip(site)
@@ -255,7 +255,7 @@ class PacemakerSetup(Setup):
         site.n1.run("crm_resource --wait", READY_LIMIT_S)
 
 
-def _corosync_conf(site: Site) -> str:
+def corosync_conf(site: Site) -> str:
     """Return the settings for two rings, with corosync's own timeouts."""
     members = ""
     for node in site.nodes:

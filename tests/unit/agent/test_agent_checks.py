@@ -151,8 +151,8 @@ def test_services_of_one_group_share_the_call_of_an_equal_check(site, tmp_path):
         site.service(name, f"{BASE}{HEARTBEAT}[check#{name}]\ncheck = echo called >>{tmp_path}/calls\n")
     adapter = NodeAdapter(site.root, site.node, site.loader)
     for count in (1, 2):
-        adapter.gather(["one", "two"])
-        results = [adapter.status(name).checks[0][:2] for name in ("one", "two")]
+        with adapter.round_of(["one", "two"]):
+            results = [adapter.status(name).checks[0][:2] for name in ("one", "two")]
         assert results == [("check#one", Status.UP), ("check#two", Status.UP)]
         assert len((tmp_path / "calls").read_text().split()) == count
 

@@ -65,9 +65,9 @@ def test_services_evaluated_together_query_daemon_once(daemon, tmp_path):
         (root.etc / f"{svcname}.env").write_text(TEXT.format(name=name))
     adapter = EmbeddedAgent(root, "n1", Loader(root, "n1", send_request=daemon.answer))
     for _ in range(2):
-        adapter.gather(("web", "db"))
-        assert [adapter.status(svcname).resource("hb#0").status.text for svcname in ("web", "db")] == [
-            "up",
-            "down",
-        ]
+        with adapter.round_of(("web", "db")):
+            assert [adapter.status(svcname).resource("hb#0").status.text for svcname in ("web", "db")] == [
+                "up",
+                "down",
+            ]
     assert daemon.asked == [{"request": "instances", "services": ["web", "db"]}] * 2

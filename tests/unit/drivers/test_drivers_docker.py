@@ -182,11 +182,11 @@ def test_daemon_gets_no_pools_while_the_nodes_docker_is_starting(top, monkeypatc
 
 
 def test_one_query_serves_all_containers_of_service(top):
-    """Seven statuses list the containers once, and never all images: that may take many seconds."""
+    """Seven statuses ask once for each container, and never for all images: that may take many seconds."""
     service = Service(top, count=7)
     with engine(service, *(named(number) for number in range(1, 8))) as asked:
         assert {resource.status() for resource in service.containers} == {Status.UP}
-        assert sum(request.startswith("GET /containers/json") for request in asked.requests) == 1
+        assert sum(request.startswith("GET /containers/") for request in asked.requests) == 7
         assert [it for it in asked.requests if "/images/" in it] == ["GET /images/opensvc/busybox:date/json"]
 
 
@@ -312,13 +312,13 @@ def test_existing_container_is_started_without_recreating_it(top):
 
 
 def test_start_waits_for_busy_docker_daemon(top):
-    """A daemon that makes or starts other containers may hold its list back for longer than a look takes."""
+    """A daemon that makes or starts other containers may answer later than a status waits."""
     service = Service(top)
     service.first.query_limit_s = 0.3
     with engine(service, named(1, state="exited")) as asked:
-        asked.held_lists = 2
+        asked.held_queries = 2
         service.first.start()
-        assert asked.held_lists == 0
+        assert asked.held_queries == 0
         assert asked.named("svc1.container.1").state == "running"
 
 

@@ -266,7 +266,15 @@ def test_status_queries_begin_at_background_priority(world, caplog):
 
     assert wait_for(quick_status, "a status that still yields") == "10 10"
     first = wait_for(lambda: pids.logged("svc1", "pid"), "its output, which follows its answer")
-    wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
+    assert pids.stop("svc2") != first, "a worker of the rounds gets no action"
+    pids.runner.declare(lambda _answer: None)
+    wait_for(lambda: is_gone(first), "its process to end, because a reload renews what it remembers")
+
+
+def test_one_worker_runs_round_after_round(world):
+    world.service("svc1", "import os\ndef status(): return str(os.getpid())\n")
+    runner = world.runner()
+    wait_for(lambda: ask_status(runner, "svc1") == ask_status(runner, "svc1"), "two rounds in one process")
 
 
 WAITS_FOR_ORDINARY_PRIORITY = """

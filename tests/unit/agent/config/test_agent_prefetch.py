@@ -1,14 +1,13 @@
-"""A start uses the service that was built in advance, unless anything that it was built from has changed."""
+"""A worker builds a service once, unless anything that it was built from has changed."""
 
-import os
 from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb.agent.adapters import node
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.agent.service import prefetch
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.tried_disks import TrialOutcome, write_outcome
 from tests.unit.agent_site import BASE, Site
 
 APP = "[app#1]\nstart = /usr/bin/touch FILE:first\n"
@@ -24,9 +23,9 @@ def site(tmp_path):
 @pytest.fixture
 def builds(monkeypatch):
     """The names of the services that are built."""
-    names, build = [], Loader.service
+    names, build = [], Loader._read_service
     monkeypatch.setattr(
-        Loader, "service", lambda *words, **more: names.append(words[1]) or build(*words, **more)
+        Loader, "_read_service", lambda *words, **more: names.append(words[1]) or build(*words, **more)
     )
     return names
 
@@ -37,18 +36,38 @@ def agent_that_has_read(site):
     return agent
 
 
-def test_preloading_service_config_changes_no_files_and_serves_only_one_start(site, builds):
-    """The resources of a start remember what they have seen, so the next start builds new ones."""
+def test_preloading_changes_no_files_and_serves_the_start(site, builds):
     files = set(site.top.rglob("*"))
     agent = agent_that_has_read(site)
     assert set(site.top.rglob("*")) == files
     assert (agent.start("svc"), builds) == (0, ["svc"])
     assert (site.top / "first").exists()
-    assert (agent.start("svc"), builds) == (0, ["svc", "svc"])
 
 
-def test_start_rereads_service_file_that_changed_after_it_was_preloaded(site, monkeypatch):
-    monkeypatch.setattr(prefetch, "file_stamp", os.path.exists)
+def test_each_use_of_a_kept_service_gets_resources_that_have_seen_nothing(site, builds):
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n{APP}ready_timeout = 7\n")
+    loader = site.loader.keeping_services()
+    [used] = loader.service("svc").of_group("app")
+    used.resource.say("seen")
+    used.resource.is_elsewhere = True
+    [member] = loader.service("svc").of_group("app")
+    resource = member.resource
+    assert (builds, resource.messages, resource.is_elsewhere) == (["svc"], [], False)
+    assert (resource.ready_limit_s, resource.is_watched) == (7.0, True)
+    assert resource in resource.context.service_resources()
+
+
+def test_kept_service_gains_the_reservation_of_a_disk_that_has_passed_its_trial(site):
+    site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[fs#1]\ntype = ext4\ndev = /dev/sdz\nmnt = /srv/x\n")
+    loader = site.loader.keeping_services()
+    assert loader.service("svc").reservations == ()
+    write_outcome(site.root, "svc", TrialOutcome.RESERVED)
+    service = loader.service("svc")
+    [reservation] = service.reservations
+    assert reservation.resource.guarded_resource is service.of_group("fs")[0].resource
+
+
+def test_start_rereads_service_file_that_changed_after_it_was_preloaded(site):
     agent = agent_that_has_read(site)
     site.service("svc", BASE + APP.replace("first", "second"))
     assert agent.start("svc") == 0
@@ -58,7 +77,7 @@ def test_start_rereads_service_file_that_changed_after_it_was_preloaded(site, mo
 @pytest.mark.parametrize(
     ("name", "text"),
     [
-        ("svc.conf", ""),
+        ("svc.d/S10app", ""),
         ("node.conf", "[node]\nhost_mode = PRD\n"),
         ("hb/nodes", "n1\nn2\n"),
         ("drivers/resource/app/notes.txt", ""),
