@@ -166,6 +166,8 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
                 rid=record.rid,
                 detail=record.detail,
             )
+    if instance.monitored.is_all_up and not instance.monitored.has_loop:
+        return  # the usual case needs no table
     for resource, rule in matched_rules(state, instance, now):
         record = instance.monitored.resource(resource.rid)
         if rule.verdict is MonitorVerdict.REST:

@@ -4,6 +4,7 @@
 keyword is an error. Without any file the defaults apply.
 """
 
+import functools
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -309,8 +310,11 @@ def _resets_at_once(settings: Settings) -> bool:
     )
 
 
+_signature_of = functools.cache(inspect.signature)  # the files are checked every few seconds
+
+
 def _build_record(record_type: Callable[..., Record], values: Mapping[str, Any]) -> Record:
     """Build a record from the keywords that match its fields; a field's suffix `_s` is ignored."""
-    params = inspect.signature(record_type).parameters
+    params = _signature_of(record_type).parameters
     kwargs = {name: values[name.removesuffix("_s")] for name in params if name.removesuffix("_s") in values}
     return record_type(**kwargs)

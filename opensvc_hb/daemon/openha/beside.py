@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import strict_names_in, text_of
 from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 from opensvc_hb.node.paths import Root
 
@@ -36,12 +36,10 @@ SCAN_CACHE_S = 10.0  # how long a scan of all processes is cached
 def running_daemons(proc_dir: Path = Path("/proc")) -> tuple[tuple[int, str], ...]:
     """Return pid and name of OpenHA's daemons on this node, excluding those in its containers."""
     daemons = []
-    for process_dir in proc_dir.iterdir():
-        if not process_dir.name.isdigit():
-            continue
-        name = text_of(process_dir / "comm").strip()  # empty if the process has just ended
-        if name in DAEMON_NAMES and _shares_pid_namespace(proc_dir, process_dir):
-            daemons.append((int(process_dir.name), name))
+    for pid in filter(str.isdigit, strict_names_in(str(proc_dir))):
+        name = text_of(f"{proc_dir}/{pid}/comm").strip()  # empty if the process has just ended
+        if name in DAEMON_NAMES and _shares_pid_namespace(proc_dir, proc_dir / pid):
+            daemons.append((int(pid), name))
     return tuple(sorted(daemons))
 
 
