@@ -17,7 +17,7 @@ from opensvc_hb.parsing.printable import printable
 Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
-_DISK_ORIGIN = "used disk"  # marks the rows that are disks; older releases skip them in the same way
+_DISK_ORIGIN = "used disk"  # marks the rows that are disks
 _NOTE_ORIGIN = "note"  # marks the row of the note
 TEXT_CHARS_MAX = 2000
 PORT_UNREACHED = "port-unreached"
@@ -266,7 +266,7 @@ def _encode_description(description: Description) -> object:
     for fact in sorted((*description.facts, *endpoint_rows, *disk_rows, *note_rows)):
         age = description.ages.get((fact.kind, fact.name))
         is_guessed = (fact.kind, fact.name) in description.guesses
-        rows.append((*fact, is_guessed, age) if age or is_guessed else fact)  # older releases cut a row off
+        rows.append((*fact, is_guessed, age) if age or is_guessed else fact)
     return rows
 
 
@@ -367,7 +367,7 @@ def _encode_findings(findings: Sequence[Finding]) -> object:
             "fix": finding.command,
             "facts": {"reason": cause, **finding.facts},
         }
-        if has_own_words:  # an older release shows its reason as that of a check
+        if has_own_words:
             row[PORT_UNREACHED] = finding.variant
         if finding.is_advisory:  # a heartbeat has little room
             row["is_advisory"] = True

@@ -80,6 +80,7 @@ entries = st.builds(
     stops_children=st.booleans(),
     has_copies=st.booleans(),
     locks_out=st.booleans(),
+    after_boot=st.booleans(),
     copy_gaps=st.sampled_from(["", "n2=0 n3=86400"]),
     replica_stamps=st.sampled_from(["", "?", "A0:69f651cc,12-13 !"]),
     has_down_resource=st.booleans(),

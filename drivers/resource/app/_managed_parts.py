@@ -129,7 +129,7 @@ def dangers_of(resource: Resource, belongings: ManagedParts) -> Iterator[Finding
         yield Finding(text, severity=Severity.DANGER)
 
 
-def active_of(resource: Resource, belongings: ManagedParts) -> tuple[str, ...]:
+def active_parts_of(resource: Resource, belongings: ManagedParts) -> tuple[str, ...]:
     """Return what still runs for an application; untracked work may run until a stop has succeeded."""
     may_run = resource.is_unstopped and not resource.is_elsewhere
     opaque = belongings.unseen(service_holdings(resource)) if may_run else ()

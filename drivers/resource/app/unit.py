@@ -39,7 +39,7 @@ from .._keywords import CHECK, TIMEOUT_KEYWORD, required_word
 from .._unit_stops import status_after_end
 from ._managed_parts import (
     KEYWORDS,
-    active_of,
+    active_parts_of,
     can_resume,
     container_status,
     dangers_of,
@@ -210,7 +210,7 @@ class UnitApp(ExternallyManagedResource):
             raise ActionError(f"systemd does not answer, and only it knows whether {name} is active")
         if not held and self.managed.is_coming_up() and unit_groups.is_permitted(self.context.runtime, name):
             held = (f"{name}, which systemd is about to start",)
-        return (*held, *active_of(self, self.belongings))
+        return (*held, *active_parts_of(self, self.belongings))
 
     def _advance_timer_stamp(self) -> None:
         """Advance the timer's stamp, so that systemd does not repeat another node's runs here."""

@@ -1,6 +1,5 @@
 """Runs the `[check#N]` of a service on this node. Called by the background status and by `hbmgr check`."""
 
-import contextlib
 import math
 import os
 import re
@@ -17,11 +16,10 @@ from opensvc_hb.agent.support.log import keep_output
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.model.status import ResourceStatus
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.terminate import kill_offspring
 from opensvc_hb.linux.readings import shared
+from opensvc_hb.node.state_file import StateFile
 
 # The results by exit status; any other is down. A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: Status.UP, 126: Status.UNKNOWN, 127: Status.UNKNOWN}
@@ -42,8 +40,8 @@ def status_checks(
 
     A recovery does not wait for them: the result is then None, and the last one holds.
     """
-    stamp_path = f"{loader.root.run}/{svcname}.checked"
-    if is_recovery_due and boottime() < float(text_of(stamp_path) or "-inf") + POSTPONE_S:
+    checked_at = StateFile(f"{loader.root.run}/{svcname}.checked", float)
+    if is_recovery_due and boottime() < checked_at.read(-math.inf) + POSTPONE_S:
         return None
     target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
     if target_state.get("word") == "off":
@@ -52,8 +50,7 @@ def status_checks(
     unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared_results]
     for check, result in zip(unknown, run_checks(unknown, loader.root.log, svcname)):
         shared_results[check.argv, check.timeout_s] = result
-    with contextlib.suppress(OSError):  # without the stamp, the checks are never postponed
-        run_file.put(stamp_path, str(boottime()).encode())
+    checked_at.try_write(boottime())  # without the stamp, the checks are never postponed
     return tuple(shared_results[check.argv, check.timeout_s]._replace(rid=check.rid) for check in checks)
 
 

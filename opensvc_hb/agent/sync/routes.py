@@ -14,13 +14,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import detours, remote
-from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.network.uplinks import has_uplink
 from opensvc_hb.linux.process.kept_program import WAIT_FOR_END, KeptProgram
 from opensvc_hb.linux.process.programs import DEVNULL, Program
+from opensvc_hb.node.state_file import StateFile
 from opensvc_hb.parsing.text_file import split_columns
 
 CONNECT_LIMIT_S = 3  # if no address answers so fast, each command gives the usual one its whole time
@@ -64,8 +64,7 @@ def _lasting_route(loader: Loader, node: str) -> tuple[str, ...]:
     with contextlib.suppress(OSError, subprocess.TimeoutExpired):
         if Program(argv, folder="/", stdout=DEVNULL, stderr=DEVNULL).run(2 * CONNECT_LIMIT_S).status == 0:
             return sharing
-    with contextlib.suppress(OSError):  # a connection to a node that has rebooted ends by itself
-        run_file.remove(path)
+    StateFile(path, bytes).try_remove()  # a connection to a node that has rebooted ends by itself
     return ()
 
 

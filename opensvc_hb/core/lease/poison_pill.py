@@ -61,6 +61,8 @@ def check_restored_peer(turn: Turn, peer: Peer) -> Peer:
         instance = turn.instances.get(name)
         if instance is None or instance.state not in _RUNNING_STATES or entry.state not in _STARTED_ON_PEER:
             continue
+        if entry.after_boot:  # the peer has run nothing since its boot
+            continue
         if instance.epoch > entry.epoch and not instance.health.force_started:  # a real, newer start
             turn.send()
             return replace(peer, acquired=AcquiredLease(peer.incarnation, _next_beat_id(turn)))

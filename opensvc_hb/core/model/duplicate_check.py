@@ -33,8 +33,7 @@ class DuplicateCheck:
 
 def make_name_query(config: Config, hears_nobody: bool = False) -> Beat:
     """Return the message with which a listening node asks whether another machine has its name."""
-    # The query must not count as a heartbeat. Its incarnation and sequence are 0, so older releases, which do
-    # not know queries, ignore it as outdated.
+    # The query must not count as a heartbeat, so its incarnation and sequence are 0.
     return Beat(
         sender=config.node,
         incarnation=0,

@@ -86,6 +86,7 @@ class Entry:
     # Whether the sender reserves the disks, and keeps them while a node is silent.
     locks_out: bool = False
     replica_stamps: str = ""  # `ReplicaReported.stamps`, or `PROBING`; in the digest
+    after_boot: bool = False  # whether a stop only ends what a crash or the boot has left
 
     def copy_gap_since_s(self, node: str) -> int | None:
         """Return the sender's run time since which a node has had no copy; None if it lacks none."""

@@ -32,8 +32,8 @@ MARGIN_S = 2 * BEGIN_S + 1.0
 
 # A peer that announces no turns is assumed to give its order within this many `fence_delay` after its
 # timeout. Its `fence_delay` is unknown, so ours is assumed, or this delay if it is longer.
-OLDER_RELEASE_DELAYS = 3
-OLDER_RELEASE_DELAY_S = 5.0
+UNANNOUNCED_DELAYS = 3
+UNANNOUNCED_DELAY_S = 5.0
 
 
 def takes_turns(config: Config) -> bool:
@@ -98,7 +98,7 @@ def next_turn_at(state: NodeState, peer: Peer, now: float) -> float:
     if has_exited_cleanly(peer) and not was_one_way:
         return earliest
     if peer.fence_turn is None:
-        return max(earliest, silence_deadline(state, peer) + older_release_wait_s(state, peer))
+        return max(earliest, silence_deadline(state, peer) + wait_without_turns_s(state, peer))
     timeout_s = takeover_timeout_s(state, peer)
     is_first = goes_first(state, peer)
     # A peer whose store hangs hears us, but repeats old acknowledgements. Then it counts from a later contact
@@ -112,7 +112,7 @@ def next_turn_at(state: NodeState, peer: Peer, now: float) -> float:
     return max(earliest, first_turn_at + missed_turns * 2 * length_s)
 
 
-def older_release_wait_s(state: NodeState, peer: Peer) -> float:
+def wait_without_turns_s(state: NodeState, peer: Peer) -> float:
     """Return how long after its timeout the order of a peer that takes no turns has ended."""
-    delay_s = max(state.config.policies.fence_delay_s, OLDER_RELEASE_DELAY_S)
-    return OLDER_RELEASE_DELAYS * delay_s + agreed_length_s(state, peer)
+    delay_s = max(state.config.policies.fence_delay_s, UNANNOUNCED_DELAY_S)
+    return UNANNOUNCED_DELAYS * delay_s + agreed_length_s(state, peer)

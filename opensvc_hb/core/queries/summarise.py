@@ -36,11 +36,15 @@ from opensvc_hb.core.queries.health import summary
 _BOOT_LEFTOVER_STATES = frozenset({State.STOP_FAILED, State.STOPPING})
 
 
+def _has_boot_leftovers(instance: Instance) -> bool:
+    return instance.health.after_boot and instance.state in _BOOT_LEFTOVER_STATES
+
+
 def needs_lease(state: NodeState, instance: Instance) -> bool:
     """Tell whether an instance may be active here and must be stopped when the lease expires."""
     # A service in FROZEN_START that every peer has acknowledged needs no lease, since no peer takes over.
     # Resources that the boot activated need none either, unless their stop failed: a reset would not help.
-    if instance.health.after_boot and instance.state in _BOOT_LEFTOVER_STATES:
+    if _has_boot_leftovers(instance):
         return False
     if instance.state in RUNS_OR_CHANGES:
         is_lease_exempt = instance.state is State.FROZEN_START and instance.lease_exempt
@@ -265,6 +269,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         replica_stamps=_replica_stamps(service, instance),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,
+        after_boot=_has_boot_leftovers(instance),
     )
 
 

@@ -129,7 +129,7 @@ def _entries(state: NodeState, name: str) -> list[Entry]:
 
 
 def _answers(entry: Entry) -> bool:
-    """Tell whether a peer has checks, and a release that answers requests for them."""
+    """Tell whether a peer has checks."""
     return bool(entry.check_answer or entry.unproven_check)
 
 
@@ -148,8 +148,6 @@ def plan(state: NodeState, instance: Instance) -> Move | None:
         reason = f"it stays on {config.node}, because no node is better: {choice.why_not}"
         return Move("A3", f"{text}: {reason}", is_alarm=True, lacked_better_node=True)
     delay_s = FAILING_FOR_S
-    if not _answers(state.peers[choice.node].table[service.name]):  # an older release checks again unasked
-        delay_s += 2 * service.check_timeout_s
     if instance.move is not None and instance.move.lacked_better_node:
         delay_s += config.policies.monitor_interval_s
         return Move("A5", text, choice.node, delay_s, is_counted=False, lacked_better_node=True, group=group)

@@ -2,7 +2,7 @@
 
 No event tells a spare node that the array has stalled, and its last status may be a minute old. So the
 running node announces a numbered question. Each spare node takes a new status, which reads the disk, and
-announces the number together with what a start would lack. An older release never answers.
+announces the number together with what a start would lack.
 For a link, the answer also proves that the heartbeats have not gone with it.
 """
 

@@ -6,7 +6,7 @@ It may if n2 has not written alone. n2 can get that permission in two ways, and 
 - By a claim of n1's lease. Each write of a slot says whether the writer's replicas are in step, and that
   claim counts only once a write without this flag is read back (`is_cut_published`).
 
-So n1 needs its own record, n2's lease, and the flag in n2's slot. Older releases never set the flag.
+So n1 needs its own record, n2's lease, and the flag in n2's slot.
 A fence device permits writes without any trace, so with one there is no such start. `confirm-dead` warns if
 it leaves none.
 """

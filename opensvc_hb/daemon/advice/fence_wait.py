@@ -37,7 +37,7 @@ def announced_wait_notes(state: NodeState) -> list[Finding]:
         elif not peer.heard:
             positions[peer.node] = config.nodes.index(peer.node)
         elif peer.node in config.fenced:
-            wait_s = fence_turns.older_release_wait_s(state, peer)
+            wait_s = fence_turns.wait_without_turns_s(state, peer)
             notes.append(
                 Finding.of(
                     "hint/fence-no-turns",

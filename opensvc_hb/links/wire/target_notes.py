@@ -42,7 +42,7 @@ _LINE_FIELDS |= {"has_down_resource": bool, "file_unsent_to": str}
 _LINE_FIELDS |= {"disk_question": int, "disk_answer": int}
 _LINE_FIELDS |= {"refused_node": str, "refused_sequence": int, "why_refused": str}
 _LINE_FIELDS |= {"has_copies": bool, "copy_gaps": str, "locks_out": bool}
-_LINE_FIELDS |= {"replica_stamps": str}
+_LINE_FIELDS |= {"replica_stamps": str, "after_boot": bool}
 _TARGET_STATES = {state.value: state for state in TargetState}
 
 

@@ -57,4 +57,4 @@ def test_alarm_reaches_the_peers_with_its_words():
     sent = encode_document(NodeDocument("1", key=1, checked={"web": [finding]}))
     (received,) = decode_document(sent).checked["web"]
     assert (received.id, received.cause) == (finding.id, finding.cause)
-    assert sent["checked"]["web"][0]["facts"]["reason"] == finding.cause, "as release 0.8.0 reads it"
+    assert sent["checked"]["web"][0]["facts"]["reason"] == finding.cause, "as release 0.9.0 reads it"

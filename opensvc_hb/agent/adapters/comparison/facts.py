@@ -37,7 +37,7 @@ from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.network.hosts_file import HOSTS, further_names
-from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
+from opensvc_hb.linux.network.listeners import Listener, read_listeners
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import recent_writes
@@ -57,7 +57,6 @@ from opensvc_hb.node.comparison_records import (
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
-# Older releases do not know these origins, and so skip their facts.
 SYSTEM_ORIGIN = "system"
 ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
 CONTENT_ORIGIN = "image content"  # its facts have a digest of the image, and only excuse a different ID
@@ -334,8 +333,6 @@ class ServiceFacts:
             yield DescribedFact(
                 ADDRESS_ORIGIN + listener.address, "port", listener.name, "free", must_match=True
             )
-            if listener.protocol == TCP:  # the form that older releases compare
-                yield DescribedFact("", "port", listener.name, "free")
 
     def unreached_ports(self) -> list[Finding]:
         return list(self._ports.unreached(self._accepted, self.section))

@@ -335,6 +335,6 @@ def test_first_node_waits_if_peer_had_a_turn_in_the_last_gap(gap_s, expected_s):
 
 
 @pytest.mark.parametrize("position", [0, 1])
-def test_peer_of_older_release_always_goes_first(position):
-    """It counts services, and may give its order up to three `fence_delay` after its timeout."""
+def test_peer_that_announces_no_turn_always_goes_first(position):
+    """It may give its order up to three `fence_delay` after its timeout."""
     assert wait_s(node(position=position, fence_turn=None)) == 3 * 5.0 + DELAY_S

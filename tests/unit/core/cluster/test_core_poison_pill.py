@@ -30,6 +30,7 @@ from opensvc_hb.core.model.instance import InstanceHealth
 from opensvc_hb.core.model.messages import repeat_beat
 from opensvc_hb.core.model.node_state import AcquiredLease, Lease, Liveness, SlotWrite, new_node
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.queries.summarise import _table_entry
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.peers import TAKEOVER_ALARM_S, takeovers
@@ -199,6 +200,16 @@ def test_node_restored_from_old_snapshot_gets_poison_pill_when_it_reports_servic
         assert True not in says_so(effects)
     _, effects = receive(state, beat, NOW + 0.001)
     assert says_so(effects) == [True]
+
+
+def test_node_that_stops_what_its_crash_has_left_raises_no_alarm():
+    booted = node(State.STOPPING, health=InstanceHealth(after_boot=True))
+    assert _table_entry(booted, booted.instances["svc1"], hides_stopped=False).after_boot
+    state = node()
+    entry = make_entry(State.STOPPING, 2, after_boot=True)
+    state, effects = receive(state, make_beat(state.config, [entry], incarnation=THEIR_LIFE + 1))
+    assert True not in says_so(effects)
+    assert state.takeover is None
 
 
 def test_force_start_sends_no_poison_pill():
