@@ -16,7 +16,7 @@ from opensvc_hb.admin.host.replicas import Replica
 from opensvc_hb.admin.service_text import quoted, sections_of, values_of, with_directories
 from opensvc_hb.agent.config.edit_text import delete_sections, set_value
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.monitoring.disk_layout import bind_source
+from opensvc_hb.agent.service.disk_layout import bind_source
 from opensvc_hb.linux.managers.unit_triggers import Trigger
 from opensvc_hb.node.tried_disks import TrialOutcome
 from opensvc_hb.parsing.ini import parse

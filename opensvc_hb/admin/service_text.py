@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.monitoring.disk_layout import bind_source
 from opensvc_hb.agent.service.change import split_parameter
+from opensvc_hb.agent.service.disk_layout import bind_source
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import SIMPLE

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.node_config import STYLE_1_8, read_node_configuration
 from opensvc_hb.agent.support.daemon_link import InstanceCache, ask_daemon
 from opensvc_hb.cli import svcmgr_options
@@ -141,14 +141,15 @@ class _StatusDisplay:
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
             return {}
-        from opensvc_hb.agent.monitoring.cached_status import is_usable
         from opensvc_hb.agent.support.frozen import is_frozen
 
         max_age_s = _status_max_age_s(self.root)
         return {
             name: {**entry["status"], "frozen": is_frozen(self.root, name)}
             for name, entry in answer.get("services", {}).items()
-            if name in names and is_usable(self.root, name, entry["status"], float(entry["age_s"]), max_age_s)
+            if name in names
+            and entry["age_s"] <= max_age_s
+            and _still_holds(self.root, name, entry["status"])
         }
 
     def _evaluate_services(self, names: Sequence[str]) -> StatusByService:
@@ -229,6 +230,28 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
         return {"status": {**status_document(status), **status_times(evaluated_at)}}
 
     return evaluate_status
+
+
+def _still_holds(root: paths.Root, svcname: str, cached: Mapping[str, Any]) -> bool:
+    """Tell whether a cached status is known, and newer than the service's file and the last action."""
+    cached_at = float(cached.get("mtime", 0.0))
+    try:
+        if cached.get("unknown") or service_file(root, svcname).stat().st_mtime > cached_at:
+            return False
+    except (HbError, OSError):
+        return False
+    if not cached.get("in_hand") and _lock_used_at(root, svcname) <= cached_at:
+        return True
+    from opensvc_hb.agent.support.lock import is_in_action, last_use_was_sync
+
+    return is_in_action(root, svcname) or (not cached.get("in_hand") and last_use_was_sync(root, svcname))
+
+
+def _lock_used_at(root: paths.Root, svcname: str) -> float:
+    try:
+        return os.stat(f"{root.locks}/{svcname}").st_mtime  # noqa: PTH116  # pathlib is too slow here
+    except OSError:
+        return 0.0
 
 
 def _status_max_age_s(root: paths.Root) -> float:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.monitoring import parted_stacks
+from opensvc_hb.agent.service import parted_stacks
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.commands import orders

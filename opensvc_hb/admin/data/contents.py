@@ -12,7 +12,7 @@ from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.host.units import units_using
 from opensvc_hb.admin.kinds.table import of_application_kinds
 from opensvc_hb.admin.nodes.request import request
-from opensvc_hb.agent.monitoring.disk_layout import META_DIR
+from opensvc_hb.agent.service.disk_layout import META_DIR
 from opensvc_hb.links.host_check import NO_SUCH_DEVICE, device_facts
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts, real_path

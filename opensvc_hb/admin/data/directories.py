@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import run_ok
-from opensvc_hb.agent.monitoring.disk_layout import IGNORED
+from opensvc_hb.agent.service.disk_layout import IGNORED
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.safe_paths import UnsafeLink, pinned_directory, pinned_entry, real_path
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts

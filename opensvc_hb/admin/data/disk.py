@@ -29,7 +29,7 @@ from opensvc_hb.admin.data.directories import (
 from opensvc_hb.admin.data.paths import parse_mount
 from opensvc_hb.admin.errors import StepFailed
 from opensvc_hb.admin.host.programs import run_ok
-from opensvc_hb.agent.monitoring.disk_layout import IGNORED, META_DIR, is_disk_directory
+from opensvc_hb.agent.service.disk_layout import IGNORED, META_DIR, is_disk_directory
 from opensvc_hb.linux.containers.node_engine import DATA_DIR
 from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
 from opensvc_hb.linux.managers.external_manager import pid_list

@@ -13,16 +13,16 @@ from opensvc_hb.admin.data.service_file import read_service_file
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.services import services_by_mount_point
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import (
+from opensvc_hb.agent.service.disk_layout import (
     META_DIR,
     bound_directories,
     data_disk_of,
     is_disk_directory,
     is_in_use,
 )
-from opensvc_hb.agent.monitoring.parted_stacks import projects_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.agent.service.parted_stacks import projects_of
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.status_types import runs_on, states_of

@@ -4,7 +4,7 @@ import os
 from collections.abc import Sequence
 
 from opensvc_hb.admin.errors import StepFailed
-from opensvc_hb.agent.monitoring import disk_layout
+from opensvc_hb.agent.service import disk_layout
 from opensvc_hb.linux.homes import person_in
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.tracking.data_paths import LOOSE_FILES, contains, is_below, is_node_folder

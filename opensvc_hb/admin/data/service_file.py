@@ -15,7 +15,6 @@ from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.monitoring.parted_stacks import services_by_project
 from opensvc_hb.agent.service.change import (
     NEW_FILE_MODE,
     change_file,
@@ -25,6 +24,7 @@ from opensvc_hb.agent.service.change import (
 )
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data
+from opensvc_hb.agent.service.parted_stacks import services_by_project
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import HbError

@@ -42,7 +42,7 @@ from opensvc_hb.admin.kinds.base import WantedDisk
 from opensvc_hb.admin.kinds.copies import begin_copies
 from opensvc_hb.admin.kinds.table import of_application_kinds, of_disk_kinds
 from opensvc_hb.admin.plan import GiveOrder, Impact, InOrder, On, Step, as_final, as_work
-from opensvc_hb.agent.monitoring.disk_layout import META_DIR
+from opensvc_hb.agent.service.disk_layout import META_DIR
 
 MOVE_REASON = "hbmgr move-data"  # by this reason of the target, a repeated command knows that the service ran
 _LISTED_MAX = 5  # a step names so many directories; the service's file has them all

@@ -11,7 +11,7 @@ from opensvc_hb.admin.errors import Refused, StepFailed
 from opensvc_hb.admin.host.services import own_file_text
 from opensvc_hb.admin.service_text import quoted, values_of
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import bind_source
+from opensvc_hb.agent.service.disk_layout import bind_source
 from opensvc_hb.node.json_records import read_record
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.stored_plans import StoredPlan, stored_plans

@@ -21,9 +21,9 @@ from opensvc_hb.admin.kinds.base import ApplicationKind, Companion, Position
 from opensvc_hb.admin.service_text import SIDE_KEYWORDS, values_of
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import list_services
-from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.parted_stacks import has_engine
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.containers import node_engine

@@ -28,7 +28,7 @@ from opensvc_hb.admin.services.stack_sections import Keywords, with_stacks
 from opensvc_hb.admin.services.wanted import WantedService
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
-from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
+from opensvc_hb.agent.service.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import DataPlace, contains
 

@@ -22,7 +22,7 @@ from opensvc_hb.admin.plan import Plan, approve, mark_finished
 from opensvc_hb.admin.services.stack_choice import compose_options
 from opensvc_hb.admin.services.stack_sections import without_sections
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import bind_source
+from opensvc_hb.agent.service.disk_layout import bind_source
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.stack import KeptStacks

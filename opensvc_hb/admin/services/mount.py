@@ -8,7 +8,7 @@ from opensvc_hb.admin.data.run import data_lock
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import META_DIR
+from opensvc_hb.agent.service.disk_layout import META_DIR
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 
 

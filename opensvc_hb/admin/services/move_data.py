@@ -25,7 +25,7 @@ from opensvc_hb.admin.data.stored import continued_change, is_under_way
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.plan import Plan, approve, mark_finished
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import bind_source
+from opensvc_hb.agent.service.disk_layout import bind_source
 from opensvc_hb.agent.service.local_data import move_command
 from opensvc_hb.errors import WrongInvocation
 from opensvc_hb.linux.tracking.data_paths import contains, is_below

@@ -6,8 +6,8 @@ The daemon answers as soon as it knows of the failure. The way back takes a mome
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-from opensvc_hb.agent.monitoring.parted_stacks import has_engine
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.parted_stacks import has_engine
 from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until

@@ -20,10 +20,10 @@ from opensvc_hb.admin.services.reservation_trial import end_killed_trial, remove
 from opensvc_hb.admin.services.way_back import WayBack, unfinished_way_back, way_back
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.names import is_service_name
-from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.agent.service.jobs import guarded_jobs
+from opensvc_hb.agent.service.parted_stacks import stacks_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.network.addresses import read_network

@@ -18,8 +18,8 @@ from opensvc_hb.admin.kinds.compose import ComposeKind
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
 from opensvc_hb.admin.services.stack_sections import ENGINE_CHECK, Keywords
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.parted_stacks import services_by_project
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.parted_stacks import services_by_project
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.stack import KeptStacks

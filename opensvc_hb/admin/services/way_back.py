@@ -25,7 +25,7 @@ from opensvc_hb.admin.host.programs import run_ok
 from opensvc_hb.admin.kinds.table import APPLICATION_KINDS
 from opensvc_hb.admin.plan import GiveOrder, On, Step, as_work, stored_plan
 from opensvc_hb.admin.session import Session
-from opensvc_hb.agent.monitoring.disk_layout import IGNORED, bind_source
+from opensvc_hb.agent.service.disk_layout import IGNORED, bind_source
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.safe_paths import pinned

@@ -19,8 +19,7 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
-from opensvc_hb.agent.monitoring.lost_storage import stranded_rids
-from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
+from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s, stranded_rids
 from opensvc_hb.agent.monitoring.stops_by_hand import noted_stops
 from opensvc_hb.agent.service.early_processes import is_running, stoppable_scripts
 from opensvc_hb.agent.service.holdings import (

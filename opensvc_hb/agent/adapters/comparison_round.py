@@ -16,7 +16,6 @@ from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.config.data_copies import trigger_notes
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
-from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource, Severity
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
@@ -25,6 +24,7 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.mount_points import MountPoints, rules_file
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
+from opensvc_hb.agent.support.lock import is_in_action
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.managers.packages import Packages
@@ -127,14 +127,14 @@ class _Round:
         applications = {
             rid: belongings.declaration for rid, belongings in self._applications_of(svcname).items()
         }
-        is_busy = partial(is_svc_busy, self._root, svcname)
+        is_busy = partial(is_in_action, self._root, svcname)
         return self._observer.observe(svcname, Declared(applications, accepted, section), is_busy)
 
     def with_engine(self) -> list[str]:
         return [name for name in self._tasks.to_check if ENGINE in self._tasks.holdings.get(name, ())]
 
     def maintain(self, svcname: str) -> None:
-        if is_svc_busy(self._root, svcname):
+        if is_in_action(self._root, svcname):
             return
         with contextlib.suppress(*DRIVER_ERRORS):  # the status reports a driver's error
             for resource in _moving_resources(self._loader.service(svcname)):

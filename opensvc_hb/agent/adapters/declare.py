@@ -25,8 +25,7 @@ from opensvc_hb.agent.config.own_disks import declared_own, disk_key, proven_own
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.useless_sections import first_mistake
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
-from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
-from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
+from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of, self_restarting_units
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     all_holdings,

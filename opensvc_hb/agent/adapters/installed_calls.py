@@ -17,9 +17,9 @@ from opensvc_hb.agent.adapters.installed_order import Lead, lead_of
 from opensvc_hb.agent.adapters.installed_recovery import AGENT_WAIT_S, StopTimes, moving
 from opensvc_hb.agent.adapters.installed_steps import PLAN_VARIABLE, Steps, serving
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME
-from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.support.lock import is_in_action
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.agent.support.tagging import tagged
@@ -56,7 +56,7 @@ class AgentCalls:
         self.reason = ""  # why the daemon has ordered the action, for the agent's log
 
     def is_busy(self, svcname: str) -> bool:
-        return is_svc_busy(self._root, svcname) or _is_locked(self._agent.action_lock(svcname))
+        return is_in_action(self._root, svcname) or _is_locked(self._agent.action_lock(svcname))
 
     def wait_until_idle(self, svcname: str) -> None:
         _is_locked(self._agent.action_lock(svcname), waits=True)

@@ -26,10 +26,9 @@ from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.config.useless_sections import useless_sections
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
-from opensvc_hb.agent.monitoring.disk_layout import layout_findings
-from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
+from opensvc_hb.agent.service.disk_layout import layout_findings
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.jobs import ServiceNames, unguarded_jobs
@@ -37,6 +36,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import read_paths
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.mount_points import MountPoints
+from opensvc_hb.agent.service.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.service.relations import relation_findings

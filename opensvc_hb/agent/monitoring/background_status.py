@@ -14,7 +14,6 @@ from opensvc_hb.agent.monitoring.hung_resources import shorten_hung_checks, with
 from opensvc_hb.agent.monitoring.lapsed_reservations import end_lockouts, restore_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
-    is_svc_busy,
     monitored_resources,
 )
 from opensvc_hb.agent.monitoring.stops_by_hand import with_stops
@@ -24,6 +23,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.support.lock import is_in_action
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.status import CopyReport, ServiceStatus, avail_of
@@ -39,7 +39,7 @@ def background_status(loader: Loader, svcname: str) -> ServiceStatus:
     root = loader.root
     was_started = is_started(root, svcname)
     service = (loader.running if was_started else loader.service)(svcname)
-    is_locked = is_svc_busy(root, svcname)
+    is_locked = is_in_action(root, svcname)
     runs_here = not is_locked and _runs_here(loader, svcname)
     if runs_here:
         protect(service)
@@ -53,7 +53,7 @@ def background_status(loader: Loader, svcname: str) -> ServiceStatus:
     status = probe()
     if runs_here and restore_reservations(loader, service, status):
         status = probe()
-    is_locked = is_locked or is_svc_busy(root, svcname)
+    is_locked = is_locked or is_in_action(root, svcname)
     status = with_copies(_with_holdings(status._replace(is_in_action=is_locked), service), service)
     # A spare node may have a part of the service, such as a volume group that somebody has activated.
     running_statuses = (Status.UP, Status.WARN) if runs_here else (Status.UP,)

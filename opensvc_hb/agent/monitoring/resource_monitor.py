@@ -4,10 +4,8 @@ The heartbeat daemon decides when a resource is restarted and when its service m
 watch, and has the restart done here. Called by the daemon's adapter.
 """
 
-import fcntl
-import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from opensvc_hb.agent.actions.run import run_action
@@ -17,17 +15,21 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import is_stated, read_setting
 from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.failing_checks import failed_containers, start_limit_s
+from opensvc_hb.agent.monitoring.hung_resources import resource_processes
 from opensvc_hb.agent.resource import ActionError, Cause, CommandResult, Status
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
+from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource, patient_rids
 from opensvc_hb.agent.service.order import START_ORDER, group_order
-from opensvc_hb.agent.support.lock import SYNC_ACTIONS
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
-from opensvc_hb.node.paths import Root
+from opensvc_hb.linux.containers.node_engine import ENGINE, UNITS
+from opensvc_hb.linux.storage.mount_users import saves_on
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.node.ownership import CONTAINER_KINDS, UNKNOWN_HOLDING, Holding
 from opensvc_hb.parsing.ini import DEFAULT
 
 # The pause between probes of a restarted resource that is not up yet: a share of the time waited so far.
@@ -79,6 +81,54 @@ def auto_restart_resources(service: Service) -> Iterator[ServiceResource]:
         has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
         if member.resource.is_stack or has_containers:
             yield member
+
+
+def self_restarting_units(
+    service: Service, monitoring: Monitoring, holds: Sequence[Holding]
+) -> Iterator[str]:
+    """Yield the units that keep their `Restart=`; `holds` is all that the service holds.
+
+    The daemon counts systemd's restarts like its own. An application with containers or untracked work gets
+    none: only our restart ends what is left of those, and a stop's proof needs the unit's last result.
+    """
+    if UNKNOWN_HOLDING in holds:
+        return
+    is_retried = {resource.rid: resource.is_retried for resource in monitoring.resources}
+
+    def is_allowed(rid: str) -> bool:
+        return is_retried[rid] if rid in is_retried else not is_stated(service.config, rid, "restart")
+
+    for member in service.of_group("container") if ENGINE in holds else ():
+        if ENGINE in member.resource.holds() and is_allowed(member.rid):
+            yield from UNITS  # docker itself takes care of what its last run has left
+    for rid, app in managed_parts_of(service).items():
+        if not app.units:
+            continue
+        has_containers = app.restarts_container or any(held.kind in CONTAINER_KINDS for held in app.holdings)
+        if is_allowed(rid) and not has_containers and not app.unseen(lambda: holds):
+            yield from app.units
+
+
+def stranded_rids(service: Service, failed_rids: Collection[str]) -> set[str]:
+    """Return the programs whose data are on the failed file systems; a database then refuses to end."""
+    needed = [member for member in service.of_group("fs") if not (member.disable or member.optional)]
+    # An installed agent's volume fails as a whole.
+    if not needed or any(member.rid.partition("/")[0] not in failed_rids for member in needed):
+        return set()
+    mounts = read_mounts()
+    paths = filter(None, (member.resource.options.get("mnt") for member in needed))
+    devices = {mount.device for path in paths for mount in mounts_at(mounts, str(path))}
+    rids = set()
+    for member in service.of_group("app", "container"):
+        try:
+            processes = resource_processes(member.resource)
+        except HbError:
+            continue  # it is unknown where its data are
+        # A virtual machine shows no process, and can move only because its disks are on that storage.
+        is_guest = member.resource.hosts_programs and not processes
+        if is_guest or any(saves_on(process.pid, devices) for process in processes):
+            rids.add(member.rid)
+    return rids
 
 
 def restart_resource(
@@ -184,20 +234,6 @@ def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callabl
     if command_result.status != 0:
         log.error(f"pre_monitor_action failed with status {command_result.status}")
     return command_result.status
-
-
-def is_svc_busy(root: Root, svcname: str) -> bool:
-    """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
-    lock_fd = open_existing(f"{root.locks}/{svcname}")
-    if lock_fd is None:
-        return False
-    try:
-        if try_lock(lock_fd, fcntl.LOCK_SH) or not is_held_by_ours(lock_fd):
-            return False
-        lock_fields = os.pread(lock_fd, 64, 0).decode("ascii", "replace").split()
-        return len(lock_fields) < 2 or lock_fields[1] not in SYNC_ACTIONS
-    finally:
-        os.close(lock_fd)
 
 
 def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> Monitoring:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
-from opensvc_hb.linux.locks import has_open, open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.locks import has_open, is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.process.signals import Overdue, time_limit
 from opensvc_hb.node.paths import Root
 
@@ -112,6 +112,18 @@ def last_use_was_sync(root: Root, svcname: str) -> bool:
     """Tell whether the last action under the lock only sent copies, which changes nothing here."""
     lock_use = lock_snapshot(root, svcname)
     return lock_use is not None and _parse_holder(lock_use[-1]).action in SYNC_ACTIONS
+
+
+def is_in_action(root: Root, svcname: str) -> bool:
+    """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
+    lock_fd = open_existing(f"{root.locks}/{svcname}")
+    if lock_fd is None:
+        return False
+    try:
+        is_held = not try_lock(lock_fd, fcntl.LOCK_SH) and is_held_by_ours(lock_fd)
+        return is_held and _read_holder(lock_fd).action not in SYNC_ACTIONS
+    finally:
+        os.close(lock_fd)
 
 
 def lock_if_unused(root: Root, svcname: str, action: str, expected_use: LockSnapshot) -> int | None:

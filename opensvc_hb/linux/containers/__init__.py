@@ -10,7 +10,7 @@ Where to look:
   the comparison carries
 - `stack_networks.py`, `deployments.py`: which networks a start makes first; whether somebody is deploying the
   project
-- `stack_ties.py`, `agent/monitoring/parted_stacks.py`: which compose projects share a network or a volume,
+- `stack_ties.py`, `agent/service/parted_stacks.py`: which compose projects share a network or a volume,
   and whether a move would part them
 - `node_engine.py`, `stored_containers.py`: for docker as a whole: its units, directories and containers, by
   its files, so also while it is down

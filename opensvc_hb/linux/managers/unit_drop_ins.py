@@ -3,7 +3,7 @@
 The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
 service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us.
 A unit keeps its own `Restart=`, behind the same permit. The exceptions are units of a section whose restarts
-only the cluster may make (`agent/monitoring/manager_restarts`).
+only the cluster may make (`agent/monitoring/resource_monitor`).
 A blocked start reports success: otherwise the upgrade of the unit's package would fail and stay half done.
 Drop-ins take effect after a daemon-reload, during which systemd does not answer. So that is done once for all
 units when the services' files are read, and by a start only if it was missed. Runs in: the runner's worker

@@ -8,7 +8,7 @@ import pytest
 from opensvc_hb.admin.data import directories
 from opensvc_hb.admin.data import disk as data_disk
 from opensvc_hb.admin.data.directories import DirStats
-from opensvc_hb.agent.monitoring import disk_layout
+from opensvc_hb.agent.service import disk_layout
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from tests.unit.admin.add_cluster import EXT4, NODES, Cluster
 

@@ -9,8 +9,8 @@ from opensvc_hb.admin.kinds.compose import ComposeKind
 from opensvc_hb.admin.plan import StepsFailed
 from opensvc_hb.admin.services.stack_choice import StackChooser
 from opensvc_hb.admin.services.stack_sections import with_stacks, without_sections
-from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.parted_stacks import parted_stack_findings
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.changes.add import AddDialogue
 from opensvc_hb.errors import HbError

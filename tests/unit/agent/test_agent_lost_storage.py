@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent.monitoring import lost_storage
+from opensvc_hb.agent.monitoring import resource_monitor
 from opensvc_hb.linux.process.table import read_pid
 
 DISK = "/dev/shm"  # a file system of its own, which each user may write
@@ -19,7 +19,7 @@ def member(rid, optional=False, **fields):
 
 @pytest.fixture
 def service(monkeypatch):
-    monkeypatch.setattr(lost_storage, "resource_processes", lambda resource: resource.processes)
+    monkeypatch.setattr(resource_monitor, "resource_processes", lambda resource: resource.processes)
     with contextlib.ExitStack() as stack:
         written = stack.enter_context(tempfile.NamedTemporaryFile(dir=DISK))
         read = stack.enter_context(open(written.name, "rb"))
@@ -38,9 +38,9 @@ def service(monkeypatch):
 
 
 def test_program_whose_data_are_elsewhere_keeps_its_time(service):
-    stranded = lost_storage.stranded_rids(service, ["fs#1", "volume#1"])
+    stranded = resource_monitor.stranded_rids(service, ["fs#1", "volume#1"])
     assert stranded == {"app#works", "app#writes", "container#guest"}
 
 
 def test_each_program_keeps_its_time_while_one_file_system_works(service):
-    assert lost_storage.stranded_rids(service, ["fs#1"]) == set()
+    assert resource_monitor.stranded_rids(service, ["fs#1"]) == set()

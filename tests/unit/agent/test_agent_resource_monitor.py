@@ -8,14 +8,13 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.resource_monitor import (
-    is_svc_busy,
     monitoring_of,
     restart_resource,
     restart_until_up,
 )
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support.frozen import freeze
-from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.agent.support.lock import is_in_action, service_lock
 from opensvc_hb.cli.svcmgr import _SvcmgrCommand
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors
@@ -150,7 +149,7 @@ def test_resource_restart_rechecks_that_node_may_run_service_after_waiting_for_l
     asked = []
 
     def may_begin():
-        asked.append(is_svc_busy(site.root, "svc"))
+        asked.append(is_in_action(site.root, "svc"))
         return False
 
     assert EmbeddedAgent(site.root, "n1", site.loader).restart("svc", "fs#1", "1/2", may_begin) == 1
@@ -173,12 +172,12 @@ def test_pre_monitor_action_is_run_and_its_failure_logged(site):
 
 
 def test_status_taken_during_running_action_is_marked_busy(site):
-    assert not is_svc_busy(site.root, "svc")
+    assert not is_in_action(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "stop"):
-        assert is_svc_busy(site.root, "svc")
-    assert not is_svc_busy(site.root, "svc")
+        assert is_in_action(site.root, "svc")
+    assert not is_in_action(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "syncnodes"):
-        assert not is_svc_busy(site.root, "svc")
+        assert not is_in_action(site.root, "svc")
 
 
 # -- the command --------------------------------------------------------------------------------------

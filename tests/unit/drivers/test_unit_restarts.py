@@ -6,8 +6,7 @@ import time
 
 import pytest
 
-from opensvc_hb.agent.monitoring.manager_restarts import self_restarting_units
-from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
+from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of, self_restarting_units
 from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
 from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.core.model.states import ActionVerb

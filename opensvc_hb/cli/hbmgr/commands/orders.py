@@ -42,7 +42,7 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: list[
 def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
     """Print the differences between the nodes, data that would stay behind, bad compose files, full disks."""
     from opensvc_hb.admin.services.move_outcome import move_warnings
-    from opensvc_hb.agent.monitoring.parted_stacks import has_engine, stacks_of
+    from opensvc_hb.agent.service.parted_stacks import has_engine, stacks_of
 
     svcnames = [instance["service"] for instance in instances.values()]
     has_stacks = any(stacks_of(root, svcname) or has_engine(root, svcname) for svcname in svcnames)
