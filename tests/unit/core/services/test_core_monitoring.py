@@ -618,10 +618,10 @@ def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_fr
     assert state.instances["svc1"].state is State.STOPPED
 
 
-@pytest.mark.parametrize(("action", "is_told"), [(MonitorAction.SWITCH, True), (MonitorAction.NONE, False)])
-def test_spare_node_hears_of_a_lost_link_at_once_if_it_may_get_the_service(action, is_told):
+@pytest.mark.parametrize(("action", "is_sent"), [(MonitorAction.SWITCH, True), (MonitorAction.NONE, False)])
+def test_spare_node_hears_of_a_lost_link_at_once_if_it_may_get_the_service(action, is_sent):
     state, _ = step(running_node(watched_config(action=action)), NO_LINK, NOW)
-    assert bool(state.instances["svc1"].health.disk_question.sent) is is_told
+    assert bool(state.instances["svc1"].health.disk_question.sent) is is_sent
 
 
 @pytest.mark.parametrize(("verb", "stop_s"), [(Verb.SWITCH, 2.0 - fx.NOTICE_S), (Verb.FREEZE_STOP, 2.0)])
