@@ -394,6 +394,8 @@ def instance_document(state: NodeState, instance: Instance, heartbeat: Heartbeat
         "warnings": heartbeat.warnings,
         "notes": heartbeat.notes,
         "links_down": heartbeat.links_down,
+        "is_edited": heartbeat.is_edited,
+        "failed": [resource.rid for resource in instance.health.failed_resources],
         "copies": compare_peer_files(state, instance),
         "newer_copies": newer_copies(state, instance),
         "cards": _peers_by_mac(state, instance.service),

@@ -33,6 +33,7 @@ class HeartbeatStatus(NamedTuple):
     warnings: list[str]  # the most important one first
     notes: list[str]
     links_down: Sequence[str]
+    is_edited: bool
 
     def put_into(self, service: ServiceStatus) -> ServiceStatus:
         messages = tuple(dict.fromkeys((*self.warnings, *self.notes)))
@@ -62,7 +63,7 @@ def heartbeat_status(
         *_instance_notes(state),
         *map(check_result_text, instance.health.checks),
     ]
-    return HeartbeatStatus(status, warnings, notes, links_down)
+    return HeartbeatStatus(status, warnings, notes, links_down, is_edited)
 
 
 def _status_of(instance: Instance) -> tuple[Status, list[str]]:

@@ -14,6 +14,7 @@ from opensvc_hb.core.writers.instance_health import note_failures
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.control.documents import instance_document
 from opensvc_hb.daemon.control.heartbeat_status import heartbeat_status
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence
@@ -146,6 +147,8 @@ def test_heartbeat_warns_of_a_failed_resource_and_tells_of_a_pending_edit():
     heartbeat = heartbeat_status(replace(state, instances={"svc1": failed}), "svc1", is_edited=True)
     assert (heartbeat.status, heartbeat.warnings[0]) == (Status.WARN, "not up: app#1")
     assert heartbeat.warnings[-1] == "a change of its file is pending: hbmgr restart svc1 --all"
+    document = instance_document(state, failed, heartbeat)
+    assert (document["failed"], document["is_edited"]) == (["app#1"], True)
 
 
 def test_cached_status_gets_our_present_heartbeat_and_keeps_that_of_a_sites_driver():
