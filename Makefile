@@ -104,7 +104,7 @@ test-agent-commands: venv setup-slow
 	$(PYTEST_WITH_AGENT) $(AGENT_COMMANDS) tests/lab/sweep
 
 test-agent-installation: venv setup-slow
-	$(PYTEST_WITH_AGENT) tests/lab/installation/test_installed_agent.py $(if $(AGENT),tests/lab/installation/real_agent_readings.py)
+	$(PYTEST_WITH_AGENT) tests/lab/installation/test_installed_agent.py $(if $(AGENT),$(wildcard tests/lab/installation/real_agent_*.py))
 
 test-agent-recovery: venv setup-slow
 	$(if $(AGENT),$(PYTEST_WITH_AGENT) -m any_agent --ignore $(AGENT_COMMANDS) tests/lab)

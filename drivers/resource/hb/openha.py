@@ -4,17 +4,22 @@ The daemon words its status and its lines (`daemon/control/heartbeat_status`). T
 and drives nothing: the daemon runs the service's start and stop, not the reverse.
 """
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from opensvc_hb.agent.resource import (
     Cause,
+    Finding,
     Keyword,
     Kind,
     Names,
+    Occasion,
     Resource,
     Status,
     seconds,
 )
+
+from .._start_links import unnamed_script_findings
 
 UNDETERMINED_TEXT = "unable to determine cluster service state"
 NOT_RUNNING_TEXT = "the heartbeat daemon is not running"
@@ -66,6 +71,10 @@ class HbOpenHa(Resource):
     @property
     def hb_name(self) -> str:
         return str(self.options.get("name") or self.context.svcname)
+
+    def findings(self, occasion: Occasion) -> Iterable[Finding]:
+        """The heartbeat would call a service well whose application has no resource."""
+        return unnamed_script_findings(self.context) if occasion.wants_dangers else ()
 
     def status(self) -> Status:
         reply = self.context.ask_daemon({"request": "instance", "service": self.hb_name})

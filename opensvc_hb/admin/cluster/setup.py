@@ -4,6 +4,7 @@ All nodes check the files before any node gets them. `monitor` is written last a
 next setup completes one that was killed, and a rebuilt node gets the files of the remaining one.
 """
 
+import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import permutations
 from typing import NamedTuple
@@ -50,9 +51,12 @@ from opensvc_hb.admin.nodes.login import Login, Place, user_of
 from opensvc_hb.admin.plan import On, Plan, Step, approve, as_work, mark_finished, results_of, run_plan
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
+from opensvc_hb.agent.adapters.installed_loader import agents_loader
+from opensvc_hb.agent.config.values import has_heartbeat
 from opensvc_hb.agent.support import remote
-from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire import keyring
+from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import printable
 
 
@@ -226,6 +230,14 @@ def _heartbeat_openings(
                 yield Opening(Purpose.HEARTBEATS, link.port, sources[link.address].address)
 
 
+def _heartbeat_services(root: Root, node: str) -> Iterator[str]:
+    loader = agents_loader(root, node)
+    for svcname in loader.svcnames():
+        with contextlib.suppress(HbError):  # the check of the nodes reports that file
+            if has_heartbeat(loader.read_config(svcname)):
+                yield svcname
+
+
 class NewCluster:
     """The questions and proposals for a new cluster."""
 
@@ -239,6 +251,9 @@ class NewCluster:
         self._confirm = operator.confirm if operator.is_interactive else None
 
     def steps(self, own_node: str, peer_node: str) -> list[Step]:
+        waiting = ",".join(_heartbeat_services(self._session.root, own_node))
+        if waiting:
+            self._draft.next_hint = f"Next, the services: hbmgr on {waiting}"
         own = self._facts[own_node]
         peer = self._facts[peer_node]
         networks = heartbeat_nets(

@@ -272,6 +272,8 @@ def file_text(spec: ServiceSpec) -> str:
     # Agents 1.8 and 2.1 take service_type from the node. Without an id, 2.1 would generate one on each node.
     header_by_dialect = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
     header = header_by_dialect.get(spec.dialect, f"service_type = {spec.environment}\n")
+    if spec.dialect == "1.8" and spec.kind.option == "image":
+        header += "docker_daemon_private = false\n"  # by default that agent expects a daemon of the service
     stop_timeout_line = ""
     stop_timeout_s = math.ceil(spec.stop_limit_s / 0.9) + 20  # a unit gets only 90% of it
     if stop_timeout_s > KEYWORD_BY_NAME["stop_timeout"].default and not spec.dialect:

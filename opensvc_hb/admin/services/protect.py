@@ -165,7 +165,8 @@ def _choose(cluster: Session, session: Session, survey: _Survey, accepts_risk: b
     if protection.is_missing:
         if is_started(session.root, name) and not session.is_dry_run:  # the daemons need not try again
             session.nodes.send_to_all(write_protection(name, (), outcome=protection.outcome))
-        raise Refused(f"{name} stays unprotected: choose on a terminal, or add --accept-risk")
+        remedy = f"choose on a terminal, or run: hbmgr protect {name} --accept-risk"
+        raise Refused(f"{name} stays unprotected: {remedy}")
     return protection
 
 

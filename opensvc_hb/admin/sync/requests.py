@@ -21,6 +21,7 @@ from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.config.values import has_heartbeat
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
@@ -165,7 +166,8 @@ def recheck_services(root: Root, node: str, services: tuple[str, ...]) -> Lines:
 def send_later(root: Root, node: str, service: str, receiver: str) -> Lines:
     """Have a node's daemon send a service's own files to a node that cannot be reached now."""
     services = Services(root, node)
-    if not services.is_embedded or not services.loader.service(service).of_group("hb"):
+    # Only the daemon of agent 2.1 sends the files of a namespace.
+    if "@" in service or not has_heartbeat(services.loader.read_config(service)):
         return Lines()
     note_unsent(services.loader, service, [receiver])
     promise = f"{receiver} gets its files in /etc/opensvc when it can be reached"

@@ -18,7 +18,7 @@ from opensvc_hb.agent.resource import Peer
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.progress import Progress
-from opensvc_hb.agent.sync.action import SyncRun
+from opensvc_hb.agent.sync.action import SERVICE_FILES_RID, SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.model.status import ResourceStatus
@@ -65,6 +65,13 @@ class CopyLoader(InstalledLoader):
     def log(self, svcname: str) -> ServiceLog:
         return ServiceLog(svcname, self.root.log)  # the agent's log has no word of our copies
 
+    def with_service_files(self, svcname: str) -> Service:
+        """Return a service with our own copy of its files, in place of the agent's `sync#i0`."""
+        builder = self._builder(svcname, self.file(svcname), svcname, asks=True)
+        service = builder.assemble()
+        copy = builder._make_resource(SERVICE_FILES_RID, self.finder.internal("sync", "service_files"))
+        return service if copy is None else service._replace(members=(*service.members, copy))
+
     def rsync_copy(self, svcname: str, section: str) -> ServiceResource | None:
         """Return a [sync#N] as our driver reads it; None if it is of another type, or needs a snapshot."""
         builder = self._builder(svcname, self.file(svcname), svcname, asks=True)
@@ -94,7 +101,7 @@ class AgentsMoveCopy(MoveCopy):
         return members
 
     def _sync_run(self, service: Service, lock_fd: int | None) -> SyncRun:
-        return _UnstampedRun(self._loader, service, self._log, Options(), True, lock_fd, Progress())
+        return UnstampedRun(self._loader, service, self._log, Options(), True, lock_fd, Progress())
 
 
 class _AgentsPeer(Peer):
@@ -105,7 +112,7 @@ class _AgentsPeer(Peer):
         return False
 
 
-class _UnstampedRun(SyncRun):
+class UnstampedRun(SyncRun):
     """Only the transfers: the other node's `svcmgr` is the agent's."""
 
     def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:

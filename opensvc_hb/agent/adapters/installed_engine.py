@@ -19,16 +19,18 @@ from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.agent.config.named import Named
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.values import is_disabled, value_of
-from opensvc_hb.agent.resource import Occasion, Resource, Severity
+from opensvc_hb.agent.resource import ActionError, Occasion, Resource, Severity
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.linux.containers.docker_engine import Engine
-from opensvc_hb.linux.containers.private_engine import PrivateEngine
+from opensvc_hb.linux.containers.private_engine import ANSWER_LIMIT_S, PrivateEngine, running_daemons
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.remedies import install_command
+from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.started_flag import is_flagged
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.ownership import OWN_ENGINE_NOTE, Holding, HoldingKind, container_notes
 from opensvc_hb.node.state_file import StateFile
@@ -115,6 +117,12 @@ def _is_docker_container(config: ResolvedConfig, section: str) -> bool:
     return is_docker and not is_disabled(config, section)
 
 
+def _bridge_addresses(api: Engine) -> dict[str, str]:
+    with contextlib.suppress(ActionError):  # the status reports an engine that does not answer
+        return api.bridge_addresses()
+    return {}
+
+
 class OwnEngineContainer(AgentContainer):
     """A docker container in the service's own engine. The first one reports on that engine."""
 
@@ -197,6 +205,8 @@ class OwnEngineContainer(AgentContainer):
 
     def findings(self, occasion: Occasion) -> Iterator[DriverFinding]:
         yield from super().findings(occasion)
+        if occasion.wants_dangers and self.speaks_for_engine and self.is_started_here:
+            yield from self._address_findings()
         if not occasion.is_thorough:
             return
         resources = self.context.service_resources()
@@ -206,6 +216,24 @@ class OwnEngineContainer(AgentContainer):
         has_data = not self.engine.mount_points.isdisjoint(mount.mount_point for mount in read_mounts())
         if not self.is_started_here and not has_data:  # otherwise the container itself may have its ports
             yield from self._port_findings()
+
+    def _address_findings(self) -> Iterator[DriverFinding]:
+        """The engines that an agent has started share docker0, and each gives out the same addresses."""
+        if Path(self._daemon.paths.exec_root).exists():  # our start has given this one a bridge of its own
+            return
+        own = _bridge_addresses(Engine(self.socket, ANSWER_LIMIT_S))
+        svcname = self.context.svcname
+        for daemon in running_daemons(list_processes().values()) if own else ():
+            rival = PurePath(daemon.pid_file).parent.name
+            if daemon.pid_file == self.engine.pid_file or (
+                rival < svcname and is_flagged(self.context.runtime, rival)  # that service names the restart
+            ):
+                continue
+            others = _bridge_addresses(daemon.api)
+            for address in sorted(own.keys() & others.keys())[:1]:
+                cause = f"{others[address]} also has its {address} on docker0"
+                yield DriverFinding(cause, f"hbmgr restart {svcname} --all", Severity.DANGER)
+                return
 
     def _program_findings(self) -> Iterator[DriverFinding]:
         if not any(find_program(client) for client in self.engine.clients if client):

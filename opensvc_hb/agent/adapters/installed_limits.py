@@ -6,16 +6,17 @@ docs/2-setup/agents.md lists the limits. `preflight` reports these findings, eac
 from collections.abc import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
-from opensvc_hb.agent.adapters.installed_names import UncheckedStorage
-from opensvc_hb.agent.adapters.installed_sections import has_trigger, tags_of
+from opensvc_hb.agent.adapters.installed_names import AgentContainer, UncheckedStorage
+from opensvc_hb.agent.adapters.installed_sections import data_dir_of, has_trigger, tags_of
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
-from opensvc_hb.agent.config.values import is_disabled, is_set, value_of
+from opensvc_hb.agent.config.values import FALSE_WORDS, is_disabled, is_set, value_of
 from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.findings import DriverFinding
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import health_of
 from opensvc_hb.node.installed_agent import InstalledAgent
+from opensvc_hb.parsing.ini import DEFAULT
 
 _AS_COMMENT = "write this line as a comment into the script or unit: see docs/3-run/applications.md"
 _KEYWORD_LIMITS = {
@@ -74,6 +75,12 @@ def _is_awaited_guest(service: Service, section: str) -> bool:
 
 
 def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str, DriverFinding]]:
+    config = service.config
+    is_private = value_of(config, DEFAULT, "docker_daemon_private").lower() not in FALSE_WORDS[1:]
+    containers = [member for member in service.enabled if isinstance(member.resource, AgentContainer)]
+    if containers and is_private and not data_dir_of(config):
+        remedy = "for the node's docker, write  docker_daemon_private = false  into [DEFAULT]"
+        yield containers[0].rid, DriverFinding(f"{agent.name} finds no docker_data_dir: {remedy}")
     kept = kept_status(agent, service.name)
     if kept is None or health_of(kept.parts).avail is not Avail.UP:
         return

@@ -114,11 +114,23 @@ class AgentApplication(AgentProgram):
         if exit_code == 0:
             self._note_pass()
             return Status.UP
-        self.is_in_doubt = exit_code not in DOWN_EXIT_CODES or not self.has_ended()
-        if exit_code in DOWN_EXIT_CODES:
-            self.check_failure = CheckFailure(boottime() - began_at) if self.is_in_doubt else None
-            return Status.DOWN
-        return self.report(Status.WARN, f"check reports errors ({exit_code})")
+        if exit_code not in DOWN_EXIT_CODES:
+            self.is_in_doubt = True
+            return self.report(Status.WARN, f"check reports errors ({exit_code})")
+        if not self.has_ended():
+            self._judge_failed_check(boottime() - began_at)
+        return Status.DOWN
+
+    def _judge_failed_check(self, took_s: float) -> None:
+        """An adopted program has no known process. Its script's `status` counts, once it has passed here."""
+        is_status = self.status_command[-1] == "status"
+        may_run = not is_status or bool(self.processes() or self.launch_record.successors())
+        self.check_failure = CheckFailure(took_s, is_status=is_status) if may_run else None
+        self.is_in_doubt = may_run or self._check_record.passed_at() < 0
+
+    @property
+    def _check_record(self) -> CheckRecord:
+        return CheckRecord(self.context.runtime, self.context.svcname, self.rid)
 
     def note_agents_status(self, status: Status) -> None:
         """Take the result of a check that only the agent can run; its duration is unknown."""
@@ -128,7 +140,7 @@ class AgentApplication(AgentProgram):
             self.check_failure = CheckFailure(0.0)
 
     def _note_pass(self) -> None:
-        CheckRecord(self.context.runtime, self.context.svcname, self.rid).note_pass()
+        self._check_record.note_pass()
         if self.is_watched and self.belongings is not None:
             self.launch_record.note_ports(self.processes, self.belongings)
 

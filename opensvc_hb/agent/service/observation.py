@@ -18,10 +18,12 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.containers.clients import client_of
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, SHORT_ID_DIGITS
+from opensvc_hb.linux.containers.private_engine import running_daemons
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
-from opensvc_hb.linux.process.table import list_processes
+from opensvc_hb.linux.process.table import list_processes, with_descendants
 from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.application import Application, container_spec
+from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.undeclared_processes import (
     Place,
@@ -106,13 +108,14 @@ class Observer:
         findings: dict[str, UndeclaredProcess] = {}
         adopted_ticks = note_adoption(str(self._root.run), svcname, holdings)
         adopted_names = set()  # no warning, but only a successful stop ends them too
+        engine_pids = _own_engine_pids(holdings)
         for found in self._finder.find(holdings):
             if found.place.engine and found.place.container_id in self._declared_container_ids:
                 continue
             name = self._name_of(found)
             if declared.settles(found, name):
                 continue
-            if may_be_adopted(found, adopted_ticks):
+            if may_be_adopted(found, adopted_ticks) or found.process.pid in engine_pids:
                 adopted_names.add(name)
             else:
                 findings.setdefault(name, found)
@@ -154,6 +157,17 @@ class Observer:
         if place not in self._container_names:
             self._container_names[place] = f"{place.engine}:{_container_name(place)}"
         return self._container_names[place]
+
+
+def _own_engine_pids(holdings: Sequence[Holding]) -> set[int]:
+    """Return a service's own docker daemon and its helpers. They have no tag if the service was adopted."""
+    if not names_of(holdings, HoldingKind.GROUP):
+        return set()
+    processes = list_processes()
+    mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
+    daemons = running_daemons(processes.values())
+    own_pids = [daemon.process.pid for daemon in daemons if is_below(daemon.data_dir, mount_points)]
+    return set(with_descendants(own_pids, processes))
 
 
 def _container_name(place: Place) -> str:

@@ -8,6 +8,8 @@ An hour's copy must not hold a stop back: the service's lock is given up when as
 Runs in: the main thread of a command.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import signal
@@ -99,11 +101,14 @@ def run_sync(
         return 1
 
 
-def send_service_files(loader: Loader, service: Service, node: str) -> int:
+def send_service_files(
+    loader: Loader, service: Service, node: str, run_class: type[SyncRun] | None = None
+) -> int:
     """Send only a service's own files to one node, wherever the service runs; return the exit status."""
     # The service's lock stays free, because an operator's sync would do nothing while that lock is held.
     with service_lock(loader.root, f"{service.name}.unsent", 0.0) as lock_fd:
-        sync_run = SyncRun(loader, service, loader.log(service.name), Options(), True, lock_fd, Progress())
+        log = loader.log(service.name)
+        sync_run = (run_class or SyncRun)(loader, service, log, Options(), True, lock_fd, Progress())
         members = [member for member in service.of_group("sync") if member.rid == SERVICE_FILES_RID]
         sync_run.send_to("nodes", members, [node])
         return 1 if sync_run.failed else 0

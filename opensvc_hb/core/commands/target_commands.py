@@ -76,7 +76,8 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     target = TARGET_BY_VERB[event.verb]
     is_first_start = target is TargetState.ON and is_new(instance, turn.peers.values())
     if is_first_start and (risk := _takeover_risk(turn.config, turn.config.services[name])):
-        turn.reply(event.command_id, ExitCode.REFUSED, f"{name}: not started: {risk}")
+        outcome = "it keeps running, without failover" if is_up else "not started"
+        turn.reply(event.command_id, ExitCode.REFUSED, f"{name}: {outcome}: {risk}")
         return
     must_reissue = (has_failed and target is not TargetState.HELD) or (is_up and target is TargetState.ON)
     if target_order is None or target_order.state is not target or must_reissue:

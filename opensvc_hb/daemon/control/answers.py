@@ -20,11 +20,12 @@ from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.journal_entry import DONE_AT_ONCE, FIRST_COPY, Facts
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import FAILED, State, Verb
+from opensvc_hb.core.model.states import FAILED, UP, State, Verb
 from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.newest_data import has_newest_data
 from opensvc_hb.core.queries.ranking import choose_round_trip
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.reporting.agent_json import monitored_document
 from opensvc_hb.core.services.failed_start import has_other_node
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
@@ -38,6 +39,7 @@ from opensvc_hb.daemon.advice.instance_warnings import may_run_on, peers_with_re
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import openha_peer_alarms
 from opensvc_hb.daemon.alarms.replicas import recovery_commands
+from opensvc_hb.daemon.alarms.service_files import compare_peer_files
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.documents import instance_document, shown_state, status_document
 from opensvc_hb.daemon.control.heartbeat_status import HeartbeatStatus, heartbeat_status
@@ -346,10 +348,12 @@ class RequestHandler:
         }
 
     def _query_untried(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
-        """Answer `{"request": "untried", "services": [S...] or null}`: which are new, or need a trial?"""
+        """Answer `{"request": "untried", "services": [S...] or null}`: what must a first start do?"""
         wanted = request.get("services")
         first_nodes = {}
         new_services = []
+        running = []
+        unsent = []
         for name, instance in state.instances.items():
             service = state.config.services[name]
             if isinstance(wanted, list) and name not in wanted and service.svcname not in wanted:
@@ -358,7 +362,12 @@ class RequestHandler:
                 first_nodes[service.svcname] = service.nodes[0]
             if is_new(instance, state.peers.values()):
                 new_services.append(service.svcname)
-        return {"ok": True, "node": state.config.node, "first_nodes": first_nodes, "new": new_services}
+            if nodes_in(state, name, UP):
+                running.append(service.svcname)
+            if not {"other", "none"}.isdisjoint(compare_peer_files(state, instance).values()):
+                unsent.append(service.svcname)
+        lists = {"new": new_services, "running": running, "unsent": unsent}
+        return {"ok": True, "node": state.config.node, "first_nodes": first_nodes, **lists}
 
     # -- commands that change something --------------------------------------------------
 

@@ -7,6 +7,7 @@ start needs, and it does not differ from the running node. Without one of them t
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from opensvc_hb.core.commands.target_commands import is_new
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import FAILED, PERMISSIVE, TRANSITIONAL, UP, State
 from opensvc_hb.core.model.target import TargetState
@@ -149,6 +150,9 @@ class ServiceJudge:
 
     def _unfreeze_fix(self, name: str, node: str) -> Fix | None:
         """Only the node itself knows whether its agent has the service frozen."""
+        instance = self.state.instances.get(name)
+        if instance is not None and is_new(instance, self.state.peers.values()):
+            return command("hbmgr", "on", name)
         reported = self.reports[node].services.get(name) if node in self.reports else None
         if reported is not None and reported.unfreeze:
             return fix_of_line(reported.unfreeze, node)

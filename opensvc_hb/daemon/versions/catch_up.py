@@ -30,7 +30,7 @@ from opensvc_hb.node.unsent_files import Transfer
 
 log = logging.getLogger("daemon")
 
-SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.sync.catch_up")
+SENDER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.adapters.file_sender")
 TRANSFER_LIMIT_S = 900.0
 RETRY_FIRST_S = 2.0  # a booting node may be heard before its sshd listens; the pause doubles each time
 RETRY_MAX_S = 600.0

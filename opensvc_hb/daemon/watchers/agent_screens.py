@@ -1,14 +1,15 @@
 """Keeps the screens of an installed agent current: agents 1.8 and 2.1 show the status that they have kept.
 
-The agent refreshes that status shortly after each change, and once in each interval. No recovery waits for
-that. If the agent fails, its kept status is deleted. The next check of the service then asks the agent
-itself, and reports the error.
+The agent refreshes that status shortly after each change, at the lowest priority. No recovery waits for that.
+If the agent fails, its kept status is deleted. The next check of the service then asks the agent itself, and
+reports the error. To find a broken agent on a quiet node, one service is refreshed now and then.
 
 Runs in: a thread of its own; `follow` in the event loop; `on_report` in the statuses thread.
 """
 
 import contextlib
 import math
+import subprocess
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -16,12 +17,14 @@ from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
-from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.tracking.main_processes import run_query
+from opensvc_hb.linux.process.priority import NICE, set_priority
+from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.node.installed_agent import CALLER_VARIABLE, QUERY_TIMEOUT_S, InstalledAgent
 
 SETTLE_S = 1.0  # changes come in groups, and a recovery may need the processor first
+QUIET_INTERVALS = 10  # after so many intervals of the status without a change, the agent is tried
+LOWEST_PRIORITY = 19
 
 
 class AgentScreens(Worker):
@@ -36,12 +39,13 @@ class AgentScreens(Worker):
     ) -> None:
         self._agent = agent
         self._environment = {**environment, CALLER_VARIABLE: "1"}
-        self._interval_s = interval_s
+        self._quiet_s = QUIET_INTERVALS * interval_s
         self._on_failure = on_failure
         self._shown: dict[str, tuple[object, ...]] = {}  # the event loop's: what each [hb#N] says
         self._reports: dict[str, ResourcesReported] = {}  # the statuses thread's
         self._idle_services: Mapping[str, str] = {}  # the svcname of each service without an action, by name
         self._due_at: dict[str, float] = {}
+        self._refreshed_at: dict[str, float] = {}
         super().__init__("agent-screens", age_max_s=AGE_MAX_S + QUERY_TIMEOUT_S)
 
     def follow(self, state: NodeState, protection_of: Callable[[str], object]) -> None:
@@ -87,14 +91,21 @@ class AgentScreens(Worker):
         """Refresh the service that has waited longest."""
         services = self._idle_services
         self._due_at = {name: due_at for name, due_at in self._due_at.items() if name in services}
-        if not self._due_at:
+        self._refreshed_at = {name: self._refreshed_at.get(name, 0.0) for name in services}
+        if self._due_at:
+            name = min(self._due_at, key=self._due_at.__getitem__)
+            due_at = self._due_at[name]
+        elif any(self._refreshed_at.values()):
+            name = min(self._refreshed_at, key=self._refreshed_at.__getitem__)
+            due_at = max(self._refreshed_at.values()) + self._quiet_s
+        else:
             return None
-        name = min(self._due_at, key=self._due_at.__getitem__)
-        wait_s = self._due_at[name] - boottime()
+        wait_s = due_at - boottime()
         if wait_s > 0:
             return wait_s
+        self._due_at.pop(name, None)
         self._refresh(services[name])
-        self._due_at[name] = boottime() + self._interval_s
+        self._refreshed_at[name] = boottime()
         return 0.0
 
     def _refresh(self, svcname: str) -> None:
@@ -103,9 +114,14 @@ class AgentScreens(Worker):
         if self._agent.is_1_8:  # it would judge an application by the last status of its address and disks
             for last_status in kept.parent.glob("resource.status.last.*"):
                 last_status.unlink(missing_ok=True)
-        argv = ["nice", *self._agent.status_argv(svcname)]
-        with contextlib.suppress(ActionError):
-            if '"resources"' in run_query(self._environment, argv, QUERY_TIMEOUT_S).stdout:
+        # `nice` counts from the daemon's own priority. The session has a priority of its own.
+        argv = ["nice", "-n", str(LOWEST_PRIORITY - NICE), *self._agent.status_argv(svcname)]
+        program = Program(argv, self._environment, folder="/", has_own_session=True)
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            process = program.start()
+            with contextlib.suppress(OSError):  # it has ended
+                set_priority(LOWEST_PRIORITY, process.pid)
+            if '"resources"' in program.wait(process, QUERY_TIMEOUT_S).stdout:
                 return
         kept.unlink(missing_ok=True)
         self._on_failure(svcname)

@@ -225,6 +225,16 @@ class Engine:
                 names.update((row.get("NetworkSettings") or {}).get("Networks") or ())
         return names
 
+    def bridge_addresses(self) -> dict[str, str]:
+        """Return the name of each running container on the default bridge, by its address."""
+        names = {}
+        with parsing_docker_reply():
+            for row in self._connect(self._query_limit_s).request("GET", "/containers/json") or ():
+                endpoint = ((row.get("NetworkSettings") or {}).get("Networks") or {}).get("bridge") or {}
+                if endpoint.get("IPAddress"):
+                    names[endpoint["IPAddress"]] = row["Names"][0].lstrip("/")
+        return names
+
     def inspect(self, container_id: str) -> Container | None:
         session = self._connect(self._query_limit_s)
         inspect_json = session.request("GET", f"/containers/{container_id}/json")

@@ -6,10 +6,11 @@ containerd, and its containers then do not descend from it. But each has files o
 
 import contextlib
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.containers.declared import processes_of
+from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, processes_of
 from opensvc_hb.linux.containers.direct_stop import end_containers
 from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
@@ -35,6 +36,26 @@ def option_value(argv: Sequence[str], *names: str) -> str | None:
     return value
 
 
+class RunningDaemon(NamedTuple):
+    """A docker daemon of this node, by its command line."""
+
+    process: Process
+    data_dir: str  # "" if only its settings name it, as for the node's own daemon
+    pid_file: str
+    api: Engine
+
+
+def running_daemons(processes: Iterable[Process]) -> Iterator[RunningDaemon]:
+    for process in processes:
+        # The paths of a daemon in a container are not the node's.
+        if process.name == "dockerd" and process.alive and not container_id_of(process.pid):
+            argv = command_line(process.pid)
+            address = option_value(argv, "-H", "--host") or ""
+            socket = address.removeprefix("unix://") if address.startswith("unix://") else SYSTEM_SOCKET
+            pid_file = option_value(argv, "-p", "--pidfile") or ""
+            yield RunningDaemon(process, _data_dir_in(argv), pid_file, Engine(socket, ANSWER_LIMIT_S))
+
+
 class PrivateEngine:
     """The daemon with this pid file or this data directory, and its containers.
 
@@ -47,8 +68,8 @@ class PrivateEngine:
         self._pid_file = pid_file
         self._data_dir = _absolute(data_dir)
         self._known_ids = known_ids
-        for daemon in filter(self._is_daemon, list_processes().values()):
-            self._data_dir = _data_dir_in(command_line(daemon.pid)) or self._data_dir
+        for daemon in self._daemons(list_processes().values()):
+            self._data_dir = daemon.data_dir or self._data_dir
 
     def container_ids(self) -> set[str]:
         """Return the containers that have a process, and are known or have files of the directory mounted."""
@@ -71,21 +92,19 @@ class PrivateEngine:
     def daemon_processes(self) -> list[Process]:
         """Return dockerd with its helpers, such as the proxies of published ports."""
         processes = list_processes()
-        pids = with_descendants([each.pid for each in processes.values() if self._is_daemon(each)], processes)
+        pids = with_descendants([each.process.pid for each in self._daemons(processes.values())], processes)
         return [process for process in processes.values() if process.pid in pids and process.alive]
 
-    def _is_daemon(self, process: Process) -> bool:
-        # The paths of a daemon in a container are not the node's.
-        if process.name != "dockerd" or container_id_of(process.pid):
-            return False
-        argv = command_line(process.pid)
-        has_pid_file = bool(self._pid_file) and option_value(argv, "-p", "--pidfile") == self._pid_file
-        return has_pid_file or (bool(self._data_dir) and _data_dir_in(argv) == self._data_dir)
+    def _daemons(self, processes: Iterable[Process]) -> Iterator[RunningDaemon]:
+        for daemon in running_daemons(processes):
+            has_pid_file = bool(self._pid_file) and daemon.pid_file == self._pid_file
+            if has_pid_file or (bool(self._data_dir) and daemon.data_dir == self._data_dir):
+                yield daemon
 
-    def _apis(self) -> Iterator[Engine]:
-        for daemon in filter(self._is_daemon, self.daemon_processes()):
-            address = option_value(command_line(daemon.pid), "-H") or ""
-            yield Engine(address.removeprefix("unix://"), ANSWER_LIMIT_S)
+    def _apis(self) -> list[Engine]:
+        """The node's own daemon has other containers."""
+        apis = (daemon.api for daemon in self._daemons(list_processes().values()))
+        return [api for api in apis if api.socket_path != SYSTEM_SOCKET]
 
     def is_silent_for(self, limit_s: float) -> bool:
         """Tell whether the daemon runs, and gives no answer within this time."""

@@ -5,28 +5,31 @@ Runs in: the daemon's thread `failures`.
 """
 
 import contextlib
+import functools
 import os
 import re
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
-from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, text_of
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_groups import template_of, unit_of_group, units_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import Program
-from opensvc_hb.linux.process.table import Process, read_pid, ticks_now
+from opensvc_hb.linux.process.table import Process, list_user_processes, read_pid, ticks_now
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.tracking import stop_notes
 from opensvc_hb.linux.tracking.ended_programs import successors_of
+from opensvc_hb.linux.tracking.process_tags import has_tag
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
+from opensvc_hb.linux.tracking.undeclared_processes import UndeclaredFinder
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 
 PROCESSES_MAX = 64  # for each service; the oldest ones count
@@ -51,6 +54,35 @@ def run_query(environment: Mapping[str, str], argv: Sequence[str], limit_s: floa
         raise ActionError(f"{argv[0]} does not answer") from error
 
 
+class _AdoptedPrograms:
+    """Guesses the programs of start scripts that somebody else has run. Their end only causes a check."""
+
+    def __init__(self, runtime: str) -> None:
+        self._runtime = runtime
+
+    def of_service(self, svcname: str, holdings: Sequence[Holding]) -> Iterator[Process]:
+        if all(has_tag(self._runtime, svcname, rid) for rid in names_of(holdings, HoldingKind.LAUNCHER)):
+            return
+        name = svcname.partition("@")[0]
+        yield from (process for process, names in self._daemons.items() if name in names)
+        yield from (found.process for found in self._finder.find(holdings))
+
+    @functools.cached_property
+    def _daemons(self) -> dict[Process, set[str]]:
+        """The orphans, with the names that an agent may have left in their groups and environments."""
+        daemons = {}
+        for process in list_user_processes().values():
+            if process.parent == 1 and process.alive:
+                groups = re.findall(r"/([^/\n]+?)(?:\.slice)?(?=/)", text_of(f"/proc/{process.pid}/cgroup"))
+                variables = bytes_of(f"/proc/{process.pid}/environ").decode(errors="replace")
+                daemons[process] = {*groups, *re.findall(r"OPENSVC_SVCNAME=([^\0]+)", variables)}
+        return daemons
+
+    @functools.cached_property
+    def _finder(self) -> UndeclaredFinder:
+        return UndeclaredFinder(self._daemons)
+
+
 class MainProcesses:
     """Asks the kernel and the managers of this node."""
 
@@ -70,10 +102,12 @@ class MainProcesses:
                 ids[holding] = [container.id for container in existing]
         self._search.track(holdings, ids)
         found = {}
+        adopted = _AdoptedPrograms(self._runtime_dir)
         members = self._search.find(frozenset(holdings))
         for svcname in holdings:
             tracked = {member.process for member in members.get(svcname, ())}
             tracked.update(successors_of(self._runtime_dir, svcname))  # one that a person started has no tag
+            tracked.update(adopted.of_service(svcname, holdings[svcname]))
             processes = [process for process in tracked if not is_our_cmd(command_line(process.pid))]
             pids = {process.pid for process in processes}
             tops = [process for process in processes if process.parent not in pids]

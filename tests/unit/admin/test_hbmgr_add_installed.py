@@ -89,7 +89,9 @@ def test_add_first_stops_systemd_unit_if_it_runs_on_other_node(cluster_of, tmp_p
 def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(cluster_of):
     cluster = cluster_of("1.8")
     cluster.seen = {name: {"known": {}} for name in cluster.seen}
-    assert "type = docker\nrun_image = mail:3\n" in cluster.add("--image", "mail:3", "--dry-run")[1]
+    text = cluster.add("--image", "mail:3", "--dry-run")[1]
+    assert "type = docker\nrun_image = mail:3\n" in text
+    assert "docker_daemon_private = false\n" in text
 
 
 @pytest.mark.parametrize(

@@ -168,6 +168,21 @@ def test_agent_decides_if_a_check_fails_although_its_program_may_run(
     assert (node.statuses(), node.calls) == ({"app#1": status}, calls)
 
 
+def test_adopted_program_is_down_at_once_if_its_status_has_passed_before(node):
+    node.write("[app#1]\nscript = /bin/true\nstart = 1\ncheck = 1\n")
+    assert node.statuses() == {"app#1": "up"}
+    node.check_status = 1
+    assert (node.statuses(), node.calls) == ({"app#1": "down"}, [])
+
+
+@pytest.mark.parametrize(("default", "count"), [("", 1), ("docker_daemon_private = false", 0)])
+def test_check_says_that_agent_1_8_needs_a_line_for_the_nodes_docker(tmp_path, monkeypatch, default, count):
+    node = Node(tmp_path, "1.8", monkeypatch)
+    node.write(CONTAINER, default)
+    findings = installed_limits.limit_findings(node.agent, node.adapter.loader().service("web"))
+    assert ["docker_daemon_private" in finding.cause for _rid, finding in findings] == [True] * count
+
+
 def test_volume_is_as_bad_as_its_worst_part(tmp_path, monkeypatch):
     node = Node(tmp_path, "2.1", monkeypatch)
     (node.root.etc / "vol").mkdir()
@@ -720,6 +735,6 @@ def test_failed_copy_of_each_minute_is_late_and_a_successful_one_is_current_for_
 def test_failing_check_of_a_script_that_still_runs_is_judged_with_patience(node, monkeypatch):
     node.write("[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\ncheck = 1\n")
     node.check_status, node.answers = 1, {"app#1": "down"}
-    monkeypatch.setattr(AgentProgram, "has_ended", lambda _self: False)
+    monkeypatch.setattr(AgentProgram, "processes", lambda _self: [SimpleNamespace(pid=7)])
     monkeypatch.setattr(CheckedProgram, "excuse", lambda *_: SimpleNamespace(value="it is starting"))
     assert node.statuses() == {"app#1": "warn"}

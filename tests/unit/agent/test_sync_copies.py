@@ -590,7 +590,7 @@ def test_missed_file_is_sent_later_unless_it_was_edited_again(pair):
     away.rename(pair.n2.top)
 
     def catch_up():
-        argv = [sys.executable, "-m", "opensvc_hb.agent.sync.catch_up", "n2", "svc"]
+        argv = [sys.executable, "-m", "opensvc_hb.agent.adapters.file_sender", "n2", "svc"]
         return subprocess.run(argv, env=pair.environment(pair.n1), timeout=LIMIT_S, check=False).returncode
 
     file.write_text(sent_text + "# unfinished\n")

@@ -7,6 +7,7 @@ import pytest
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.daemon.watchers import agent_screens
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.installed_agent import find_agent
 from tests.lab.agents.trees import make_tree
 
@@ -18,22 +19,22 @@ class Screens:
         self.agent = find_agent(make_tree(top, version))
         self.answer = top / "answer"
         self.answer.write_text('{"resources": {}}')
-        self._calls = top / "calls"
-        self._calls.touch()
-        self.agent.command.write_text(f'#!/bin/sh\necho "$@" >>{self._calls}\ncat {self.answer}\n')
+        self.calls = top / "calls"
+        self.calls.touch()
+        self.agent.command.write_text(f'#!/bin/sh\necho "$@" at $(nice) >>{self.calls}\ncat {self.answer}\n')
         self.failed = []
         self.worker = agent_screens.AgentScreens(
             self.agent, {"PATH": "/usr/bin:/bin"}, 55.0, self.failed.append
         )
 
-    def follow(self, state, action=None):
-        config = SimpleNamespace(services={"web": SimpleNamespace(svcname="web")})
-        instances = {"web": SimpleNamespace(state=state, action=action, target=None)}
+    def follow(self, state, action=None, names=("web",)):
+        config = SimpleNamespace(services={name: SimpleNamespace(svcname=name) for name in names})
+        instances = dict.fromkeys(names, SimpleNamespace(state=state, action=action, target=None))
         self.worker.follow(SimpleNamespace(config=config, instances=instances), lambda _name: "protected")
 
     def refreshes(self):
         self.worker.step()
-        return self._calls.read_text().count("--refresh")
+        return self.calls.read_text().count("--refresh")
 
 
 @pytest.fixture(params=["1.8", "2.1"])
@@ -49,7 +50,7 @@ def test_agent_refreshes_its_status_after_each_change_and_never_during_an_action
         screens.follow(State.STARTED)
         screens.worker.on_report(ResourcesReported("web", Avail.UP))
         assert screens.refreshes() == 1
-    assert 50 < screens.worker.step() <= 55
+    assert 500 < screens.worker.step() <= 550
     screens.worker.on_report(ResourcesReported("web", Avail.MIXED))
     assert screens.refreshes() == 2
     screens.follow(State.STARTED, action="a restart")
@@ -57,6 +58,16 @@ def test_agent_refreshes_its_status_after_each_change_and_never_during_an_action
     assert screens.refreshes() == 2
     screens.follow(State.STARTED)
     assert (screens.refreshes(), screens.failed) == (3, [])
+
+
+def test_quiet_node_tries_the_agent_with_one_service_and_below_each_application(screens, monkeypatch):
+    screens.follow(State.STARTED, names=("web", "db"))
+    assert [screens.refreshes() for _ in range(3)] == [1, 2, 2]
+    for hours, count in ((1, 3), (2, 4)):
+        monkeypatch.setattr(agent_screens, "boottime", lambda hours=hours: boottime() + 3600 * hours)
+        assert [screens.refreshes() for _ in range(2)] == [count, count]
+    calls = screens.calls.read_text()
+    assert (calls.count("web"), calls.count("db"), calls.count("at 19")) == (2, 2, 4)
 
 
 def test_agent_that_fails_loses_its_kept_status_so_that_the_next_check_asks_it(screens):

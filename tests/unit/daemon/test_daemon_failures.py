@@ -14,9 +14,11 @@ import pytest
 
 from opensvc_hb.daemon.watchers import failures
 from opensvc_hb.daemon.watchers.failures import CHECK_DELAYS_S, PAUSE_MAX_S, FailureSchedule, FailureWatch
+from opensvc_hb.linux.kernel_files import command_line
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.disks import disk_in
+from opensvc_hb.linux.tracking import main_processes
 from opensvc_hb.linux.tracking.main_processes import MainProcess, MainProcesses
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags
 from opensvc_hb.node.paths import Root
@@ -62,6 +64,17 @@ def test_end_of_a_main_process_has_only_its_service_checked(tmp_path):
         assert checked.empty()
         web.kill()
         assert checked.get(timeout=LIMIT_S) == "web"
+
+
+@pytest.mark.parametrize(("launchers", "is_watched"), [(["app#1"], True), ([], False)])
+def test_program_that_an_agent_has_started_before_us_is_watched(tmp_path, monkeypatch, launchers, is_watched):
+    holdings = [Holding(HoldingKind.LAUNCHER, rid) for rid in launchers]
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, env={"OPENSVC_SVCNAME": "web"}) as program:
+        orphan = read_pid(program.pid)._replace(parent=1)
+        monkeypatch.setattr(main_processes, "list_user_processes", lambda: {orphan.pid: orphan})
+        wait_for(lambda: command_line(program.pid) == ["cat"], "the program runs")
+        found = MainProcesses(Root(tmp_path), run=None).find({"web": holdings, "db": holdings})
+    assert ([main.process for main in found["web"]], found["db"]) == ([orphan] * is_watched, [])
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,9 @@
-"""The first `hbmgr on` of a service examines its data and tries its shared disks, as `hbmgr add` does.
+"""The first `hbmgr on` of a service sends its files, examines its data, and tries its shared disks.
 
 The daemon decides whether the outcome of that trial permits a start.
 """
 
+import argparse
 import contextlib
 import subprocess
 import sys
@@ -10,16 +11,30 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from opensvc_hb.cli.hbmgr.asking import print_text
+from opensvc_hb.cli.hbmgr.commands.side_tasks import protect_on_terminal, send_files
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon
 from opensvc_hb.node.paths import Root
 
+ARRIVAL_LIMIT_S = 20.0  # how long another node may take to report a service whose file it has got
+ARRIVAL_POLL_S = 0.2
 
-def try_new_disks(root: Root, services: Sequence[str] | None) -> None:
-    """Try the disks of these services, or of all; the lines go to stderr, which has no JSON document."""
+
+def prepare_first_start(options: argparse.Namespace, root: Root, services: Sequence[str] | None) -> None:
+    """Do for these services, or for all, what a new one needs. The daemon then decides on its start."""
     reply = _ask_daemon(root, services)
+    unsent = [svcname for svcname in reply.get("unsent", ()) if svcname in reply["new"]]
+    running = [svcname for svcname in unsent if svcname in reply["running"]]
+    stopped = [svcname for svcname in unsent if svcname not in running]
+    sent = send_files(options, root, running) + send_files(options, root, stopped, source=reply.get("node"))
+    if sent:  # the order needs the other nodes' states: one of them may run the service
+        wait_until(lambda: not _ask_daemon(root, sent).get("unsent"), ARRIVAL_LIMIT_S, ARRIVAL_POLL_S)
     for svcname, node in reply.get("first_nodes", {}).items():
         print_text(f"{svcname}: trying to reserve its shared disk", sys.stderr)
+        if sys.stdin.isatty() and options.format != "json":
+            protect_on_terminal(options, root, svcname)
+            continue
         try:
             lines = _protect_on(None if node == reply["node"] else node, svcname)
         except (HbError, OSError, subprocess.TimeoutExpired) as error:
@@ -34,7 +49,9 @@ def require_safe_first_start(root: Root, services: Sequence[str] | None) -> None
     for svcname in reply.get("new", ()):
         refusals = _refusals(root, reply["node"], svcname)
         if refusals:
-            raise DaemonRefused({"code": ExitCode.REFUSED, "error": f"{svcname}: not started: {refusals[0]}"})
+            is_running = svcname in reply.get("running", ())
+            outcome = "it keeps running, without failover" if is_running else "not started"
+            raise DaemonRefused({"code": ExitCode.REFUSED, "error": f"{svcname}: {outcome}: {refusals[0]}"})
 
 
 def _ask_daemon(root: Root, services: Sequence[str] | None) -> Mapping[str, Any]:

@@ -3,13 +3,16 @@
 import argparse
 
 from opensvc_hb.admin.errors import Refused, must_be_root
+from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.adapters.restart_order import restart, restart_obstacle
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support import saved_config
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.commands.running_node import locate, run_there
+from opensvc_hb.cli.hbmgr.commands.side_tasks import send_files
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.daemon_queries import query
 from opensvc_hb.node.paths import Root, node_name
@@ -24,10 +27,24 @@ def _restart(options: argparse.Namespace, root: Root) -> ExitCode:
         raise Refused(f"nothing was restarted: {name} runs on {place}; see: hbmgr status {name}")
     if nodes != [node_name()]:
         return run_there(nodes[0], options, [f"--reason={options.reason}", *["--all"] * options.all])
+    is_edited = options.all and _is_edited(root, svcname)
     _restart_here(root, svcname, options.all, options.reason)
+    if is_edited:  # otherwise a failover would undo the edit
+        send_files(options, root, [svcname])
     text = f"{name}: restarted on {node_name()}"
     print_result(options, {"ok": True, "code": 0, "text": text}, f"{text}\n")
     return ExitCode.DONE
+
+
+def _is_edited(root: Root, svcname: str) -> bool:
+    """Tell whether the service was started with another file, or a peer has another one."""
+    instance = query(root, {"request": "instance", "service": svcname})
+    if "other" in instance.get("copies", {}).values():
+        return True
+    saved_path = saved_config.find(root, svcname)
+    if saved_path is None:
+        return False
+    return not saved_config.has_same_content(saved_path, agents_loader(root, node_name()).path_of(svcname))
 
 
 def _restart_here(root: Root, svcname: str, is_whole: bool, reason: str) -> None:
@@ -60,7 +77,7 @@ def _restart_here(root: Root, svcname: str, is_whole: bool, reason: str) -> None
 def _add_restart_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
     add_value(parser, "--node", "NODE", "only if it runs on this node", type=str.lower)
-    add_flag(parser, "--all", "also its addresses and disks, as its file has them now")
+    add_flag(parser, "--all", "also its addresses and disks; applies and sends a changed file")
     add_reason(parser)
 
 

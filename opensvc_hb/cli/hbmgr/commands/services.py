@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import Watch, send_order, service_names
-from opensvc_hb.cli.hbmgr.commands.first_start import require_safe_first_start, try_new_disks
+from opensvc_hb.cli.hbmgr.commands.first_start import prepare_first_start, require_safe_first_start
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain,
     explain_failed_move,
@@ -49,7 +49,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.command == "on":
         _require_no_removal(node_root, services or ())
         _require_unmounted(node_root, services or ())
-        try_new_disks(node_root, services)
+        prepare_first_start(options, node_root, services)
     if options.command == "on" or (options.command in ("start", "unfreeze") and not options.force):
         require_safe_first_start(node_root, services)
     if options.command in ("stop", "freeze-stop"):

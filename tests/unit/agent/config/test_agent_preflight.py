@@ -7,7 +7,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.comparison import probes
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.agent.adapters.preflight import boot_findings, round_document, round_findings
+from opensvc_hb.agent.adapters.preflight import boot_findings, node_findings, round_document, round_findings
 from opensvc_hb.agent.config.keywords import names_of
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import CommandResult, Fact, Resource
@@ -270,11 +270,26 @@ def test_validation_covers_relations(site, line, error, notice, of_daemon):
     assert [notice in str(it) for it in notices if "parents" in str(it)] == [True] * bool(notice)
 
 
-@pytest.mark.parametrize(("line", "count"), [("", 1), ("target = nodes\n", 0)])
-def test_validation_refuses_a_copy_without_a_target(site, line, count):
-    site.service("svc", f"{BASE}{HEARTBEAT}[sync#1]\nsrc = /srv/a/\ndst = /srv/a\n{line}")
+@pytest.mark.parametrize(
+    ("rid", "line", "count"), [("sync#1", "", 1), ("sync#1", "target = nodes\n", 0), ("sync#i0", "", 0)]
+)
+def test_validation_refuses_a_copy_without_a_target(site, rid, line, count):
+    site.service("svc", f"{BASE}{HEARTBEAT}[{rid}]\nsrc = /srv/a/\ndst = /srv/a\n{line}")
     errors, _notices = validate_with_relations(ServiceIndex(site.loader), "svc")
-    assert ["sync#1.target: target is missing" in str(error) for error in errors] == [True] * count
+    assert sum(f"{rid}.target: target is missing" in str(error) for error in errors) == count
+    assert len(errors) == count or rid == "sync#i0"
+
+
+@pytest.mark.parametrize(("sections", "count"), [("", 1), ("[app#1]\nscript = run\nstart = 1\n", 0)])
+def test_script_that_only_links_name_is_an_alarm_with_its_lines(site, sections, count):
+    site.service("svc", f"{BASE}{HEARTBEAT}{sections}")
+    folder = site.root.etc / "svc.d"
+    folder.mkdir()
+    (folder / "run").touch(0o755)
+    for name in ("S10run", "K90run"):
+        (folder / name).symlink_to("run")
+    causes = [finding.cause for finding in node_findings(site.loader)]
+    assert sum(f"script = {folder}/run, start = 10, stop = 90" in cause for cause in causes) == count
 
 
 def test_svcmgr_refuses_an_option_with_two_values():

@@ -1,5 +1,6 @@
 """A spare node checks the containers that an installed agent runs in a service's own engine."""
 
+import os
 import shutil
 import signal
 import socket
@@ -9,9 +10,13 @@ import pytest
 
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
+from opensvc_hb.agent.service import observation
 from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.kernel_files import command_line
+from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 from tests.unit.fake_engine import short_directory
@@ -167,3 +172,30 @@ def test_our_driver_starts_the_engine_at_the_agents_socket_without_the_options_f
     assert daemon.engine.url == f"unix://{agent.pid_file.with_name('docker.sock')}"
     assert daemon.settings.address == "172.17.2.1/24"
     assert "/run/web" not in daemon.arguments
+
+
+@pytest.mark.parametrize(
+    ("rival", "address", "count"),
+    [("zoo", "172.17.0.2", 1), ("zoo", "172.17.0.3", 0), ("db", "172.17.0.2", 0)],
+)
+def test_one_of_two_adopted_engines_names_the_restart_that_ends_a_shared_address(
+    agent, monkeypatch, rival, address, count
+):
+    container = agent.container()
+    container.is_started_here = True
+    root = agent.adapter.loader().root
+    for svcname in ("web", rival):
+        started_flag.set_started(root, svcname)
+    agent.run("dockerd", "-H", "unix:///nowhere/rival.sock", "-p", f"/nowhere/{rival}/docker.pid")
+    addresses = {container.socket: {"172.17.0.2": "own"}, "/nowhere/rival.sock": {address: "other"}}
+    monkeypatch.setattr(Engine, "bridge_addresses", lambda self: addresses.get(self.socket_path, {}))
+    fixes = [finding.fix for finding in container.findings(Occasion.STATUS)]
+    assert fixes == ["hbmgr restart web --all"] * count
+
+
+def test_daemon_with_its_data_on_the_services_mount_is_no_stranger(agent):
+    own = agent.run("dockerd", "-g", f"/nowhere/{os.getpid()}/docker")
+    agent.run("dockerd", "-g", "/nowhere/db/docker")
+    mount = Holding(HoldingKind.MOUNT_POINT, f"/nowhere/{os.getpid()}")
+    assert observation._own_engine_pids([mount]) == set()
+    assert observation._own_engine_pids([mount, *agent.container().holds()]) == {own.pid}

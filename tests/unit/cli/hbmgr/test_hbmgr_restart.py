@@ -67,3 +67,14 @@ def test_whole_restart_starts_again_only_if_the_service_is_still_this_nodes(rest
     with pytest.raises(HbError, match="has failed"):
         restart(HERE, HERE, {"n1": "STOPPING", "n2": "STOPPED"}, is_whole=True)
     assert restart.calls.read_text().split() == ["stop", "start", "stop"]
+
+
+@pytest.mark.parametrize(
+    ("copy", "is_whole", "sent"), [("other", True, [["web"]]), ("same", True, []), ("other", False, [])]
+)
+def test_whole_restart_sends_a_changed_file(restart, monkeypatch, copy, is_whole, sent):
+    names = []
+    monkeypatch.setattr(restart_command, "query", lambda _root, _sent: {"copies": {"n2": copy}})
+    monkeypatch.setattr(restart_command, "send_files", lambda _options, _root, each: names.append(each))
+    restart(HERE, HERE, HERE, is_whole=is_whole)
+    assert names == sent

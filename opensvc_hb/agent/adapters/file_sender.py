@@ -1,16 +1,19 @@
-"""Sends a node the service files that it has missed. The results are in the service's log.
+"""Sends a node the service files that it has missed, with each agent. The results are in the service's log.
 
-Runs in: a process of its own, `python -m opensvc_hb.agent.sync.catch_up NODE SVCNAME`, started by the daemon.
+Runs in: a process of its own, which the daemon starts with the arguments NODE and SVCNAME.
 """
 
 import sys
 
+from opensvc_hb.agent.adapters.installed_copies import CopyLoader, UnstampedRun
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.sync.action import send_service_files
 from opensvc_hb.agent.sync.debts import is_owed
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.unsent_files import Transfer
 
 
@@ -22,6 +25,9 @@ def catch_up(loader: Loader, transfer: Transfer) -> int:
             log.info(f"{transfer.node} gets no file: it has changed since it was sent; run hbmgr sync")
             return 1
         log.info(f"{transfer.node} has missed this service's files: they are sent now")
+        if isinstance(loader, CopyLoader):
+            service = loader.with_service_files(transfer.svcname)
+            return send_service_files(loader, service, transfer.node, UnstampedRun)
         return send_service_files(loader, loader.service(transfer.svcname), transfer.node)
     except (HbError, OSError) as error:
         log.error(f"nothing was sent to {transfer.node}: {error}")
@@ -31,7 +37,11 @@ def catch_up(loader: Loader, transfer: Transfer) -> int:
 def main() -> int:
     drop_priority()
     node, svcname = sys.argv[1:]
-    return catch_up(Loader(paths.root(), paths.node_name()), Transfer(svcname, node))
+    root = paths.root()
+    agent = choose_agent(root).active
+    if agent is None:
+        return catch_up(Loader(root, paths.node_name()), Transfer(svcname, node))
+    return catch_up(CopyLoader(root, paths.node_name(), run, agent, True), Transfer(svcname, node))
 
 
 if __name__ == "__main__":
