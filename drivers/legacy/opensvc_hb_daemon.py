@@ -168,7 +168,7 @@ def forget_old_status(cache_path, rid, current):
     """Delete the agent's cached status of a service unless it has the status and messages that `current` returns."""
     try:
         with open(cache_path) as file:
-            cached_resource = json.load(file)["resources"][rid]
+            cached_resource = json.load(file)["resources"].get(rid, {})
         status, messages = current()
         log = cached_resource.get("log") or ""
         lines = log if isinstance(log, list) else log.splitlines()

@@ -166,7 +166,8 @@ class Hb(resHb.Hb):
                 self.listen_to_people()
                 self.take_over_restarts()
             if IS_1_8 and not self.disabled and os.path.exists(os.path.dirname(LINK) + "/resContainerDocker.py"):
-                load_ours("opensvc_hb_engines").patch(__import__("resContainerDocker").Docker)
+                engines = sys.modules.get("opensvc_hb_engines") or load_ours("opensvc_hb_engines")
+                engines.patch(__import__("resContainerDocker").Docker)
             if IS_1_8:  # it caches the status of the whole service
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 daemon.forget_old_status(cache_path, self.rid, self.status_and_messages)
@@ -239,10 +240,11 @@ class Hb(resHb.Hb):
 
 
 def warnings_of(service):
-    """Return why the service's heartbeat warns."""
+    """Return why the service's heartbeat warns, and the other node on which the service runs."""
     for hb in service.resources_by_id.values():
         if isinstance(hb, Hb) and not hb.disabled:
-            return [text for level, text in daemon.seen(hb.cluster_name())[1] if level == "warn"]
+            messages = daemon.seen(hb.cluster_name())[1]
+            return [text for level, text in messages if level == "warn" or text.startswith("runs on ")]
     return []
 
 

@@ -82,7 +82,8 @@ def _of_agent_1_8(agent: InstalledAgent, service: Service) -> Iterator[tuple[str
         remedy = "for the node's docker, write  docker_daemon_private = false  into [DEFAULT]"
         yield containers[0].rid, DriverFinding(f"{agent.name} finds no docker_data_dir: {remedy}")
     kept = kept_status(agent, service.name)
-    if kept is None or health_of(kept.parts).avail is not Avail.UP:
+    is_from_before = kept is not None and not any(resource.group == "hb" for resource in kept.resources)
+    if kept is None or is_from_before or health_of(kept.parts).avail is not Avail.UP:
         return
     for resource in kept.resources:
         if resource.agents_warning and resource.group != "hb":  # that one repeats our own

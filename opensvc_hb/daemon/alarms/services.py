@@ -372,6 +372,10 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
         if alarm.id in COPY_FINDINGS and alarm.id != "copy-conflict":
             if instance is not None and instance.state in UP:  # only this node can send
                 yield with_possible_fix(alarm, inputs.state)
+        elif alarm.id == "optional-down":
+            is_started = instance is not None and instance.state is State.STARTED and instance.action is None
+            if instance is not None and is_started and inputs.now >= instance.since + ALARM_DELAY_S:
+                yield alarm
         elif alarm.id != "standby-down" or (
             is_idle and inputs.now >= inputs.state.started_at + ALARM_DELAY_S
         ):
@@ -379,7 +383,7 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
 
 
 def resource_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[Finding]:
-    """Report the dangers in a service's status, late copies, and `always_on` resources that are down."""
+    """Report the dangers in a service's status, late copies, and what is down without being monitored."""
     for resource in status.resources:
         for danger in resource.dangers:
             yield Finding.of("resource-danger", ERROR, service=name, subject=resource.rid, reason=danger)
@@ -388,6 +392,12 @@ def resource_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[
     if down and not status.is_in_action:
         fix = command("svcmgr", "-s", svcname, "startstandby")
         yield Finding.of("standby-down", ERROR, fix, service=name, subject=down)
+    if status.is_idle or status.is_in_action:
+        return
+    for part in status.parts:
+        if part.optional and part.is_down and part.group in ("app", "container") and not part.is_watched:
+            fix = command("svcmgr", "-s", svcname, "start", "--rid", part.rid)
+            yield Finding.of("optional-down", WARNING, fix, service=name, subject=part.rid)
 
 
 def prerequisite_alarms(inputs: AlarmInput) -> Iterator[Finding]:

@@ -11,6 +11,7 @@ from opensvc_hb.core.model.states import Cause, State, Status
 from opensvc_hb.core.model.status import HB_TYPE, ServiceStatus
 from opensvc_hb.core.queries.claimants import has_no_claimant
 from opensvc_hb.core.queries.health import check_result_text
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.takeover_candidates import thaw_hint
 from opensvc_hb.daemon.advice.heartbeat_lines import heartbeat_warnings
 from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection
@@ -57,7 +58,9 @@ def heartbeat_status(
     warnings += _protection_warnings(verdict)
     if is_edited:
         warnings.append(f"a change of its file is pending: hbmgr restart {name} --all")
+    active = " and ".join(node for node in nodes_in(state, name) if node != state.config.node)
     notes = [
+        *([f"runs on {active}"] if active else []),
         *_freeze_notes(state, instance),
         *_standby_notes(state, name),
         *_instance_notes(state),

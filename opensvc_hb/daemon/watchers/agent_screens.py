@@ -11,10 +11,12 @@ import contextlib
 import math
 import subprocess
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.linux.clock import boottime
@@ -62,6 +64,7 @@ class AgentScreens(Worker):
                     instance.state,
                     instance.target,
                     protection_of(name),
+                    nodes_in(state, name),
                     *heartbeat_warnings(state, name, links_down),
                 )
                 if instance.target is not None and self._shown.get(name) != shown[name]:
@@ -74,6 +77,7 @@ class AgentScreens(Worker):
 
     def on_report(self, report: ResourcesReported) -> None:
         """Have a service refreshed if our drivers have seen a change."""
+        report = replace(report, previous_at=None, copy_stamps=None)
         if self._agent is not None and self._reports.get(report.service, report) != report:
             self.submit(partial(self._refresh_soon, report.service))
         self._reports[report.service] = report

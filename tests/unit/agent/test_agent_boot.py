@@ -9,7 +9,8 @@ from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.cli import mass_command
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import State, Status
+from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from tests.core_builders import NOW
@@ -63,6 +64,18 @@ def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts
         ) is is_reported
     assert (boot(site), site.journal) == (0, [])
     assert not list(resource_alarms("svc1", "svc", background_status(site.loader, "svc")))
+
+
+@pytest.mark.parametrize(("is_restarted", "state", "is_reported"), [
+    (False, State.STARTED, True),
+    (True, State.STARTED, False),
+    (False, State.STOPPED, False),
+])  # fmt: skip
+def test_dead_optional_program_is_a_warning_where_its_service_runs(is_restarted, state, is_reported):
+    dead = ResourceStatus("app#1", Status.DOWN, group="app", optional=True, is_restarted=is_restarted)
+    notices = DaemonProblems(resources=list(resource_alarms("svc1", "svc", ServiceStatus((dead,)))))
+    lines = alarm_lines(pair(state), notices)
+    assert any("svcmgr -s svc start --rid app#1" in line for line in lines) is is_reported
 
 
 def test_system_halt_stops_services_that_are_not_cluster_managed(tmp_path, monkeypatch):

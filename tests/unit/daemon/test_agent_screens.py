@@ -42,13 +42,14 @@ def screens(request, tmp_path, monkeypatch):
     monkeypatch.setattr(agent_screens, "SETTLE_S", 0.0)
     monkeypatch.setattr(agent_screens, "down_link_names", lambda _state: ())
     monkeypatch.setattr(agent_screens, "heartbeat_warnings", lambda *_: ())
+    monkeypatch.setattr(agent_screens, "nodes_in", lambda *_: [])
     return Screens(tmp_path, request.param)
 
 
 def test_agent_refreshes_its_status_after_each_change_and_never_during_an_action(screens):
-    for _ in range(2):
+    for checked_at in (1.0, 56.0):
         screens.follow(State.STARTED)
-        screens.worker.on_report(ResourcesReported("web", Avail.UP))
+        screens.worker.on_report(ResourcesReported("web", Avail.UP, previous_at=checked_at))
         assert screens.refreshes() == 1
     assert 500 < screens.worker.step() <= 550
     screens.worker.on_report(ResourcesReported("web", Avail.MIXED))

@@ -32,6 +32,7 @@ class Daemon:
         self.requests = []
         self.standby = {}
         self.notes = []  # about untried settings
+        self.remarks = []  # the notes below [hb#N]
         self.status = {}  # further keys of the status
         self.target, self.warnings, self.changes = None, [], 0
         self._listener = socket.socket(socket.AF_UNIX)
@@ -64,7 +65,7 @@ class Daemon:
             "service": "web",
             "state": self.state,
             "wish": self.target,
-            "notes": [],
+            "notes": self.remarks,
             "warnings": [named] * (status == "warn") + self.warnings,
         }
         if request.get("request") == "changed":

@@ -1,7 +1,7 @@
 """The alarms about services that are frozen, or that the cluster cannot manage as their files say."""
 
 from opensvc_hb.node.finding.alarm import Alarm, Case, Level, Screen
-from opensvc_hb.node.finding.severity import ERROR
+from opensvc_hb.node.finding.severity import ERROR, WARNING
 from opensvc_hb.node.finding.traits import Basis, Obstacle, Topic, Traits, Urgency
 
 ALARMS = {
@@ -14,6 +14,18 @@ ALARMS = {
             "{subject}: down, but must be up even where the service does not run (always_on); to start it:",
             "{subject} of {service} is down on {node}, but must be up on each node.",
             "A takeover may fail.",
+            "To start it:",
+        ),
+    ),
+    "optional-down": Alarm(
+        Level([WARNING], remark=""),
+        Traits(Urgency.RISK, Basis.NODE, Topic.OTHER, Obstacle.NONE, lasts_s=0),
+        Screen(outage_rank=None, down_rank=None, names_guard=False, repeats=(), unplaced=()),
+        Case(
+            "",
+            "{subject} is down, and nothing restarts an optional program without `restart`; to start it:",
+            "{subject} of {service} is down on {node}.",
+            "It is optional, and has no `restart`, so it stays down.",
             "To start it:",
         ),
     ),

@@ -64,6 +64,16 @@ def test_link_is_down_if_one_direction_fails_while_the_peer_lives(ages_s, is_dow
     assert down_link_names(state) == [state.config.links[0].device] * is_down
 
 
+@pytest.mark.parametrize(
+    ("own", "theirs", "is_named"),
+    [(State.STOPPED, State.STARTED, True), (State.STARTED, State.STOPPED, False), (State.STOPPED, State.STOPPED, False)],
+)
+def test_standby_names_the_active_node(own, theirs, is_named):
+    state, instance = pair(own, theirs)
+    notes = heartbeat_status(state, instance.service).notes
+    assert [note for note in notes if note.startswith("runs on")] == ["runs on deb2"] * is_named
+
+
 def test_running_node_shows_silent_peer_then_links_then_why_nobody_takes_over():
     state, instance = pair(State.STARTED, State.STOPPED, liveness=Liveness.UNKNOWN)
     verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
