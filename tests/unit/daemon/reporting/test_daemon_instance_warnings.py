@@ -66,7 +66,11 @@ def test_link_is_down_if_one_direction_fails_while_the_peer_lives(ages_s, is_dow
 
 @pytest.mark.parametrize(
     ("own", "theirs", "is_named"),
-    [(State.STOPPED, State.STARTED, True), (State.STARTED, State.STOPPED, False), (State.STOPPED, State.STOPPED, False)],
+    [
+        (State.STOPPED, State.STARTED, True),
+        (State.STARTED, State.STOPPED, False),
+        (State.STOPPED, State.STOPPED, False),
+    ],
 )
 def test_standby_names_the_active_node(own, theirs, is_named):
     state, instance = pair(own, theirs)
