@@ -60,9 +60,9 @@ def heartbeat_status(
         warnings.append(f"a change of its file is pending: hbmgr restart {name} --all")
     active = " and ".join(node for node in nodes_in(state, name) if node != state.config.node)
     notes = [
-        *([f"runs on {active}"] if active else []),
         *_freeze_notes(state, instance),
         *_standby_notes(state, name),
+        *([f"runs on {active}"] if active else []),
         *_instance_notes(state),
         *map(check_result_text, instance.health.checks),
     ]

@@ -75,7 +75,7 @@ def test_dead_optional_program_is_a_warning_where_its_service_runs(is_restarted,
     dead = ResourceStatus("app#1", Status.DOWN, group="app", optional=True, is_restarted=is_restarted)
     notices = DaemonProblems(resources=list(resource_alarms("svc1", "svc", ServiceStatus((dead,)))))
     lines = alarm_lines(pair(state), notices)
-    assert any("svcmgr -s svc start --rid app#1" in line for line in lines) is is_reported
+    assert any("app#1 is down, and nothing restarts" in line for line in lines) is is_reported
 
 
 def test_system_halt_stops_services_that_are_not_cluster_managed(tmp_path, monkeypatch):
