@@ -13,6 +13,8 @@ from functools import cache
 
 from opensvc_hb.core.model import events, messages, node_state
 from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.states import Status
+from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.sim.cluster import inboxes, reservations
 
 TODAY = "opensvc_hb"
@@ -46,6 +48,12 @@ def _common_fields(kind, partner):
 
 def _translate(thing, package):
     kind = type(thing)
+    if kind is ResourceStatus and package == PACKAGE:
+        return _released_report(thing)
+    if kind.__name__ == "ResourceReport":
+        details = (thing.detail,) if thing.detail else ()
+        cause = _translate(thing.cause, TODAY)
+        return ResourceStatus(thing.rid, Status[thing.status.name], details, cause, thing.manager_restarts)
     partner = _partner(kind, package)
     if not partner:
         if kind in (tuple, frozenset):
@@ -62,6 +70,15 @@ def _translate(thing, package):
     if package == PACKAGE:
         fields |= _fixed_flags(thing)
     return partner(**fields)
+
+
+def _released_report(resource):
+    """The last release has another record for the status of a resource, and another enum."""
+    status = importlib.import_module(f"{PACKAGE}.core.model.states").ProbeStatus[resource.status.name]
+    report = importlib.import_module(f"{PACKAGE}.core.model.events").ResourceReport
+    return report(
+        resource.rid, status, resource.detail, _translate(resource.cause, PACKAGE), resource.manager_restarts
+    )
 
 
 def _fixed_flags(record):
