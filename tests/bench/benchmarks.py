@@ -17,6 +17,7 @@ from tests.bench.faults.docker_host import measure_docker_host
 from tests.bench.faults.samples import installed
 from tests.bench.faults.setups import Ours, PacemakerSetup
 from tests.bench.faults.site import Site
+from tests.bench.faults.many_services import measure_many_services
 from tests.bench.faults.table import measure_faults
 from tests.bench.faults.week import measure_week
 from tests.bench.figures import NO_CLUSTER, OURS, Target
@@ -42,6 +43,12 @@ NONE = Target(0.0, "max")
 def bench_faults(plan: Plan) -> None:
     """A client uses Redis while the program, a cable, the disk, the node or a move fails."""
     measure_faults(plan)
+
+
+def bench_moves(plan: Plan) -> None:
+    """A hundred services are checked, started and switched, and then lose their node."""
+    if OURS in plan.columns:
+        measure_many_services(plan)
 
 
 def bench_week(plan: Plan) -> None:
@@ -203,6 +210,7 @@ def _measure_computation(plan: Plan, size: ClusterSize) -> None:
 BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "rented": bench_rented,
     "faults": bench_faults,
+    "moves": bench_moves,
     "week": bench_week,
     "docker": bench_docker,
     "limit": bench_limit,

@@ -292,7 +292,7 @@ def markdown_table(figures: Sequence[Figure]) -> str:
 
 
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
-DOCUMENTED = ("faults", "rented", "docker", "idle", "commands")
+DOCUMENTED = ("faults", "moves", "rented", "docker", "idle", "commands")
 """The benchmarks that have a table in the documentation."""
 SHOWN_COMMANDS = 5
 

@@ -1,13 +1,13 @@
 """The goals after a fault, and those that compare two figures of one run. Pure.
 
-A figure gets a target only if all figures that it is compared with were measured.
+A comparison gives a target only if its other figure was measured.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from tests.bench import figures
-from tests.bench.figures import MANAGER, OURS, PACEMAKER, Figure, Target
+from tests.bench.figures import KEEPALIVED, MANAGER, OURS, PACEMAKER, Figure, Target
 
 PROCESSOR = "share of one processor"
 
@@ -19,7 +19,12 @@ IFDOWN = "`ifdown`"
 DISK = "the data disk fails"
 HANG = "the program hangs"
 FAILED_MOVE = "a move fails on the other node"
+SWITCHOVER = "a switchover"
+ON_ALL = "`hbmgr on --all`"
+SWITCH_ALL = "`hbmgr switch --all`"
+CUT_ALL = "a power cut, from the end of the timeout"
 
+MOVES_FACTOR = 2.0  # of the plain commands, for many services
 DOCKER_FACTOR = 1.2  # of a plain start of docker, for the takeover of a docker host
 # How many times the usual work each size has. A journal adds none, so its factor only allows for noise.
 WORK = {figures.MANY_SERVICES: 10.0, figures.MANY_NODES: 8.0, figures.FULL_JOURNAL: 1.5}
@@ -39,15 +44,20 @@ def fault_target(what: str, timeout_s: float, has_agent: bool = False) -> Target
     """Return the seconds that a client may wait after a fault; None if another figure gives the limit."""
     limits_s = {
         POWER_CUT: timeout_s + 2,
-        CABLE: 1.6,
+        CABLE: 1.6,  # half of keepalived's usual time, for a run without it
         IFDOWN: 1.6,
         DISK: 3.0,
         HANG: 30.0,
         FAILED_MOVE: 10.0,
     }
     if has_agent:
-        limits_s.update({CRASH: 1.0, CABLE: 3.0})
+        limits_s.update({CRASH: 1.0, CABLE: 2.6})
     return Target(limits_s[what]) if what in limits_s else None
+
+
+def check_limit_s(count: int) -> float:
+    """Return the seconds that `hbmgr check` may take with so many services."""
+    return 1.0 if count <= 10 else 3.0 * max(1.0, count / 100)
 
 
 def with_goals(measured: Sequence[Figure]) -> tuple[Figure, ...]:
@@ -55,7 +65,8 @@ def with_goals(measured: Sequence[Figure]) -> tuple[Figure, ...]:
     judged = []
     for figure in measured:
         bound = _bound_of(figure)
-        judged.append(replace(figure, target=_target(figure, bound, measured)) if bound else figure)
+        target = _target(figure, bound, measured) if bound else None
+        judged.append(replace(figure, target=target) if target else figure)
     return tuple(judged)
 
 
@@ -72,6 +83,12 @@ def _bound_of(figure: Figure) -> Bound | None:
         return None
     if figure.benchmark == "docker":
         return Bound(MANAGER, DOCKER_FACTOR)
+    if figure.what in (ON_ALL, SWITCH_ALL, CUT_ALL):
+        return Bound(MANAGER, MOVES_FACTOR)
+    if figure.what == CABLE:
+        return Bound(KEEPALIVED, 0.5) if figure.software == OURS else Bound(OURS, margin=1.0)
+    if figure.what == SWITCHOVER:
+        return Bound(MANAGER, margin=0.5) if figure.software == OURS else Bound(OURS, margin=1.0)
     if figure.what == CRASH and figure.software == OURS:
         managed = "a unit" if figure.case == "a start script" else figure.case  # a script has no manager
         return Bound(MANAGER, row=f"{managed}: {CRASH}", margin=0.5)

@@ -7,7 +7,7 @@ from tests.bench.faults.site import CABLES, HEARTBEAT_DISK, READY_LIMIT_S, USERS
 from tests.bench.pacemaker import CIB, OPTION, Pacemaker
 
 PROGRAM = "/usr/local/bin/nap"
-_UNIT = f"[Service]\nExecStart={PROGRAM} infinity\n"
+UNIT = f"[Service]\nExecStart={PROGRAM} infinity\n"
 _SCRIPT = f"""\
 #!/bin/sh
 daemon="start-stop-daemon --quiet --pidfile /run/${{0##*/}}.pid --exec {PROGRAM}"
@@ -72,7 +72,7 @@ def begin(site: Site, setup: Setup, kind: Kind, count: int) -> None:
             if kind is KINDS["script"]:
                 write(node.system, f"/etc/init.d/{name}", _SCRIPT, 0o755)
             elif kind is KINDS["unit"]:
-                write(node.system, f"/etc/systemd/system/{name}.service", _UNIT)
+                write(node.system, f"/etc/systemd/system/{name}.service", UNIT)
     site.run_on_both(f"cp /usr/bin/sleep {PROGRAM}; systemctl daemon-reload; {kind.preparation}")
     if isinstance(setup, Ours):
         _begin_ours(site, setup.timeout_s, kind, addresses)

@@ -172,3 +172,13 @@ def test_page_shows_the_worst_case_of_the_commands_that_are_closest_to_their_goa
     status, dead = timed("few", "status", 90.0, 150.0), timed("dead peer", "status", 140.0, 150.0)
     switch = timed("few", "switch", 200.0, 300.0)
     assert figures.slowest_commands([status, switch, THEIRS, dead]) == [dead, switch]
+
+
+def test_cable_is_judged_by_keepalived_and_many_services_by_the_plain_commands():
+    ours = Figure("faults", "a unit", goals.CABLE, "s", figures.OURS, (1.5,), Target(1.6))
+    keepalived = replace(ours, software=figures.KEEPALIVED, samples=(2.0,), target=None)
+    judged = goals.with_goals([ours, keepalived, replace(ours, software=figures.AGENT_1)])
+    assert [figure.target for figure in judged] == [Target(1.0), None, Target(2.5)]
+    assert goals.with_goals([ours])[0].target == Target(1.6)
+    plain = Figure("moves", "100 services", goals.ON_ALL, "s", figures.MANAGER, (3.0,))
+    assert goals.with_goals([plain, replace(plain, software=figures.OURS)])[1].target == Target(6.0)

@@ -66,9 +66,13 @@ def _ifdown(site: Site, _setup: Setup) -> None:
     site.n1.run(f"ip address flush dev {USERS_CABLE}; ip link set {USERS_CABLE} down")
 
 
+def _move(site: Site, setup: Setup) -> None:
+    site.n1.run(f"systemd-run {setup.move}")
+
+
 def _move_to_broken_node(site: Site, setup: Setup) -> None:
     write(site.n2.system, LOCAL_SETTINGS, "no-such-setting yes\n")
-    site.n1.run(f"systemd-run {setup.move}")
+    _move(site, setup)
 
 
 FAULTS = {
@@ -79,6 +83,7 @@ FAULTS = {
     "disk": Fault(goals.DISK, lambda site, _: site.n1.fail_disk(DATA_DISK)),
     "hang": Fault(goals.HANG, _signal("STOP")),
     "move": Fault(goals.FAILED_MOVE, _move_to_broken_node),
+    "switch": Fault(goals.SWITCHOVER, _move),
 }
 
 

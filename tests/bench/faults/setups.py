@@ -45,7 +45,7 @@ class Setup:
     column = ""
     package = ""  # a peer's Debian package
     applications: Collection[str] = tuple(APPLICATIONS)
-    faults: Collection[str] = ("power", "crash", "cable", "ifdown", "disk", "hang", "move")
+    faults: Collection[str] = ("power", "crash", "cable", "ifdown", "disk", "hang", "move", "switch")
     period_s = 1.0  # the interval of its checks; a fault comes at a random moment of that interval
     move = ""  # the command that moves the service to n2
     history = "journalctl --no-pager --output short-precise --lines 400"
@@ -111,7 +111,7 @@ class OursWithAgent(Ours):
     """The same next to a real OpenSVC agent, whose files are in `tree`."""
 
     applications = ("unit", "script")  # with an agent, `hbmgr add` refuses a compose file
-    faults = ("power", "crash", "cable", "move")
+    faults = ("power", "crash", "cable", "move", "switch")
     installation = """
     grep -qs ^OSVC_PYTHON= /etc/default/opensvc || echo OSVC_PYTHON=python3 >>/etc/default/opensvc
     mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock
@@ -154,7 +154,9 @@ class ManagerAlone(Setup):
 
     column = figures.MANAGER
     applications = ("unit", "compose")
-    faults = ("crash", "hang")
+    faults = ("crash", "hang", "switch")
+    # A restart on the spot is the least that a move can cost. Only one form of the application runs.
+    move = "sh -c 'systemctl try-restart redis-server; pgrep dockerd && docker restart cache-redis-1'"
 
     def begin(self, site: Site, application: Application) -> None:
         site.n1.run(f"mount {DATA_DISK} {application.data}; ip address add {ADDRESS}/24 dev {USERS_CABLE}")
