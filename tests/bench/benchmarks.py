@@ -14,10 +14,10 @@ from tests.bench.clusters import Cluster, OpensvcWithDisk
 from tests.bench.commands import measure_commands
 from tests.bench.false_takeovers import watch_under_load
 from tests.bench.faults.docker_host import measure_docker_host
+from tests.bench.faults.many_services import measure_many_services
 from tests.bench.faults.samples import installed
 from tests.bench.faults.setups import Ours, PacemakerSetup
 from tests.bench.faults.site import Site
-from tests.bench.faults.many_services import measure_many_services
 from tests.bench.faults.table import measure_faults
 from tests.bench.faults.week import measure_week
 from tests.bench.figures import NO_CLUSTER, OURS, Target

@@ -12,8 +12,9 @@ import shlex
 import shutil
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
-from typing import NamedTuple
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Named, Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import tool_environment
@@ -38,7 +39,8 @@ def as_found(finding: DriverFinding, _name: str) -> DriverFinding:
     return finding
 
 
-class Provided(NamedTuple):
+@dataclass(frozen=True)
+class Provided:
     """What the start of a service, and of those that it follows, brings to a node."""
 
     mount_points: tuple[str, ...] = ()
@@ -47,6 +49,14 @@ class Provided(NamedTuple):
     has_own_disks: bool = False  # True if a driver that we do not know may attach any disk
     has_pool: bool = False  # True if file systems are mounted at places that the file does not name
 
+    @cached_property
+    def _mounted(self) -> frozenset[str]:
+        return frozenset(mount.mount_point for mount in read_mounts())
+
+    @cached_property
+    def _unmounted(self) -> set[str]:
+        return {real_path(mount_point, self._mounted) for mount_point in self.mount_points} - self._mounted
+
     def covers(self, kind: Names, name: str) -> bool:
         """Tell whether an object that is missing now may be there when it is needed."""
         is_volume = self.has_volumes and not _HARDWARE_DISK.fullmatch(name)
@@ -54,10 +64,8 @@ class Provided(NamedTuple):
             return True
         if not name.startswith("/"):
             return False
-        mounted = frozenset(mount.mount_point for mount in read_mounts())
-        path = real_path(name, mounted)
-        unmounted = {real_path(mount_point, mounted) for mount_point in self.mount_points} - mounted
-        if is_below(path, unmounted) or any(is_below(created, [name]) for created in self.directories):
+        path = real_path(name, self._mounted)
+        if is_below(path, self._unmounted) or any(is_below(created, [name]) for created in self.directories):
             return True
         return self.has_pool and (kind is Names.DIRECTORY or not names_in(Path(path).parent))
 
