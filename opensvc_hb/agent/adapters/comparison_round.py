@@ -30,6 +30,7 @@ from opensvc_hb.linux.containers.node_engine import ENGINE
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.readings import confirmed, one_round
 from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.comparison_records import (
     Description,
@@ -73,9 +74,10 @@ def run_comparisons(
         observed += [undeclared_use(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
     this_round.run_each(this_round.maintain, this_round.with_engine())
     troubles = this_round.run_each(this_round.review_mount_points, this_round.with_mount_points())
-    descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
-    differences = this_round.run_each(this_round.compare, tasks.to_compare)
-    checked = this_round.run_each(findings_of, tasks.to_check)
+    with one_round():
+        descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
+        differences = this_round.run_each(partial(_confirmed, this_round.compare), tasks.to_compare)
+        checked = this_round.run_each(partial(_confirmed, findings_of), tasks.to_check)
     for svcname in checked.keys() & troubles.keys():
         checked[svcname] = [*checked[svcname], *troubles[svcname]]
     for finding in this_round.unreached_ports:
@@ -88,6 +90,10 @@ def run_comparisons(
     return encode_results(
         RoundResults(descriptions, differences, checked, observed, cpu_s, this_round.remarks)
     )
+
+
+def _confirmed(find: Callable[[str], Sequence[Finding]], svcname: str) -> Sequence[Finding]:
+    return confirmed(partial(find, svcname), is_failure=bool)
 
 
 class _Round:

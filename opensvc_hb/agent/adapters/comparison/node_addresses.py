@@ -11,6 +11,7 @@ from typing import NamedTuple
 from opensvc_hb.linux.network.addresses import all_records, read_network
 from opensvc_hb.linux.network.node_address import parse_ip
 from opensvc_hb.linux.network.uplinks import serves_only_guests
+from opensvc_hb.linux.readings import shared
 from opensvc_hb.linux.tracking.settings import small_text, without_comments
 from opensvc_hb.node.paths import Root
 
@@ -43,16 +44,19 @@ class AddressLine(NamedTuple):
         return own_addresses.isdisjoint((self.address, *self.others))
 
 
+@shared
+def _services_addresses(runtime_dir: str) -> set[str]:
+    return {str(record.address) for record in all_records(runtime_dir) if record.is_active}
+
+
 def address_lines(root: Root, files: Iterable[str], moving: Collection[str]) -> Iterator[AddressLine]:
     """Yield the first line for each of this node's addresses; `moving` are the service's own ones."""
     network = read_network()
     present = {str(entry.address) for entry in network.addresses}
-    staying = {
-        str(entry.address)
-        for entry in network.addresses
-        if network.is_advertised(entry) and ":" not in entry.label and not serves_only_guests(entry.interface)
-    }
-    staying -= {*moving, *(str(record.address) for record in all_records(str(root.run)) if record.is_active)}
+    unlabelled = [it for it in network.addresses if network.is_advertised(it) and ":" not in it.label]
+    interfaces = {name for name in {it.interface for it in unlabelled} if not serves_only_guests(name)}
+    staying = {str(entry.address) for entry in unlabelled if entry.interface in interfaces}
+    staying -= {*moving, *_services_addresses(str(root.run))}
     for path in files:
         text = (small_text(Path(path)) or "").lower()
         if "\0" in text or not any(address in text for address in staying):
