@@ -3,6 +3,7 @@
 Where to look:
 
 - `clients.py`, `docker_engine.py`: the calls of the programs docker and podman; docker's socket
+- `socket_activation.py`: whether a query on that socket would undo `systemctl stop docker`
 - `podman_engine.py`, `guests.py`: podman in the terms of that socket; containers in another one's namespaces
 - `commands.py`, `unit_project.py`, `declared.py`: the containers of a command: by its options, by compose's
   answer, by the engines

@@ -89,7 +89,8 @@ def _plugin_command(run: Run, docker: str, is_one_of_many: bool) -> tuple[str, .
 def _plugin_path(run: Run) -> str:
     """Ask the client where its plugin is; "" if it does not tell, or sees other files, as a snap does."""
     with contextlib.suppress(ActionError), parsing_docker_reply():
-        reply = run(["docker", "info", "--format={{json .ClientInfo.Plugins}}"], LIMIT_S)
+        no_engine = "--host=unix:///dev/null"  # a query on docker's socket would start a stopped engine
+        reply = run(["docker", no_engine, "info", "--format={{json .ClientInfo.Plugins}}"], LIMIT_S)
         for plugin in json.loads(reply.stdout):
             if plugin["Name"] == "compose" and not plugin.get("Err") and os.access(plugin["Path"], os.X_OK):
                 return str(plugin["Path"])

@@ -15,8 +15,10 @@ from typing import Any
 
 from opensvc_hb.errors import ActionError, plain_text
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers.socket_activation import would_restart_docker
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 from opensvc_hb.linux.process.secret_words import without_secrets
+from opensvc_hb.node.ownership import ACTION_TAG
 
 SOCKET_PATH_BYTES_MAX = 107  # the size of sun_path in unix(7), without the terminating zero
 CONNECT_LIMIT_S = 2.0
@@ -50,6 +52,8 @@ class Conversation:
         self._limit_s = limit_s  # the time limit for all requests together; None for no limit
         self._clock = clock
         self._deadline = None if limit_s is None else clock() + limit_s
+        if ACTION_TAG not in os.environ and would_restart_docker(path):  # only a start or a stop may do that
+            raise EngineDownError("docker daemon is not running")
         http_status, headers, body = self._http_request("GET", "/_ping")
         if http_status >= _BAD_REQUEST:
             raise _refusal_error(body)

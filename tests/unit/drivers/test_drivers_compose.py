@@ -159,7 +159,10 @@ def test_second_compose_project_using_same_file_gives_warning(shop):
     ],
 )
 def test_plugin_is_looked_up_once_for_many_projects_and_called_without_the_client(plugins, program):
-    lookup = ("docker info --format={{json .ClientInfo.Plugins}}", (0, json.dumps(plugins), ""))
+    lookup = (
+        "docker --host=unix:///dev/null info --format={{json .ClientInfo.Plugins}}",
+        (1, json.dumps(plugins), "Cannot connect to the Docker daemon"),
+    )
     recorder = Recorder([lookup] if program == ("/bin/sh",) else [lookup, PLUGIN])
     for file in ("/blog/compose.yaml", "/shop/compose.yaml"):
         assert Compose(recorder.run, file, is_one_of_many=True).program == program
