@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from opensvc_hb.admin.errors import Refused
+from opensvc_hb.admin.host.resource_file import OUR_HANDLER
 from opensvc_hb.admin.plan import Step
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.run_tool import run
@@ -195,7 +196,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _replica_warnings(root: Root) -> Iterator[str]:
     for path in sorted(root.top.glob("etc/drbd.d/*.res")):
-        if "hbmgr replica fence-peer" in text_of(path):
+        if OUR_HANDLER.search(text_of(path)):
             remedy = f"Remove fencing and our handlers from {path}, then: drbdadm adjust all"
             yield f"DRBD will not write without the other node. {remedy}"
 

@@ -396,7 +396,8 @@ def overhead_bytes(sender: str) -> int:
 def ack_room_bytes(beat: Beat, limit_bytes: int = DATAGRAM_MAX_BYTES) -> int:
     """Return how many bytes a heartbeat without a table has left for its `Ack` records."""
     bare_head_bytes = len(wire_head.encode_head(replace(beat, acks=()), b"k" * _NONCE.size))
-    return limit_bytes - overhead_bytes(beat.sender) - bare_head_bytes
+    # The link with the extra flags is not counted, so that each cluster of release 0.9.0 stays accepted.
+    return limit_bytes - overhead_bytes(beat.sender) - bare_head_bytes + wire_head.LINK_ACK_BYTES
 
 
 def sealing_key_id(datagram: bytes) -> int:

@@ -27,6 +27,7 @@ NODE_NAME_MAX_BYTES = 127
 _HEAD_FMT = struct.Struct("!QQddB")
 _ACK = struct.Struct("!QQ")
 _LINK_ACK_STRUCT = struct.Struct("!IQ")
+LINK_ACK_BYTES = _LINK_ACK_STRUCT.size
 # The bit in the header's flags byte for each boolean field of `Beat`.
 _FLAG_BY_FIELD = {
     "left": 0x01,

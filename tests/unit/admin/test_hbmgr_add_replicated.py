@@ -54,7 +54,7 @@ def test_data_move_to_a_replicated_disk_whose_settings_the_driver_accepts(cluste
     assert text == other
     assert 'on "n2" { disk "/dev/sdb"; address 10.0.0.2:7789; }' in text
     as_dumped = text.replace("; ", ";\n").replace("{ ", "{\n")
-    assert list(module("disk._drbd_settings").config_problems("web", as_dumped, tuple(NODES))) == []
+    assert list(module("disk.drbd").config_problems("web", as_dumped, tuple(NODES))) == []
     assert text.split('shared-secret "')[1][:32] not in output
     assert "nothing to do" in replicate(cluster)
 

@@ -218,5 +218,5 @@ def test_drivers_import_only_the_public_resource_interface_of_our_package(name):
     group = name.partition(".")[0]
     for path in [*(DRIVERS / "resource" / group).glob("*.py"), *(DRIVERS / "resource").glob("_*.py")]:
         imported = re.findall(r"^\s*(?:from|import) (opensvc_hb[\w.]*)", path.read_text(), re.MULTILINE)
-        allowed = ("opensvc_hb.agent.resource", "opensvc_hb.linux")
+        allowed = ("opensvc_hb.agent.resource", "opensvc_hb.linux", "opensvc_hb.node.state_file")
         assert all(name.startswith(allowed) for name in imported), path

@@ -261,5 +261,5 @@ def test_only_the_rules_of_containers_are_removed(tmp_path):
         rules = [stale, *own] if argv[0] == "iptables" else []
         return CommandResult(argv, 0, "".join(f"-A {rule}\n" for rule in rules), "")
 
-    module("container._stale_rules").remove_stale_rules(context(tmp_path, Recorder())._replace(run=run))
+    module("container._node_engine").remove_stale_rules(context(tmp_path, Recorder())._replace(run=run))
     assert restored == ["*raw", f"-D {stale}", "COMMIT"]

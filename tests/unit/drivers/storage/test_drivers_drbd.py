@@ -275,7 +275,7 @@ resource web {
     ],
 )
 def test_drbd_configuration_that_may_lose_data_is_refused(before, now, word):
-    objections = module("disk._drbd_settings").config_problems
+    objections = module("disk.drbd").config_problems
     nodes = ("deb1", "deb2")
     assert list(objections("web", DUMP, nodes)) == []
     dump = DUMP.replace(before, now.replace("; after", ";\n after"))
@@ -286,10 +286,7 @@ def test_drbd_configuration_that_may_lose_data_is_refused(before, now, word):
 
 def test_valid_but_suboptimal_configuration_gets_advice():
     dump = DUMP.replace("on deb2", "on deb2.example.com").replace("ping-int           1;", "")
-    texts = [
-        text
-        for text, prevents in module("disk._drbd_settings").config_problems("web", dump, ("deb1", "deb2"))
-    ]
+    texts = [text for text, prevents in module("disk.drbd").config_problems("web", dump, ("deb1", "deb2"))]
     assert "deb2.example.com is no node" in texts[0]
     assert "ping-int 1" in texts[1]
 
@@ -313,7 +310,7 @@ def units(*are, wanted=""):
     ],
 )
 def test_check_verifies_that_boot_connects_replica_without_promoting_it(shown, word, prevents):
-    at_boot = module("disk._drbd_settings").unit_problems
+    at_boot = module("disk.drbd").unit_problems
     assert list(at_boot("web", units())) == list(at_boot("web", "")) == []
     ((text, is_bad),) = at_boot("web", shown)
     assert (word in text, is_bad) == (True, prevents)
@@ -325,7 +322,7 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
     group = driver("disk.vg")
     above = group("disk#2", converted(group, type="lvm", vgname="data"), disk.context)
     disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk, above))
-    settings = module("disk._drbd_settings")
+    settings = module("disk.drbd")
 
     def findings_for(*scanned):
         rows = json.dumps({"report": [{"pv": [{"pv_name": name} for name in scanned]}]})

@@ -913,7 +913,7 @@ DAY = 86400
 def test_full_fsck_due_at_next_start_is_predicted(image, says, days, reason):
     """e2fsck -p looks at all of it when that is due: minutes in a takeover, which nobody has planned."""
     write_ext(image, checked_s=1_000_000, **says)
-    block = module("fs._superblock").read_superblock(str(image))
+    block = module("fs.ext4").read_superblock(str(image))
     reported = block.reason_to_check(1_000_000 + DAY * days + 7200)
     assert reported.startswith(reason)
     assert bool(reason) is bool(reported)
