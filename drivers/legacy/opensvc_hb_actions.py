@@ -1,4 +1,4 @@
-"""Which actions of the OpenSVC agents 1.5 to 1.8 and 2.1 mean something else for a service of the heartbeat?
+"""Lists the actions of the agents 1.5 to 1.8 and 2.1 that mean something else for a heartbeat service.
 
 An action that is not named here is left to the agent; `opensvc_hb_permission.py` protects the resources.
 `opensvc_hb_orders.py`, with Python 2.6, 2.7 or 3, carries a meaning out. See docs/2-setup/agents.md.

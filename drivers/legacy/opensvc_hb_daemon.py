@@ -1,4 +1,4 @@
-"""What does the heartbeat daemon answer to our driver in an OpenSVC agent, and how is that shown as [hb#N]?
+"""Asks the heartbeat daemon for our driver in an OpenSVC agent, and shows its answer as [hb#N].
 
 Runs in the agent's processes, with Python 2.6, 2.7 or 3.
 """

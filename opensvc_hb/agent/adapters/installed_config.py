@@ -1,4 +1,4 @@
-"""Which line of a file holds on this node for an installed agent, and which lines does it get wrong?"""
+"""Finds the lines of a file that hold on this node for an installed agent, and those that it misreads."""
 
 import functools
 import re

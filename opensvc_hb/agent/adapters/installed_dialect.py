@@ -1,4 +1,4 @@
-"""Where does an installed agent read a file in another way than the embedded one does?
+"""Lists where an installed agent reads a file in another way than the embedded one does.
 
 Source: the answers of agents 1.8 and 2.1; `tests/agent_readings.py` has the cases.
 """

@@ -1,4 +1,4 @@
-"""What does a service's file ask for that its installed agent lacks, or gets wrong? `hbmgr check` says so.
+"""Finds what a service's file asks for that its installed agent lacks or gets wrong, for `hbmgr check`.
 
 docs/2-setup/agents.md lists the limits. `preflight` reports these findings, each with its section.
 """

@@ -1,4 +1,4 @@
-"""What does an installed agent itself need on this node, beyond what the services' files name?
+"""Checks what an installed agent itself needs on this node, beyond what the services' files name.
 
 Without our driver the agent asks nobody before it mounts a disk. `preflight` reports these findings.
 """

@@ -1,4 +1,4 @@
-"""Which steps of a start or a stop can our drivers do before an installed agent has started up?
+"""Chooses the steps of a start or a stop that our drivers can do before an installed agent has started up.
 
 An agent needs about a second for that, and more for its status afterwards. The answer is the families at the
 head of the action in which no section, trigger or condition is the agent's. Pure.

@@ -1,4 +1,4 @@
-"""Which processes belong to a section of an installed agent, and how do they end if the agent leaves them?"""
+"""Finds the processes of a section of an installed agent, and ends those that the agent leaves."""
 
 import functools
 import math

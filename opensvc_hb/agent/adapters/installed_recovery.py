@@ -1,4 +1,4 @@
-"""What does an installed agent leave undone in a stop? It waits without end, and gives up at its first error.
+"""Completes the stop of an installed agent, which waits without end, and gives up at its first error.
 
 So programs that outlast their time are killed, and our drivers stop whatever is left.
 Runs in: a worker of the runner.

@@ -1,4 +1,4 @@
-"""What do the sections of an installed agent's file say, also if no driver of ours can read them?"""
+"""Reads the sections of an installed agent's file, even those for which we have no driver."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""Is a resource of an installed agent up? Our driver says so, if we have one for its type.
+"""Tells whether a resource of an installed agent is up, by our driver if we have one for its type.
 
 The agent is asked only about the other resources, and about a failure that our driver cannot prove.
 Runs in: a worker of the runner.

@@ -1,4 +1,4 @@
-"""What do our drivers do inside a start or a stop by an installed agent? It asks them at each resource.
+"""Runs our drivers inside a start or a stop by an installed agent, which asks them at each resource.
 
 They start and stop each section that they read as the agent does, so it is protected as with the embedded
 agent. For any other one they prepare the agent's start, and take charge of the result. They act on a unit in

@@ -1,4 +1,4 @@
-"""What on this node endangers or prevents a start of the services, before anybody needs it?
+"""Finds in advance what on this node endangers or prevents a start of the services.
 
 One answer for every kind of agent: `round_findings` for the daemon, and `node_findings` for `hbmgr check`,
 which adds the advice and what the daemon learns from the statuses. Changes nothing.

@@ -1,4 +1,4 @@
-"""Which file does the cluster use for a service whose own file has an error? The version under which it ran.
+"""Loads the version under which a service last ran, if the service's own file has an error.
 
 Otherwise a tool that deploys one typing error to all nodes would prevent each takeover. Only the daemon's
 actions use this loader; a command shows the error.

@@ -1,4 +1,4 @@
-"""Which lines of the services' files would change what runs, but are not obeyed on this node?
+"""Finds the lines of the services' files that would change what runs, but are not obeyed on this node.
 
 Reads files and runs nothing. Called by `hbmgr check`, and by the adapter of a node without a usable agent.
 """
