@@ -14,18 +14,8 @@ import socket
 import syslog
 import time
 
-from opensvc_hb_daemon import (
-    DAEMON,
-    IDLE,
-    NO_SUCH_SERVICE,
-    SOCKET,
-    UNDETERMINED,
-    DaemonError,
-    has_started_flag,
-    is_halting,
-    refusal,
-    report_change,
-)
+from opensvc_hb_daemon import DAEMON, IDLE, NO_SUCH_SERVICE, SOCKET, UNDETERMINED, DaemonError
+from opensvc_hb_daemon import has_started_flag, is_halting, refusal, report_change
 
 CALLER = "OPENSVC_HB_CALLER"
 """Set to 1 in the commands of our daemon. A person who does so overrules a refusal."""
@@ -92,9 +82,7 @@ class Command(object):
             self.is_running = False
             while self.changed_names:
                 report_change(self.changed_names.pop())
-        return (
-            1 if self.was_refused else status
-        )  # the agents ignore some errors, as those of optional resources
+        return 1 if self.was_refused else status  # the agents ignore some errors, as those of optional resources
 
 
 COMMAND = Command()
@@ -198,16 +186,12 @@ def may_run_everywhere(resource):
         return False
     if getattr(resource.svc, "kind", "") == "vol" and resource.svc.topology == "flex":
         return True
-    return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(
-        resource, "always_on", ()
-    )
+    return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(resource, "always_on", ())
 
 
 def starts_program(resource, action):
-    return (
-        action in ("start", "provision")
-        and str(resource.rid).startswith(("app#", "container#"))
-        and not (may_run_everywhere(resource))
+    return action in ("start", "provision") and str(resource.rid).startswith(("app#", "container#")) and not (
+        may_run_everywhere(resource)
     )
 
 
@@ -305,9 +289,7 @@ def check_others(others, effect, action_text, log):
             check_owners([owner], RELEASE if effect == RELEASE else DESTROY, action_text, log)
         except DaemonError:
             problem = "%s belongs to the service %s, which may use it" % (name, owner.name)
-            raise DaemonError(
-                "%s: correct this service's file, or first run hbmgr off %s" % (problem, owner.name)
-            )
+            raise DaemonError("%s: correct this service's file, or first run hbmgr off %s" % (problem, owner.name))
 
 
 def check_owners(owners, effect, action_text, log):
@@ -347,9 +329,7 @@ def check(owner, effect):
     nodes = [] if owner.is_disabled else rivals(instance)
     if nodes:
         problem = "%s runs or may start on %s" % (owner.name, " and ".join(nodes))
-        raise DaemonError(
-            "%s: run the command where it runs, or first run hbmgr off %s" % (problem, owner.name)
-        )
+        raise DaemonError("%s: run the command where it runs, or first run hbmgr off %s" % (problem, owner.name))
     must_be_down_elsewhere(owner.name)
 
 
@@ -397,9 +377,7 @@ def check_release(owner):
 
 
 def running_error(owner):
-    return DaemonError(
-        "{0} runs here and uses it: first run hbmgr off {0}, or hbmgr hold {0}".format(owner.name)
-    )
+    return DaemonError("{0} runs here and uses it: first run hbmgr off {0}, or hbmgr hold {0}".format(owner.name))
 
 
 def rivals(instance):
