@@ -403,7 +403,7 @@ class InstalledAdapter(Agent):
 
     def status(self, svcname: str) -> ServiceStatus:
         is_busy = self._calls.is_busy(svcname)
-        loader = self.loader()
+        loader = self.loader().with_units(self._round_units)
         service = loader.running(svcname)
         is_started = started_flag.is_started(self._root, svcname)
         if not is_busy:

@@ -1,6 +1,7 @@
 """Keeps the screens of an installed agent current: agents 1.8 and 2.1 show the status that they have kept.
 
-The agent refreshes that status shortly after each change, at the lowest priority. No recovery waits for that.
+The agent refreshes that status shortly after each change, at the lowest priority. No recovery waits for that:
+an action ends the refresh of its service, which may hold a lock of the agent.
 If the agent fails, its kept status is deleted. The next check of the service then asks the agent itself, and
 reports the error. To find a broken agent on a quiet node, one service is refreshed now and then.
 
@@ -9,6 +10,8 @@ Runs in: a thread of its own; `follow` in the event loop; `on_report` in the sta
 
 import contextlib
 import math
+import os
+import signal
 import subprocess
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -48,6 +51,7 @@ class AgentScreens(Worker):
         self._idle_services: Mapping[str, str] = {}  # the svcname of each service without an action, by name
         self._due_at: dict[str, float] = {}
         self._refreshed_at: dict[str, float] = {}
+        self._running: tuple[str, subprocess.Popen[bytes]] | None = None  # an svcname, and its refresh
         super().__init__("agent-screens", age_max_s=AGE_MAX_S + QUERY_TIMEOUT_S)
 
     def follow(self, state: NodeState, protection_of: Callable[[str], object]) -> None:
@@ -70,10 +74,20 @@ class AgentScreens(Worker):
                 if instance.target is not None and self._shown.get(name) != shown[name]:
                     self.submit(partial(self._thaw_if_new, idle_services[name]))
         self._idle_services = idle_services
+        self._make_way()
         for name, lines in shown.items():
             if self._shown.get(name) != lines:
                 self.submit(partial(self._refresh_soon, name))
         self._shown = shown
+
+    def _make_way(self) -> None:
+        svcname, process = self._running or ("", None)
+        if process is not None and process.returncode is None and not self._is_idle(svcname):
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+    def _is_idle(self, svcname: str) -> bool:
+        return svcname in self._idle_services.values()
 
     def on_report(self, report: ResourcesReported) -> None:
         """Have a service refreshed if our drivers have seen a change."""
@@ -123,9 +137,12 @@ class AgentScreens(Worker):
         program = Program(argv, self._environment, folder="/", has_own_session=True)
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             process = program.start()
+            self._running = (svcname, process)
+            self._make_way()
             with contextlib.suppress(OSError):  # it has ended
                 set_priority(LOWEST_PRIORITY, process.pid)
-            if '"resources"' in program.wait(process, QUERY_TIMEOUT_S).stdout:
+            result = program.wait(process, QUERY_TIMEOUT_S)
+            if '"resources"' in result.stdout or not self._is_idle(svcname):
                 return
         kept.unlink(missing_ok=True)
         self._on_failure(svcname)

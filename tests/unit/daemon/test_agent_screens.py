@@ -1,5 +1,6 @@
 """An installed agent's kept status is renewed in the background."""
 
+import threading
 from types import SimpleNamespace
 
 import pytest
@@ -69,6 +70,18 @@ def test_quiet_node_tries_the_agent_with_one_service_and_below_each_application(
         assert [screens.refreshes() for _ in range(2)] == [count, count]
     calls = screens.calls.read_text()
     assert (calls.count("web"), calls.count("db"), calls.count("at 19")) == (2, 2, 4)
+
+
+def test_action_ends_the_refresh_of_its_service(screens):
+    screens.agent.command.write_text(f"#!/bin/sh\necho --refresh >>{screens.calls}\nsleep 600\n")
+    screens.follow(State.STARTED)
+    refresh = threading.Thread(target=screens.worker.step)
+    refresh.start()
+    while not screens.calls.read_text():
+        refresh.join(0.01)
+    screens.follow(State.STARTED, action="a stop")
+    refresh.join(30)
+    assert (refresh.is_alive(), screens.failed) == (False, [])
 
 
 def test_agent_that_fails_loses_its_kept_status_so_that_the_next_check_asks_it(screens):
