@@ -34,6 +34,12 @@ test -e /kept/row || date +%s >/kept/row
 echo {version} $(cat /kept/row) >/tmp/index.html
 trap exit TERM; busybox httpd -f -p 5000 -h /tmp & wait
 """
+# Agent 2.1 starts a service's engine only for a container.
+IN_BARE_ENGINE = """export DOCKER_HOST=unix:///run/bare.sock
+dockerd --data-root {folder} --iptables=false --bridge none -H $DOCKER_HOST >/dev/null 2>&1 &
+until docker info >/dev/null 2>&1; do kill -0 $!; sleep 1; done
+docker {words}
+kill $!; wait"""
 FETCH = "curl -fsm 5 http://192.0.2.25:5000/"
 CLIENT = f"while :; do {FETCH} || echo failure; sleep 0.3; done >/answers"
 
@@ -64,10 +70,11 @@ class AdoptionSite(Site):
             return text.replace("[DEFAULT]\n", f"{defaults}id = {uuid.uuid4()}\n")
         return text.replace("[DEFAULT]\n", defaults).replace("--ip ", f"--exec-root /run/{name} --ip ")
 
-    def import_image(self, node: Server, svcname: str, image: str, program: str) -> None:
-        write_image(node.system.root / "root/image.tar", {"main": program})
+    def import_words(self, svcname: str, image: str, program: str) -> str:
+        """Write an image's files on n1, and return the words of the docker command that imports them."""
+        write_image(self.nodes[0].system.root / "root/image.tar", {"main": program})
         changes = "-c 'CMD /bin/main' -c 'VOLUME /kept'" if svcname == REGISTRY else "-c 'CMD /bin/main'"
-        node.run(f"svcmgr -s {svcname} docker import {changes} /root/image.tar {image}", LIMIT_S)
+        return f"import {changes} /root/image.tar {image}"
 
     def start_without_us(self) -> None:
         n1 = self.nodes[0]
@@ -83,7 +90,9 @@ class AdoptionSite(Site):
             start = f"svcmgr -s {svcname} start {'--local' if self.is_agent_2 else ''}"
             n1.run(f"{start} --rid fs", LIMIT_S)
             program = SERVER.format(version=1) if svcname == REGISTRY else f"#!/bin/sh\n{FOREVER}\n"
-            self.import_image(n1, svcname, IMAGES[svcname.partition(".")[0]][1], program)
+            words = self.import_words(svcname, IMAGES[svcname.partition(".")[0]][1], program)
+            (folder,) = re.findall(r"(?m)^docker_data_dir = (.*)", text)
+            n1.run(IN_BARE_ENGINE.format(folder=folder, words=words), LIMIT_S)
             n1.run(start, LIMIT_S)
 
     def type(self, address: str) -> None:
@@ -147,7 +156,8 @@ def test_running_services_are_adopted_moved_changed_and_left_running(workdir, ne
         wait_until_well(n1)
         n1.run(f"hbmgr giveback {REGISTRY}", LIMIT_S)
 
-        site.import_image(n1, REGISTRY, "registry:2", SERVER.format(version=2))
+        words = site.import_words(REGISTRY, "registry:2", SERVER.format(version=2))
+        n1.run(f"svcmgr -s {REGISTRY} docker {words}", LIMIT_S)
         site.type("2-setup/agents.md#apply-an-edit")
         assert site.answer().split() == ["2", row]
         n2.run(f"grep 'image = registry:2' /etc/opensvc/{REGISTRY}.conf")
